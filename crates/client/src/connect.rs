@@ -71,12 +71,17 @@ pub fn path(route: &str, name: &str) -> String {
 impl ConnectClient {
     /// Checks the settings, and opens no connection. It uses `cluster` only for the SSH host.
     pub fn new(settings: ConnectSettings, cluster: &Settings) -> Result<Self> {
-        let ssh = cluster.ssh.clone().map(|ssh| SharedSshSession::new(ssh, cluster.cluster_url()?)).transpose()?;
-        let parse = |text: &String| parse_url(text, settings.allow_plain_http || ssh.is_some());
-        let urls = settings.urls.iter().map(parse).collect::<Result<Vec<_>>>()?;
+        let ssh = match &cluster.ssh {
+            Some(ssh) => Some(SharedSshSession::new(ssh.clone(), cluster.cluster_url()?)?),
+            None => None,
+        };
+
+        let allow_plain_http = settings.allow_plain_http || ssh.is_some();
+        let urls = settings.urls.iter().map(|text| parse_url(text, allow_plain_http)).collect::<Result<Vec<_>>>()?;
         if urls.is_empty() {
             return Err(Error::Settings("Kafka Connect has no URL: set connect.urls (LOCKGATE_CONNECT_URLS).".into()));
         }
+
         let ca_pem = settings.ca_pem.or_else(system_authorities).unwrap_or_default();
         let tls = TlsCredentials { ca_pem, client: settings.client, server_name: None };
         if tls.client.is_some() {
@@ -119,6 +124,7 @@ impl ConnectClient {
                 }
                 Err(error) => return Err(ConnectError::Client(error)),
             };
+
             // Each worker is tried once before the first pause, whatever the deadline.
             if attempt + 1 >= self.urls.len() {
                 if Instant::now() >= deadline {
@@ -141,6 +147,7 @@ impl ConnectClient {
         }
         let request = request.body(body.map(Value::to_string).unwrap_or_default().into());
         let request = request.map_err(|error| Error::Settings(error.to_string()))?;
+
         let server =
             format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
         let tls = if url.scheme() == "https" { Some(&self.tls) } else { None };
@@ -161,14 +168,17 @@ fn is_transient(status: u16, message: &str) -> bool {
     }
 }
 
+fn is_http_without_login(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
+}
+
 fn parse_url(text: &str, allow_plain_http: bool) -> Result<Url> {
-    let is_valid =
-        |url: &Url| matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none();
-    let Some(url) = Url::parse(text).ok().filter(is_valid) else {
+    let Some(url) = Url::parse(text).ok().filter(is_http_without_login) else {
         let reason =
             "A URL of Kafka Connect must begin with https:// or http://, and must not contain a user or password.";
         return Err(Error::Settings(reason.to_owned()));
     };
+
     let is_loopback = match url.host() {
         Some(Host::Ipv4(address)) => address.is_loopback(),
         Some(Host::Ipv6(address)) => address.is_loopback(),

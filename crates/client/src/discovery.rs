@@ -10,7 +10,7 @@ use lockgate_common::Secret;
 
 const CLUSTER: &str = "public/cluster.json";
 const CA: &str = "public/ca.pem";
-/// The host key that is written by the jump host that the Terraform modules make.
+/// The SSH host key of the jump host that the Terraform modules create. The jump host writes it.
 const JUMP_HOST_KEY: &str = "public/jump_host.pub";
 const METRICS_TOKEN: &str = "admin/metrics.token";
 const PUBLIC_ROLE: &str = "clients, operators and brokers may read what is under public/; run as one of them";
@@ -91,6 +91,7 @@ pub(crate) async fn discover(url: &ClusterUrl, user: AdminUser) -> Result<Cluste
         read(&bucket, CA, "cluster CA", PUBLIC_ROLE),
         read(&bucket, user.file(), "admin credential", ADMIN_ROLE),
     );
+
     let cluster = cluster?;
     let ca_pem = ca?;
     let admin: AdminFile = parse(&admin?, &bucket, user.file(), "admin credential")?;
@@ -99,10 +100,13 @@ pub(crate) async fn discover(url: &ClusterUrl, user: AdminUser) -> Result<Cluste
         place: bucket.object_url(user.file()),
         reason,
     })?;
-    let credentials = std::iter::once(admin.current)
-        .chain(admin.next)
-        .map(|Password { password }| Credential { mechanism, username: admin.username.clone(), password })
-        .collect();
+
+    let credential = |password| Credential { mechanism, username: admin.username.clone(), password };
+    let mut credentials = vec![credential(admin.current.password)];
+    if let Some(next) = admin.next {
+        credentials.push(credential(next.password));
+    }
+
     Ok(ClusterFiles {
         cluster_id: cluster.cluster_id,
         bootstrap_servers: cluster.bootstrap_servers,
@@ -142,7 +146,7 @@ async fn read_with_hint(
     })
 }
 
-/// serde_json quotes the offending text in some messages, so only its place is passed on.
+/// Parses JSON. An error names only line and column, because serde_json's message may quote a secret.
 fn parse<T: for<'de> Deserialize<'de>>(text: &str, bucket: &Bucket, name: &str, what: &'static str) -> Result<T> {
     serde_json::from_str(text).map_err(|error| {
         let kind = if error.is_data() { "a field is missing or of the wrong type" } else { "it is not JSON" };

@@ -158,7 +158,7 @@ impl std::fmt::Display for BrokerError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let name = code_name(self.code);
         match (&self.message, advice(self.code)) {
-            // An owner has more likely mistyped its prefix than that it needs an ACL.
+            // The owner of a namespace gets no advice about ACLs: it has more likely mistyped its prefix.
             (Some(message), Some(advice)) if !message.contains("your namespaces") => {
                 write!(f, "{name}: {}. {advice}", message.trim_end_matches('.'))
             }
@@ -171,7 +171,7 @@ impl std::fmt::Display for BrokerError {
     }
 }
 
-/// A code of a response. 0 is none of the named ones.
+/// Converts the error code in a response. 0, which means success, becomes `Unknown(0)`.
 pub(crate) fn error_code(code: i16) -> ErrorCode {
     ErrorCode::try_from_code(code).unwrap_or(ErrorCode::Unknown(code))
 }
@@ -220,7 +220,7 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// What an error of a connection or of krafka does not say itself.
+/// The details that an error of a connection or of krafka lacks for a useful message.
 pub(crate) struct ErrorContext<'a> {
     pub(crate) server: &'a str,
     /// What was being done, such as the name of a request.
@@ -304,7 +304,6 @@ fn sentence(message: &str) -> String {
     format!("{}{end}", message.trim_end_matches('.'))
 }
 
-/// A broker without a controller closes connections before TLS, so it cannot give its reason there.
 fn unreachable_advice(tried: &[(String, String)]) -> String {
     if tried.iter().any(|(_, reason)| reason.starts_with(lockgate_common::extensions::BrokerProblem::REFUSAL)) {
         return "Check the bucket, and the brokers' credentials and permissions for it.".to_owned();
@@ -312,9 +311,12 @@ fn unreachable_advice(tried: &[(String, String)]) -> String {
     format!("Check the addresses, that the broker runs, and the firewall.{}", closing_advice(tried))
 }
 
+/// A hint for closed connections. A broker without a controller closes them before TLS, so it cannot give its reason.
 fn closing_advice(tried: &[(String, String)]) -> &'static str {
-    let is_closed = |reason: &str| reason.starts_with("connection reset") || reason.starts_with("connection closed");
-    if !tried.iter().any(|(_, reason)| is_closed(reason)) {
+    let was_closed = tried
+        .iter()
+        .any(|(_, reason)| reason.starts_with("connection reset") || reason.starts_with("connection closed"));
+    if !was_closed {
         return "";
     }
     " A broker of a cluster also closes connections while it has no controller, as in an outage of the bucket; its /readyz \

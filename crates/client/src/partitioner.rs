@@ -11,9 +11,10 @@ pub enum Partitioner {
 impl Partitioner {
     pub const ALL: [Self; 2] = [Self::Murmur2, Self::Crc32];
 
-    /// Its remainder by the number of partitions is the key's partition.
+    /// The hash of a key. The key's partition is this hash modulo the number of partitions.
     pub fn hash(self, key: &[u8]) -> u32 {
         match self {
+            // Java clears the sign bit.
             Self::Murmur2 => krafka::producer::murmur2(key) & 0x7fff_ffff,
             Self::Crc32 => crc32fast::hash(key),
         }
@@ -22,7 +23,11 @@ impl Partitioner {
     /// The partition of a key, or a random one for a record without a key. Unlike in librdkafka, an empty key keeps to one
     /// partition.
     pub fn partition(self, key: Option<&[u8]>, partitions: i32) -> i32 {
-        (key.map_or_else(rand::random, |key| self.hash(key)) % partitions.unsigned_abs()) as i32
+        let hash = match key {
+            Some(key) => self.hash(key),
+            None => rand::random(),
+        };
+        (hash % partitions.unsigned_abs()) as i32
     }
 }
 

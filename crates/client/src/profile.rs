@@ -97,8 +97,13 @@ impl Profile {
     pub async fn from_settings(settings: Settings) -> Result<Self> {
         let connect_timeout = settings.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
         let request_timeout = settings.request_timeout.unwrap_or(REQUEST_TIMEOUT).max(connect_timeout);
+
         let cluster = settings.cluster_url()?;
-        let ssh = settings.ssh.clone().map(|tunnel| SharedSshSession::new(tunnel, cluster.clone())).transpose()?;
+        let ssh = match &settings.ssh {
+            Some(tunnel) => Some(SharedSshSession::new(tunnel.clone(), cluster.clone())?),
+            None => None,
+        };
+
         let profile = match cluster {
             Some(url) => Self::from_cluster(url, &settings).await?,
             None => Self::from_servers(&settings).await?,
@@ -134,16 +139,21 @@ impl Profile {
             ));
         }
         check_protocol(&servers, settings)?;
+
         let tls = match &settings.tls {
             Some(tls) => Some(load_tls(tls)?),
             None => None,
         };
-        let login = settings.sasl.as_ref().map(|sasl| sasl.login(&settings.aws, |_| true)).transpose()?;
+        let logins = match &settings.sasl {
+            Some(sasl) => vec![sasl.login(&settings.aws, |_| true)?],
+            None => Vec::new(),
+        };
+
         Ok(Self {
             servers,
             tls,
             has_system_ca: settings.tls.as_ref().is_some_and(|tls| tls.system_ca),
-            logins: login.into_iter().collect(),
+            logins,
             cluster: None,
             cluster_id: None,
             ssh: None,
@@ -194,7 +204,10 @@ impl Profile {
 
     /// The CA that the servers' certificates are checked against, unless those are the system's authorities.
     pub fn ca_pem(&self) -> Option<&str> {
-        self.tls.as_ref().filter(|_| !self.has_system_ca).map(|tls| tls.ca_pem.as_str())
+        if self.has_system_ca {
+            return None;
+        }
+        self.tls.as_ref().map(|tls| tls.ca_pem.as_str())
     }
 
     /// The user that authenticates with a password, if any. The broker chooses the name for other logins.
@@ -228,10 +241,10 @@ impl Profile {
         }
     }
 
-    /// The login, if it has no password. krafka lacks Kerberos, so this client opens and secures krafka's connections for all of
-    /// these, and has the only code for them.
+    /// The login, if it has no password. For such logins this client opens and secures krafka's connections: krafka lacks
+    /// Kerberos, and the other mechanisms then need only one implementation.
     pub(crate) fn relayed_login(&self) -> Option<&Login> {
-        self.login(0).filter(|_| self.credential(0).is_none())
+        self.login(0).filter(|login| !matches!(login, Login::Password(_)))
     }
 
     /// User and mechanism of the attempt.
@@ -253,30 +266,35 @@ impl Profile {
     }
 }
 
-fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
-    let ca_pem = settings.ca_pem.as_deref();
-    let ca_file = settings.ca_file.as_deref();
+fn load_ca(settings: &TlsSettings) -> Result<String> {
+    let ca = read_pem("CA", settings.ca_pem.as_deref(), settings.ca_file.as_deref(), pem::certificate_bundle)?;
+
     let refused = |sentence: &str| Error::Settings(sentence.to_owned());
-    let ca = match (read_pem("CA", ca_pem, ca_file, pem::certificate_bundle)?, settings.system_ca) {
-        (Some(ca), false) => ca,
-        (None, true) => system_authorities()
-            .ok_or_else(|| refused("This machine has no CA certificates: install them, or set the CA file."))?,
-        (Some(_), true) => return Err(refused("TLS has both a CA and the system's authorities; keep one.")),
-        (None, false) => {
-            return Err(refused(
-                "TLS needs the CA that signed the servers' certificates: set the CA file or its PEM text, or trust the \
-                 system's authorities (--tls-system-ca, tls.system_ca).",
-            ));
-        }
-    };
+    match ca {
+        Some(_) if settings.system_ca => Err(refused("TLS has both a CA and the system's authorities; keep one.")),
+        Some(ca) => Ok(ca),
+        None if settings.system_ca => system_authorities()
+            .ok_or_else(|| refused("This machine has no CA certificates: install them, or set the CA file.")),
+        None => Err(refused(
+            "TLS needs the CA that signed the servers' certificates: set the CA file or its PEM text, or trust the \
+             system's authorities (--tls-system-ca, tls.system_ca).",
+        )),
+    }
+}
+
+fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
+    let ca = load_ca(settings)?;
+
     let cert_pem = settings.client_cert_pem.as_deref();
     let cert_file = settings.client_cert_file.as_deref();
     let cert = read_pem("client certificate", cert_pem, cert_file, pem::certificate_bundle)?;
+
     let key_pem = settings.client_key_pem.as_ref();
     let key_file = settings.client_key_file.as_deref();
     let key = read_pem("client key", key_pem.map(Secret::expose), key_file, |text| {
         pem::private_key(text).map(|key| pem::private_key_text(&key))
     })?;
+
     let client = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert, Secret::new(key))),
         (None, None) => None,
@@ -323,7 +341,7 @@ pub(crate) fn read_pem(
     parsed.map(Some)
 }
 
-/// Windows exports certificates and keys in binary forms.
+/// Adds advice for a file that is not text, because Windows exports certificates and keys in binary forms.
 fn with_conversion_hint(error: std::io::Error) -> std::io::Error {
     if error.kind() != std::io::ErrorKind::InvalidData {
         return error;

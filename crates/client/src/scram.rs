@@ -43,6 +43,7 @@ impl ScramMechanism {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, digest::SHA256_OUTPUT_LEN),
             Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, digest::SHA512_OUTPUT_LEN),
         };
+
         let mut salted = vec![0; length];
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         pbkdf2::derive(algorithm, iterations, salt, password.expose().as_bytes(), &mut salted);
@@ -125,23 +126,25 @@ impl ScramClient {
     pub(crate) fn prove(&self, challenge: &[u8]) -> Result<ScramProof, ScramError> {
         let text = std::str::from_utf8(challenge).map_err(|_| ScramError::Encoding("first"))?;
         let Challenge { nonce, salt, iterations } = Challenge::parse(text)?;
-        // Without a part of its own a server could repeat an earlier login.
+
+        // The server has to extend the nonce, or an earlier login could be replayed.
         if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
             return Err(ScramError::Nonce);
         }
         if !ITERATIONS.contains(&iterations) {
-            let min = ITERATIONS.start();
-            let max = ITERATIONS.end();
-            return Err(ScramError::Iterations { iterations, min: min.to_owned(), max: max.to_owned() });
+            return Err(ScramError::Iterations { iterations, min: *ITERATIONS.start(), max: *ITERATIONS.end() });
         }
+
         let mechanism = self.mechanism;
         let salted_password = mechanism.salt_password(&self.password, &salt, iterations);
         let client_key = hmac::sign(&mechanism.hmac_key(&salted_password), b"Client Key");
+
         let final_message_bare = format!("c={},r={nonce}", BASE64_STANDARD.encode(GS2_HEADER));
         let auth_message = format!("{},{text},{final_message_bare}", self.first_message_bare);
         let stored_key = mechanism.hmac_key(mechanism.hash(client_key.as_ref()).as_ref());
         let signature = hmac::sign(&stored_key, auth_message.as_bytes());
         let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(key, byte)| key ^ byte).collect();
+
         Ok(ScramProof {
             final_message: format!("{final_message_bare},p={}", BASE64_STANDARD.encode(proof)),
             verifier: ServerVerifier::new(mechanism, &salted_password, auth_message),
@@ -169,6 +172,8 @@ impl ServerVerifier {
         if let Some(error) = text.strip_prefix("e=") {
             return Err(ScramError::Server(error.to_owned()));
         }
+
+        // A missing or malformed signature becomes an empty one, which fails the check.
         let signature = text.strip_prefix("v=").map(|rest| rest.split(',').next().unwrap_or_default());
         let signature = signature.and_then(|signature| BASE64_STANDARD.decode(signature).ok()).unwrap_or_default();
         hmac::verify(&self.server_key, self.auth_message.as_bytes(), &signature).map_err(|_| ScramError::Proof)
@@ -187,6 +192,7 @@ impl<'a> Challenge<'a> {
         if let Some(error) = text.strip_prefix("e=") {
             return Err(ScramError::Server(error.to_owned()));
         }
+
         let mut attributes = text.split(',');
         let mut attribute = |name: &str| attributes.next().and_then(|attribute| attribute.strip_prefix(name));
         let nonce = attribute("r=").ok_or(ScramError::Missing("nonce"))?;

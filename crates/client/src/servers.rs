@@ -40,7 +40,8 @@ pub fn parse_servers(entries: &[String]) -> Result<Vec<String>> {
 pub(crate) fn check_protocol(entries: &[String], settings: &Settings) -> Result<()> {
     let mut missing = None;
     for entry in entries {
-        let protocol = entry.split_once("://").unwrap_or_default().0.trim().to_ascii_uppercase();
+        let (protocol, _) = entry.split_once("://").unwrap_or_default();
+        let protocol = protocol.trim().to_ascii_uppercase();
         missing = match protocol.as_str() {
             "SSL" | "SASL_SSL" if settings.tls.is_none() => Some((protocol, "tls")),
             "SASL_SSL" | "SASL_PLAINTEXT" if settings.sasl.is_none() => Some((protocol, "sasl")),

@@ -15,7 +15,7 @@ use crate::tunnel::SshTunnel;
 /// Settings as given by flags, a provider block or a properties file; `None` means not set.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings {
-    /// Cluster URL; stands alone but for `bootstrap_servers` and `tls.server_name`.
+    /// The cluster URL. Of servers, TLS and SASL, only `bootstrap_servers` and `tls.server_name` may be set with it.
     pub cluster: Option<String>,
     /// `host:port` of each server to try.
     pub bootstrap_servers: Option<Vec<String>>,
@@ -94,17 +94,23 @@ impl TlsSettings {
 }
 
 impl Settings {
-    /// Reads the `LOCKGATE_…` variables. Empty variables count as not set. The end of a line, which files of variables with Windows
-    /// line ends leave in them, belongs to no value.
+    /// Reads the `LOCKGATE_…` variables. Empty ones count as not set. Line ends are removed from the values, because
+    /// files of variables that were written on Windows leave them there.
     pub fn from_env(env: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let get = |name: &str| {
             let value = env(name)?;
-            Some(value.trim_end_matches(['\r', '\n']).to_owned()).filter(|value| !value.is_empty())
+            let value = value.trim_end_matches(['\r', '\n']);
+            if value.is_empty() { None } else { Some(value.to_owned()) }
         };
         let path = |name: &str| get(name).map(PathBuf::from);
-        let system_ca = get("LOCKGATE_TLS_SYSTEM_CA")
-            .map_or(Ok(false), |text| text.parse())
-            .map_err(|_| Error::Settings("The variable LOCKGATE_TLS_SYSTEM_CA must be true or false.".to_owned()))?;
+
+        let system_ca = match get("LOCKGATE_TLS_SYSTEM_CA").as_deref() {
+            Some("true") => true,
+            Some("false") | None => false,
+            Some(_) => {
+                return Err(Error::Settings("The variable LOCKGATE_TLS_SYSTEM_CA must be true or false.".to_owned()));
+            }
+        };
         let tls = TlsSettings {
             ca_pem: get("LOCKGATE_TLS_CA_PEM"),
             ca_file: path("LOCKGATE_TLS_CA_FILE"),
@@ -115,21 +121,23 @@ impl Settings {
             client_key_file: path("LOCKGATE_TLS_CLIENT_KEY_FILE"),
             server_name: get("LOCKGATE_TLS_SERVER_NAME"),
         };
+
         Ok(Self {
             cluster: get("LOCKGATE_CLUSTER"),
             bootstrap_servers: get("LOCKGATE_BOOTSTRAP_SERVERS").map(|list| split_servers(&list)),
-            tls: (tls != TlsSettings::default()).then_some(tls),
+            tls: if tls == TlsSettings::default() { None } else { Some(tls) },
             sasl: SaslSettings::from_env(get)?,
             ssh: SshTunnel::from_env(get)?,
             ..Self::default()
         })
     }
 
-    /// Fills what these settings leave open from `env`, group by group, so that a value never meets one from another
-    /// source that was meant for another cluster:
-    /// with `cluster` here, nothing else is taken; with explicit servers, TLS or SASL here, `cluster` is not taken; a TLS
-    /// group comes from one place only, and so does SASL, but for what a login of the same user and kind lacks. SSH is taken from
-    /// `env` in every case, because it does not name a cluster.
+    /// Completes these settings from `env`, without mixing values that were meant for different clusters:
+    ///
+    /// - If `cluster` is set here, servers, TLS and SASL are not taken.
+    /// - If servers, TLS or SASL are set here, `cluster` is not taken.
+    /// - All TLS settings come from one side. So does SASL, except for what a login of the same user and kind lacks.
+    /// - SSH is always taken, because it does not name a cluster.
     pub fn or(mut self, mut env: Settings) -> Result<Self> {
         let ssh = SshTunnel::merge(self.ssh.take(), env.ssh.take())?;
         Ok(Self { ssh, ..self.or_cluster(env)? })
@@ -140,11 +148,13 @@ impl Settings {
         if self.cluster.is_some() {
             return Ok(self);
         }
+
         if self.bootstrap_servers.is_none() && self.tls.is_none() && self.sasl.is_none() {
             env.check("the LOCKGATE_ environment variables")?;
             let Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, .. } = self;
             return Ok(Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, ..env });
         }
+
         self.bootstrap_servers = self.bootstrap_servers.or(env.bootstrap_servers);
         if self.bootstrap_servers.is_none() && env.cluster.is_some() {
             return Err(Error::Settings(
@@ -153,6 +163,7 @@ impl Settings {
                     .to_owned(),
             ));
         }
+
         self.tls = self.tls.or(env.tls);
         self.sasl = match (self.sasl, env.sasl) {
             (Some(own), Some(env)) => Some(own.or(env)),
@@ -176,6 +187,7 @@ impl Settings {
         if self.cluster.is_none() {
             return Ok(());
         }
+
         let beside = if self.sasl.is_some() {
             "sasl"
         } else if self.tls.as_ref().is_some_and(|tls| !tls.has_only_server_name()) {

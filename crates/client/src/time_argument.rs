@@ -30,25 +30,38 @@ impl FromStr for TimeArgument {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let age = |&(unit, ms): &(char, i64)| Some(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * ms);
-        if let Some(age_ms) = UNITS.iter().find_map(age) {
-            return Ok(Self::Ago(age_ms));
+        for (unit, unit_ms) in UNITS {
+            if let Some(number) = text.strip_suffix(unit)
+                && let Ok(count) = number.parse::<u32>()
+            {
+                return Ok(Self::Ago(i64::from(count) * unit_ms));
+            }
         }
-        parse_date(text).map(|(time_ms, _)| Self::At(time_ms)).ok_or(
+
+        parse_date(text).map(|date| Self::At(date.time_ms)).ok_or(
             "expected an age such as 90s, 15m, 1h or 7d, a day such as 2026-01-31, or a time such as 2026-01-31T14:00:00Z",
         )
     }
 }
 
-/// RFC 3339, also with a space before the time, and without the time, its seconds or its zone. Returns milliseconds since 1970, and
-/// whether a time of day had no zone.
-fn parse_date(text: &str) -> Option<(i64, bool)> {
+struct ParsedDate {
+    /// Milliseconds since 1970.
+    time_ms: i64,
+    /// Whether a time of day was given without a zone.
+    lacks_zone: bool,
+}
+
+/// Parses RFC 3339, also with a space before the time, and without the time, its seconds or its zone.
+fn parse_date(text: &str) -> Option<ParsedDate> {
     let (day, time) = text.split_once([' ', 'T', 't']).unwrap_or((text, "00:00Z"));
     let (clock, zone) = time.split_at(time.find(['Z', 'z', '+', '-']).unwrap_or(time.len()));
+
     let seconds = if clock.len() == "14:00".len() { ":00" } else { "" };
     let utc = if zone.is_empty() { "Z" } else { "" };
     let time = OffsetDateTime::parse(&format!("{day}T{clock}{seconds}{zone}{utc}"), &Rfc3339).ok()?;
-    Some((time.unix_timestamp() * 1_000 + i64::from(time.millisecond()), zone.is_empty()))
+
+    let time_ms = time.unix_timestamp() * 1_000 + i64::from(time.millisecond());
+    Some(ParsedDate { time_ms, lacks_zone: zone.is_empty() })
 }
 
 /// A time to look for in a partition: a [`TimeArgument`], or a plain number of milliseconds since 1970, as records have it.
@@ -63,11 +76,11 @@ pub enum RecordTime {
 impl RecordTime {
     /// The time in milliseconds since 1970. It is never negative, because ListOffsets gives negative times other meanings.
     pub fn time_ms(self, now_ms: i64) -> i64 {
-        match self {
+        let time_ms = match self {
             Self::Millis(time_ms) | Self::WithoutZone(time_ms) => time_ms,
             Self::Written(time) => time.time_ms(now_ms),
-        }
-        .max(0)
+        };
+        time_ms.max(0)
     }
 
     /// A warning for a number that looks like seconds, and for a time without a zone.
@@ -88,12 +101,21 @@ impl FromStr for RecordTime {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let millis = text.parse().ok().filter(|millis| *millis >= 0).map(Self::Millis);
-        let without_zone = || parse_date(text).and_then(|(ms, lacks_zone)| lacks_zone.then_some(Self::WithoutZone(ms)));
-        millis.or_else(without_zone).or_else(|| text.parse().ok().map(Self::Written)).ok_or(
+        if let Ok(millis) = text.parse::<i64>()
+            && millis >= 0
+        {
+            return Ok(Self::Millis(millis));
+        }
+        if let Some(date) = parse_date(text)
+            && date.lacks_zone
+        {
+            return Ok(Self::WithoutZone(date.time_ms));
+        }
+
+        text.parse().map(Self::Written).map_err(|_| {
             "expected an age such as 90s, 15m, 1h or 7d, a day such as 2026-01-31, a time such as \
-             2026-01-31T14:00:00Z, or milliseconds since 1970",
-        )
+             2026-01-31T14:00:00Z, or milliseconds since 1970"
+        })
     }
 }
 

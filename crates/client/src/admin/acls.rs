@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use lockgate_common::extensions::SUBJECT_ACLS_TAG;
 use serde::Serialize;
@@ -99,7 +100,7 @@ pub struct Acl {
     pub permission: AclPermission,
 }
 
-/// An ACL of a kind that this client does not know, as of an operation that a newer Kafka has.
+/// An ACL of a kind that this client does not know, for example with an operation that only a newer Kafka has.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UnknownAcl {
     principal: String,
@@ -204,6 +205,7 @@ impl Admin {
     pub async fn list_acls_of_all_kinds(&self, filter: &AclFilter) -> Result<(Vec<Acl>, Vec<UnknownAcl>)> {
         let response = self.call(DESCRIBE, &filter.to_request()).await?;
         check_code(response.error_code, response.error_message)?;
+
         let mut acls = Vec::new();
         let mut unknown = Vec::new();
         for resource in response.resources {
@@ -215,6 +217,7 @@ impl Admin {
                 }
             }
         }
+
         acls.sort();
         unknown.sort();
         Ok((acls, unknown))
@@ -227,27 +230,28 @@ impl Admin {
         Ok(response.results.into_iter().map(|result| check_code(result.error_code, result.error_message)).collect())
     }
 
-    /// Deletes what each filter matches; for each filter, in their order, the ACLs that are gone.
+    /// Deletes what each filter matches. Returns the deleted ACLs for each filter, in the filters' order.
     pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Result<Vec<Acl>>>> {
         let filters = filters.iter().map(AclFilter::to_deletion).collect();
         let response = self.call(DELETE, &DeleteAclsRequest::default().with_filters(filters)).await?;
-        Ok(response
-            .filter_results
-            .into_iter()
-            .map(|filter| {
-                check_code(filter.error_code, filter.error_message)?;
-                let mut deleted = Vec::new();
-                for acl in filter.matching_acls {
-                    check_code(acl.error_code, acl.error_message)?;
-                    let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
-                    let acl = decode_acl(codes, &acl.resource_name, &acl.principal, &acl.host);
-                    deleted.extend(acl.inspect_err(log_unknown));
-                }
-                deleted.sort();
-                Ok(deleted)
-            })
-            .collect())
+        Ok(response.filter_results.into_iter().map(decode_deleted).collect())
     }
+}
+
+fn decode_deleted(filter: DeleteAclsFilterResult) -> Result<Vec<Acl>> {
+    check_code(filter.error_code, filter.error_message)?;
+
+    let mut deleted = Vec::new();
+    for acl in filter.matching_acls {
+        check_code(acl.error_code, acl.error_message)?;
+        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
+        match decode_acl(codes, &acl.resource_name, &acl.principal, &acl.host) {
+            Ok(acl) => deleted.push(acl),
+            Err(unknown) => log_unknown(&unknown),
+        }
+    }
+    deleted.sort();
+    Ok(deleted)
 }
 
 /// `codes` are those of resource type, pattern type, operation and permission.
@@ -256,13 +260,16 @@ fn decode_acl(codes: [i8; 4], resource_name: &str, principal: &str, host: &str) 
     let resource_name = resource_name.to_owned();
     let principal = principal.to_owned();
     let host = host.to_owned();
-    let kinds = AclResourceType::from_code(resource_type)
-        .zip(AclPatternType::from_code(pattern_type))
-        .zip(AclOperation::from_code(operation).zip(AclPermission::from_code(permission)));
-    let Some(((resource_type, pattern_type), (operation, permission))) = kinds else {
-        return Err(UnknownAcl { principal, host, resource_name, codes });
-    };
-    Ok(Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission })
+
+    if let Some(resource_type) = AclResourceType::from_code(resource_type)
+        && let Some(pattern_type) = AclPatternType::from_code(pattern_type)
+        && let Some(operation) = AclOperation::from_code(operation)
+        && let Some(permission) = AclPermission::from_code(permission)
+    {
+        Ok(Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission })
+    } else {
+        Err(UnknownAcl { principal, host, resource_name, codes })
+    }
 }
 
 fn log_unknown(acl: &UnknownAcl) {

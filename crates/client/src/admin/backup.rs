@@ -9,8 +9,10 @@ const LIST: Api = Api::read("for restore points", 0, 1);
 const CHANGE: Api = Api::write("for restore points", 0, 1);
 
 impl Admin {
-    /// A list needs Describe on the cluster, a creation Alter, and a deletion a super user.
+    /// Lists, creates or deletes restore points. Listing needs Describe on the cluster, creating needs Alter, and
+    /// deleting needs a super user.
     pub async fn restore_points(&self, request: &BackupRequest) -> Result<Vec<RestorePointStatus>> {
-        self.command(if *request == BackupRequest::List { LIST } else { CHANGE }, request).await
+        let api = if *request == BackupRequest::List { LIST } else { CHANGE };
+        self.command(api, request).await
     }
 }

@@ -20,7 +20,7 @@ use crate::settings::Settings;
 /// A request of the protocol as this client sends it.
 #[derive(Clone, Copy)]
 pub(super) struct Api {
-    /// What errors call it.
+    /// The name of the request in error messages.
     pub(super) name: &'static str,
     /// Versions that this client speaks.
     pub(super) versions: VersionRange,
@@ -111,6 +111,7 @@ impl Admin {
                 Err(error @ Error::Authentication { .. }) => error,
                 connected => return connected,
             };
+
             let mut current = Profile::from_settings(settings.clone()).await?;
             current.ssh = profile.ssh.clone();
             if current.has_credentials_of(&profile) {
@@ -159,6 +160,7 @@ impl Admin {
                     Ok(body) => return Ok(RawResponse { connection, version, body }),
                     Err(error) => error,
                 };
+
                 // A request that was never sent is safe to repeat. After a broken connection, a change may have been made.
                 let may_repeat = match error {
                     ConnectionError::NotSent => true,
@@ -170,6 +172,7 @@ impl Admin {
                     self.forget(&connection).await;
                     continue;
                 }
+
                 return Err(match self.error_context(&connection, api).connection_error(error) {
                     Error::Connection { what, server, reason } if self.profile().login(0).is_none() => {
                         let reason = format!("{reason}; the port may expect SASL, and no user is set");
@@ -233,9 +236,12 @@ impl Admin {
 
     async fn connection_to(&self, server: &str) -> Result<Arc<BrokerConnection>> {
         let mut connections = self.shared.connections.lock().await;
-        if let Some(connection) = connections.brokers.get(server).filter(|connection| connection.is_usable()) {
+        if let Some(connection) = connections.brokers.get(server)
+            && connection.is_usable()
+        {
             return Ok(connection.clone());
         }
+
         let servers = [server.to_owned()];
         let connection = connect_any_server(&self.shared.profile, &servers, connections.credential).await?;
         let connection = Arc::new(connection);
@@ -257,9 +263,12 @@ impl Admin {
     /// The connection to a bootstrap server.
     pub(super) async fn connection(&self) -> Result<Arc<BrokerConnection>> {
         let mut connections = self.shared.connections.lock().await;
-        if let Some(connection) = connections.bootstrap.as_ref().filter(|connection| connection.is_usable()) {
+        if let Some(connection) = &connections.bootstrap
+            && connection.is_usable()
+        {
             return Ok(connection.clone());
         }
+
         let (connection, credential) = connect_any_credential(&self.shared.profile, connections.credential).await?;
         let connection = Arc::new(connection);
         connections.bootstrap = Some(connection.clone());
@@ -301,6 +310,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             Err(error) => error,
         };
         tracing::debug!(server, ?error, "connection failed");
+
         let context = ErrorContext {
             server,
             operation: "the connection",
@@ -339,6 +349,7 @@ fn short_reason(reason: &str) -> String {
             return cause.to_owned();
         }
     }
+
     if lower.contains("lookup") || lower.contains("name or service not known") || lower.contains("resolve") {
         return "host name not found".to_owned();
     }

@@ -39,6 +39,7 @@ impl Admin {
     pub async fn describe_cluster(&self) -> Result<Cluster> {
         let response = self.call(DESCRIBE, &DescribeClusterRequest::default()).await?;
         check_code(response.error_code, response.error_message)?;
+
         let brokers = response.brokers.into_iter().map(|broker| Broker {
             id: broker.broker_id.0,
             host: broker.host.to_string(),
@@ -47,6 +48,7 @@ impl Admin {
         });
         let mut brokers: Vec<Broker> = brokers.collect();
         brokers.sort_by_key(|broker| broker.id);
+
         let cluster_id = response.cluster_id.to_string();
         Ok(Cluster { cluster_id, controller_id: response.controller_id.0, brokers })
     }
@@ -54,16 +56,16 @@ impl Admin {
     /// All brokers, for [`Self::call_one_of_all`]. A single broker is `None`, because it is reached at its bootstrap address.
     pub(super) async fn all_brokers(&self) -> Result<Vec<Option<BrokerAddress>>> {
         let metadata = self.call(METADATA, &metadata_request(Some(&[]))).await?;
-        Ok(match metadata.brokers.as_slice() {
-            [] | [_] => vec![None],
-            several => {
-                let address =
-                    several.iter().map(|broker| BrokerAddress::new(broker.node_id.0, &broker.host, broker.port));
-                address.map(Some).collect()
-            }
-        })
+        if metadata.brokers.len() <= 1 {
+            return Ok(vec![None]);
+        }
+
+        let addresses =
+            metadata.brokers.iter().map(|broker| Some(BrokerAddress::new(broker.node_id.0, &broker.host, broker.port)));
+        Ok(addresses.collect())
     }
 
+    /// Sends a request to one of [`Self::all_brokers`].
     pub(super) async fn call_one_of_all<R: Request + Sync>(
         &self,
         broker: Option<&BrokerAddress>,
@@ -85,6 +87,7 @@ impl Admin {
     ) -> Result<Vec<R::Response>> {
         let brokers = self.all_brokers().await?;
         let deadline = Instant::now() + self.profile().request_timeout;
+
         let mut responses = Vec::with_capacity(brokers.len());
         for broker in brokers {
             let response = loop {
@@ -103,7 +106,7 @@ impl Admin {
     }
 
     /// The level of each feature that the cluster has switched on, by name, as it was when the connection was opened. Brokers before
-    /// Kafka 2.4 tell of none.
+    /// Kafka 2.4 report none.
     pub async fn features(&self) -> Result<BTreeMap<String, i16>> {
         Ok(self.connection().await?.features().clone())
     }

@@ -88,21 +88,23 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    /// Whether a text means the value that the config has: brokers parse what they are given, and tell `TRUE` as `true` and
+    /// Whether a text means the value that the config has: brokers parse what they are given, and report `TRUE` as `true` and
     /// `0.50` as `0.5`.
     pub fn has_value(&self, text: &str) -> bool {
         let Some(value) = &self.value else { return false };
         let text = text.trim();
         let value = value.trim();
+        if text == value {
+            return true;
+        }
+
         let whole = |text: &str| text.parse::<i64>().ok();
         // Java allows a suffix for the precision, as in `0.5d`.
         let fraction = |text: &str| text.trim_end_matches(['d', 'D', 'f', 'F']).parse::<f64>().ok();
         let items = |text: &str| {
             text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect::<Vec<_>>()
         };
-        if text == value {
-            return true;
-        }
+
         match self.type_code {
             BOOLEAN => text.eq_ignore_ascii_case(value),
             INT | SHORT | LONG => whole(text).is_some_and(|number| Some(number) == whole(value)),
@@ -112,15 +114,19 @@ impl ConfigEntry {
         }
     }
 
-    /// Lockgate describes `min.insync.replicas` as 1, and the value that was set as the synonym `configured.` and that name.
+    /// The value that was set, where Lockgate describes another one. It describes `min.insync.replicas` as 1, and
+    /// reports the value that was set as the synonym `configured.min.insync.replicas`.
     pub fn configured_value(&self) -> Option<String> {
-        let is_configured = |synonym: &&ConfigSynonym| synonym.name.strip_prefix("configured.") == Some(&self.name);
-        self.synonyms.iter().find(is_configured)?.value.clone()
+        let synonym =
+            self.synonyms.iter().find(|synonym| synonym.name.strip_prefix("configured.") == Some(&self.name))?;
+        synonym.value.clone()
     }
 
     /// Replaces the described value by the one that was set, if Lockgate reports both.
     fn unmask(&mut self) {
-        self.value = self.configured_value().or(self.value.take());
+        if let Some(configured) = self.configured_value() {
+            self.value = Some(configured);
+        }
     }
 
     /// Whether the config is set neither on this resource nor for the brokers.
@@ -209,6 +215,7 @@ impl Admin {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
         let response = self.call(LIST_RESOURCES, &request).await?;
         check_code(response.error_code, None)?;
+
         let names: BTreeSet<_> =
             response.config_resources.iter().map(|group| group.resource_name.to_string()).collect();
         Ok(names.into_iter().collect())
@@ -254,6 +261,7 @@ impl Admin {
             .with_resources(resources.collect())
             .with_include_synonyms(include_synonyms);
         let response = self.call(DESCRIBE, &request).await?;
+
         let mut described = Vec::new();
         for result in response.results {
             let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
@@ -283,6 +291,7 @@ impl Admin {
             .with_resources(resources.collect())
             .with_validate_only(validate_only);
         let response = self.call(ALTER, &request).await?;
+
         let mut altered = Vec::new();
         for result in response.responses {
             let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
@@ -322,6 +331,7 @@ fn decode_entries(described: &[DescribeConfigsResourceResult]) -> Vec<ConfigEntr
         documentation: entry.documentation.as_deref().map(str::to_owned),
         type_code: entry.config_type,
     });
+
     let mut entries: Vec<ConfigEntry> = entries.collect();
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     entries

@@ -15,10 +15,14 @@ impl Admin {
 
     /// Warnings about dead letters that would wait after this alteration, which may be planned or made.
     pub async fn alteration_warnings(&self, alteration: &Alteration) -> Vec<String> {
-        let matters = |name: &str| name.starts_with("errors.deadletterqueue.") || name.ends_with("cleanup.policy");
-        if !alteration.changes.iter().any(|(name, _)| matters(name)) {
+        let affects_dead_letters = alteration
+            .changes
+            .iter()
+            .any(|(name, _)| name.starts_with("errors.deadletterqueue.") || name.ends_with("cleanup.policy"));
+        if !affects_dead_letters {
             return Vec::new();
         }
+
         let values = alteration.changes.iter().map(|(name, change)| match change {
             ConfigChange::Set(value) => (name.clone(), Some(value.trim().to_owned())),
             ConfigChange::Delete => (name.clone(), None),

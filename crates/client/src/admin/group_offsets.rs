@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use kafka_protocol::messages::OffsetDeleteRequest;
 use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
-use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use serde::Serialize;
 
 use super::client::{Admin, Api};
@@ -97,11 +97,13 @@ impl Admin {
         }
         let topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic)).with_partitions(partitions);
         let request = OffsetDeleteRequest::default().with_group_id(group_id(group)).with_topics(vec![topic]);
-        let code = |response: &OffsetDeleteResponse| Some(response.error_code);
-        let response = self.call_for_group(group, DELETE, &request, code).await?;
+
+        let response = self.call_for_group(group, DELETE, &request, |response| Some(response.error_code)).await?;
         check_code(response.error_code, None)?;
-        let mut deleted = response.topics.iter().flat_map(|topic| &topic.partitions);
-        deleted.try_for_each(|partition| check_code(partition.error_code, None))
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            check_code(partition.error_code, None)?;
+        }
+        Ok(())
     }
 
     /// Finds the offsets that a target means, and changes nothing. They are kept within the log, as in Kafka's tools: a consumer
@@ -120,12 +122,17 @@ impl Admin {
                 (self.list_offsets(partitions, OffsetSpec::Earliest).await?, OffsetSpec::Latest)
             }
         };
-        let listed = self.list_offsets(partitions, spec).await?.into_iter();
-        let plan = |partition: &TopicPartition, listed: Result<i64>| {
-            let first = firsts.get(partition).cloned().unwrap_or(Ok(0))?;
-            plan_move(partition, current.get(partition).copied(), target, first, listed?)
-        };
-        Ok(listed.map(|(partition, listed)| (partition.clone(), plan(&partition, listed))).collect())
+
+        let mut moves = BTreeMap::new();
+        for (partition, listed) in self.list_offsets(partitions, spec).await? {
+            let first = firsts.get(&partition).cloned().unwrap_or(Ok(0));
+            let planned = match (first, listed) {
+                (Ok(first), Ok(end)) => plan_move(&partition, current.get(&partition).copied(), target, first, end),
+                (Err(error), _) | (_, Err(error)) => Err(error),
+            };
+            moves.insert(partition, planned);
+        }
+        Ok(moves)
     }
 }
 
@@ -147,9 +154,10 @@ fn plan_move(
             return Err(Error::Settings(reason.to_owned()));
         }
     };
+
     let first = first.min(end);
     let after = wanted.clamp(first, end);
-    let out_of_range = (after != wanted).then_some(OutOfRange { wanted, first, end });
+    let out_of_range = if after == wanted { None } else { Some(OutOfRange { wanted, first, end }) };
     Ok(OffsetMove { partition: partition.clone(), before, after, out_of_range })
 }
 

@@ -113,13 +113,18 @@ impl Admin {
         let mut errors = Vec::new();
         for broker in self.all_brokers().await? {
             let response = self.call_one_of_all(broker.as_ref(), LIST, &ListGroupsRequest::default()).await;
-            let checked = response.and_then(|response| {
-                // A broker that loads some of its groups lists the others.
-                let code = response.error_code;
-                responses.push(response);
-                check_code(code, None)
-            });
-            errors.extend(checked.err().map(|error| (broker.map(|broker| broker.id), error)));
+            let checked = match response {
+                Ok(response) => {
+                    // A broker that is still loading some of its groups reports an error, but lists the others.
+                    let code = response.error_code;
+                    responses.push(response);
+                    check_code(code, None)
+                }
+                Err(error) => Err(error),
+            };
+            if let Err(error) = checked {
+                errors.push((broker.map(|broker| broker.id), error));
+            }
         }
         Ok((listings(responses), errors))
     }
@@ -130,6 +135,7 @@ impl Admin {
             DescribeGroupsRequest::default().with_groups(names.iter().map(|name| group_id(name)).collect())
         };
         let response = self.call(DESCRIBE, &request(names)).await?;
+
         let mut groups = BTreeMap::new();
         for mut group in response.groups {
             let name = group.group_id.to_string();
@@ -146,6 +152,8 @@ impl Admin {
             }
             groups.insert(name, decode_group(group));
         }
+
+        // DescribeGroups finds only classic groups. Each other protocol has a request of its own.
         for (name, described) in &mut groups {
             if described.as_ref().is_err_and(Error::is_not_found)
                 && let Some(group) = self.describe_consumer_group(name).await
@@ -188,6 +196,7 @@ impl Admin {
             DeleteGroupsRequest::default().with_groups_names(names.iter().map(|name| group_id(name)).collect())
         };
         let response = self.call(DELETE, &request(names)).await?;
+
         let mut groups = BTreeMap::new();
         for result in response.results {
             let name = result.group_id.to_string();
@@ -203,8 +212,8 @@ impl Admin {
         Ok(groups)
     }
 
-    /// Sends a request about one group to a bootstrap server, and where only the group's coordinator answers it, to that. `code`
-    /// finds the error that says so.
+    /// Sends a request about one group to a bootstrap server. If that is not the group's coordinator, the request goes to
+    /// the coordinator. `code` returns the error code in a response.
     pub(super) async fn call_for_group<R: Request + Sync>(
         &self,
         group: &str,
@@ -233,6 +242,7 @@ impl Admin {
             use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
             matches!(error_code(code), CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
         };
+
         let deadline = Instant::now() + self.profile().request_timeout;
         loop {
             let found = self.call(FIND_COORDINATOR, &key.to_request()).await?;
@@ -261,6 +271,7 @@ fn listings(responses: Vec<ListGroupsResponse>) -> Vec<GroupListing> {
             group_type: non_empty(&group.group_type),
         })
         .collect();
+
     groups.sort_by(|a, b| a.group.cmp(&b.group));
     // Two brokers may list a group that moves meanwhile.
     groups.dedup_by(|a, b| a.group == b.group);
@@ -273,6 +284,7 @@ fn decode_group(group: describe_groups_response::DescribedGroup) -> Result<Group
         return Err(BrokerError { code: ErrorCode::GroupIdNotFound, message: None }.into());
     }
     check_code(group.error_code, group.error_message)?;
+
     let members = group.members.iter().map(|member| GroupMember {
         member_id: member.member_id.to_string(),
         instance_id: member.group_instance_id.as_deref().map(str::to_owned),
@@ -290,21 +302,23 @@ fn decode_group(group: describe_groups_response::DescribedGroup) -> Result<Group
     })
 }
 
-/// What a consumer's assignment says. Others, such as Connect's, have a form of their own and count as empty.
+/// Decodes a consumer's assignment. Others, such as Connect's, have a form of their own and count as empty.
 fn decode_assignment(mut assignment: Bytes) -> Vec<TopicPartitions> {
     let version = assignment.try_get_i16().unwrap_or(-1);
     if version < 0 {
         return Vec::new();
     }
+
     // Later versions only add to the end.
     let version = version.min(ConsumerProtocolAssignment::VERSIONS.max);
-    let decoded: Result<ConsumerProtocolAssignment, _> = decode(version, assignment);
-    let topics = decoded.map(|assignment| assignment.assigned_partitions).unwrap_or_default().into_iter();
+    let Ok(decoded) = decode::<ConsumerProtocolAssignment>(version, assignment) else { return Vec::new() };
+    let topics = decoded.assigned_partitions.into_iter();
     topics.map(|topic| TopicPartitions { topic: topic.topic.to_string(), partitions: topic.partitions }).collect()
 }
 
 fn decode_consumer_group(group: consumer_group_describe_response::DescribedGroup) -> Result<Group> {
     check_code(group.error_code, group.error_message)?;
+
     let members = group.members.into_iter().map(|member| GroupMember {
         member_id: member.member_id.to_string(),
         instance_id: member.instance_id.as_deref().map(str::to_owned),

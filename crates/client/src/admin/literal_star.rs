@@ -1,4 +1,4 @@
-//! Finds a `*` in an ACL that looks like a wildcard and is none. Brokers accept such an ACL, and it matches nothing that was meant.
+//! Finds a `*` in an ACL that looks like a wildcard but is not one. Brokers accept such an ACL, and match the `*` literally.
 
 use std::fmt;
 
@@ -29,17 +29,19 @@ impl<'a> LiteralStar<'a> {
 
     pub fn in_principal(principal: &'a str) -> Option<Self> {
         let (_, name) = principal.split_once(':')?;
-        (name.contains('*') && name != "*").then_some(Self::Principal(principal))
+        if name.contains('*') && name != "*" { Some(Self::Principal(principal)) } else { None }
     }
 
     pub fn in_host(host: &'a str) -> Option<Self> {
-        (host.contains('*') && host != "*").then_some(Self::Host(host))
+        if host.contains('*') && host != "*" { Some(Self::Host(host)) } else { None }
     }
 
     pub fn in_name(name: &'a str, pattern_type: AclPatternType) -> Option<Self> {
-        if !name.contains('*') || (name, pattern_type) == ("*", AclPatternType::Literal) {
+        let is_wildcard = name == "*" && pattern_type == AclPatternType::Literal;
+        if !name.contains('*') || is_wildcard {
             return None;
         }
+
         let meant = match name.trim_end_matches('*') {
             "" => Some(("*", AclPatternType::Literal)),
             prefix if prefix.contains('*') => None,
@@ -53,6 +55,7 @@ impl fmt::Display for LiteralStar<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self::Principal(text) | Self::Host(text) | Self::Name { name: text, .. }) = self;
         write!(f, "The * in {text:?} is not a wildcard")?;
+
         match self {
             Self::Principal(_) => f.write_str("; a principal is one user, or User:* for all."),
             Self::Host(_) => f.write_str("; a host is one IP address, or * for all."),

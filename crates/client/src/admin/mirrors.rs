@@ -57,19 +57,25 @@ impl Admin {
 impl crate::Profile {
     /// Addresses, certificates and the credential of this attempt, as the source of a mirror.
     pub fn as_mirror_source(&self, attempt: usize) -> (MirrorSource, MirrorSecrets) {
-        let client = self.tls().and_then(|tls| tls.client.clone());
+        let (client_certificate, client_key) = self.tls().and_then(|tls| tls.client.clone()).unzip();
+        let tls = if self.tls().is_some() {
+            Some(MirrorTls { ca_certificate: self.ca_pem().map(str::to_owned), client_certificate })
+        } else {
+            None
+        };
         let credential = self.credential(attempt);
-        let (client_certificate, client_key) = client.unzip();
+
         let source = MirrorSource {
             credential: None,
             bootstrap_servers: self.servers().to_vec(),
-            tls: self.tls().map(|_| MirrorTls { ca_certificate: self.ca_pem().map(str::to_owned), client_certificate }),
+            tls,
             sasl: credential.map(|credential| MirrorSasl {
                 mechanism: credential.mechanism.name().to_owned(),
                 username: credential.username.clone(),
                 ..MirrorSasl::default()
             }),
         };
+
         (source, MirrorSecrets { password: credential.map(|credential| credential.password.clone()), client_key })
     }
 }
@@ -77,11 +83,17 @@ impl crate::Profile {
 /// A mirror's lag: the sum of its topics' records, if all are known, and the most seconds. Writable topics have none.
 pub fn mirror_lag(mirror: &MirrorStatus) -> (Option<i64>, Option<u64>) {
     let copies = mirror.topics.iter().filter(|topic| !topic.state.is_final() && topic.state != MirrorState::Skipped);
-    let records = copies.clone().map(|topic| topic.lag_records).reduce(|sum, lag| Some(sum?.saturating_add(lag?)));
-    (records.flatten(), copies.filter_map(|topic| topic.lag_seconds).max())
+    let seconds = copies.clone().filter_map(|topic| topic.lag_seconds).max();
+
+    let known_lags: Option<Vec<i64>> = copies.map(|topic| topic.lag_records).collect();
+    let records = known_lags.and_then(|lags| lags.into_iter().reduce(i64::saturating_add));
+    (records, seconds)
 }
 
 /// The addresses of a source, or the name of its credential.
 pub fn mirror_source_name(source: &MirrorSource) -> String {
-    source.credential.as_ref().map_or_else(|| source.bootstrap_servers.join(","), |name| format!("credential {name}"))
+    match &source.credential {
+        Some(name) => format!("credential {name}"),
+        None => source.bootstrap_servers.join(","),
+    }
 }

@@ -1,4 +1,4 @@
-//! Names as the codec has them.
+//! Converts names and optional values to and from the form that the codec has.
 
 use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -17,5 +17,10 @@ pub(super) fn group_id(name: &str) -> GroupId {
 
 /// `None` for an empty text, which is how a response says that it has none.
 pub(super) fn non_empty(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
+    if text.is_empty() { None } else { Some(text.to_owned()) }
+}
+
+/// `None` for a negative number, which is how a response says that it has none.
+pub(super) fn non_negative<T: Copy + Into<i64>>(number: T) -> Option<T> {
+    if number.into() < 0 { None } else { Some(number) }
 }

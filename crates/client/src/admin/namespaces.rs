@@ -7,11 +7,14 @@ use lockgate_common::extensions::{
 use super::client::{Admin, Api};
 use crate::error::Result;
 
+const LIST: Api = Api::read("for namespaces", 0, 1);
+const CHANGE: Api = Api::write("for namespaces", 0, 1);
+
 impl Admin {
     /// A change needs Alter on the cluster. Without Describe on it, a list has only the client's own namespaces.
     pub async fn namespaces(&self, request: &NamespaceRequest) -> Result<Vec<NamespaceStatus>> {
-        let api = if matches!(request, NamespaceRequest::List { .. }) { Api::read } else { Api::write };
-        self.command(api("for namespaces", 0, 1), request).await
+        let api = if matches!(request, NamespaceRequest::List { .. }) { LIST } else { CHANGE };
+        self.command(api, request).await
     }
 
     pub async fn usage(&self) -> Result<Usage> {

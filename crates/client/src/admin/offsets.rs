@@ -6,7 +6,6 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-    OffsetFetchResponse,
 };
 use kafka_protocol::protocol::Request;
 use serde::Serialize;
@@ -70,6 +69,13 @@ const FETCH: Api = Api::read("OffsetFetch", 6, 7);
 /// Version 9 is the last that names topics and not their ids.
 const COMMIT: Api = Api::write("OffsetCommit", 2, 9);
 
+// The protocol's values in a ListOffsets request.
+const LATEST_TIMESTAMP: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
+const CONSUMER_REPLICA_ID: i32 = -1;
+
 impl Admin {
     /// One offset of each partition.
     pub async fn list_offsets(
@@ -80,14 +86,17 @@ impl Admin {
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         let timestamp = match spec {
-            OffsetSpec::Latest | OffsetSpec::LastStable => -1,
-            OffsetSpec::Earliest => -2,
+            OffsetSpec::Latest | OffsetSpec::LastStable => LATEST_TIMESTAMP,
+            OffsetSpec::Earliest => EARLIEST_TIMESTAMP,
             OffsetSpec::AtTime(millis) => millis,
         };
-        let isolation_level = i8::from(spec == OffsetSpec::LastStable);
+        let isolation_level = if spec == OffsetSpec::LastStable { READ_COMMITTED } else { READ_UNCOMMITTED };
         let request = |partitions: &[TopicPartition]| self.list_request(partitions, timestamp, isolation_level);
         let mut offsets = self.call_leaders(LIST, partitions, request, offsets_of).await?;
+
+        // For a time after the last record the broker returns a negative offset, which the end replaces.
         if matches!(spec, OffsetSpec::AtTime(_)) {
             let after_the_end: Vec<TopicPartition> = offsets
                 .iter()
@@ -109,6 +118,7 @@ impl Admin {
         decode: impl Fn(R::Response) -> Result<BTreeMap<TopicPartition, Result<i64>>>,
     ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
         let mut results = decode(self.call(api, &request(partitions)).await?)?;
+
         let mut led_elsewhere = Vec::new();
         for partition in partitions {
             let not_leader = BrokerError { code: ErrorCode::NotLeaderOrFollower, message: None };
@@ -117,6 +127,7 @@ impl Admin {
                 led_elsewhere.push(partition.clone());
             }
         }
+
         for (leader, partitions) in self.leaders(&led_elsewhere).await? {
             match self.call_broker(&leader, api, &request(&partitions)).await.and_then(&decode) {
                 Ok(answered) => results.extend(answered),
@@ -134,7 +145,7 @@ impl Admin {
             ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
         });
         ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
+            .with_replica_id(CONSUMER_REPLICA_ID.into())
             .with_isolation_level(isolation_level)
             .with_topics(topics.collect())
             .with_timeout_ms(self.broker_timeout_ms())
@@ -149,15 +160,17 @@ impl Admin {
         if partitions.is_empty() {
             return Ok(leaders);
         }
+
         let mut names: Vec<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
         names.dedup();
         let topics = self.describe_topics(&names).await?;
         let brokers = self.describe_cluster().await?.brokers;
+
         for wanted in partitions {
-            let topic = topics.get(&wanted.topic).and_then(|topic| topic.as_ref().ok());
-            let partition = topic.and_then(|topic| topic.partitions.iter().find(|own| own.index == wanted.partition));
-            let leader = partition.and_then(|own| brokers.iter().find(|broker| broker.id == own.leader));
-            if let Some(broker) = leader {
+            if let Some(Ok(topic)) = topics.get(&wanted.topic)
+                && let Some(partition) = topic.partitions.iter().find(|partition| partition.index == wanted.partition)
+                && let Some(broker) = brokers.iter().find(|broker| broker.id == partition.leader)
+            {
                 let address = BrokerAddress::new(broker.id, &broker.host, broker.port);
                 leaders.entry(address).or_default().push(wanted.clone());
             }
@@ -167,10 +180,10 @@ impl Admin {
 
     /// Everything that the group has committed.
     pub async fn committed_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Result<CommittedOffset>>> {
-        let code = |response: &OffsetFetchResponse| Some(response.error_code);
         let request = OffsetFetchRequest::default().with_group_id(group_id(group)).with_topics(None);
-        let response = self.call_for_group(group, FETCH, &request, code).await?;
+        let response = self.call_for_group(group, FETCH, &request, |response| Some(response.error_code)).await?;
         check_code(response.error_code, None)?;
+
         let mut offsets = BTreeMap::new();
         for topic in response.topics {
             for committed in topic.partitions {
@@ -204,16 +217,19 @@ impl Admin {
             OffsetCommitRequestTopic::default().with_name(topic_name(name)).with_partitions(partitions)
         });
         let request = OffsetCommitRequest::default().with_group_id(group_id(group)).with_topics(topics.collect());
+
         let code = |response: &OffsetCommitResponse| {
             response.topics.first().and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code)
         };
         let response = self.call_for_group(group, COMMIT, &request, code).await?;
+
         let mut results = BTreeMap::new();
         for topic in response.topics {
             for committed in topic.partitions {
                 let partition = TopicPartition::new(&topic.name, committed.partition_index);
                 let has_members = committed.error_code == ErrorCode::UnknownMemberId.code();
-                let cause = has_members.then(|| "the group has members; stop its consumers first".into());
+                let cause =
+                    if has_members { Some("the group has members; stop its consumers first".into()) } else { None };
                 results.insert(partition, check_code(committed.error_code, cause));
             }
         }
@@ -226,18 +242,20 @@ impl Admin {
         for (partition, offset) in self.committed_offsets(group).await? {
             committed.insert(partition, offset?.offset);
         }
+
         let partitions: Vec<TopicPartition> = committed.keys().cloned().collect();
         // The starts are read before the ends, so that no start lies behind its end.
         let mut starts = self.list_offsets(&partitions, OffsetSpec::Earliest).await?;
         let mut ends = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
-        Ok(committed
-            .into_iter()
-            .map(|(partition, committed)| {
-                let start = starts.remove(&partition).and_then(Result::ok).unwrap_or(0);
-                let end = ends.remove(&partition).and_then(Result::ok);
-                Lag { lag: end.map(|end| (end - committed.max(start)).max(0)), partition, committed, end }
-            })
-            .collect())
+
+        let mut lags = Vec::new();
+        for (partition, committed) in committed {
+            let start = starts.remove(&partition).and_then(Result::ok).unwrap_or(0);
+            let end = ends.remove(&partition).and_then(Result::ok);
+            let lag = end.map(|end| (end - committed.max(start)).max(0));
+            lags.push(Lag { partition, committed, end, lag });
+        }
+        Ok(lags)
     }
 }
 

@@ -26,17 +26,23 @@ impl Admin {
         &self,
         before: &BTreeMap<TopicPartition, i64>,
     ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
-        let request = |partitions: &[TopicPartition]| {
-            let topics = by_topic(partitions, |key| {
-                DeleteRecordsPartition::default().with_partition_index(key.partition).with_offset(before[key])
-            });
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                DeleteRecordsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
-            });
-            DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(self.broker_timeout_ms())
-        };
         let partitions: Vec<TopicPartition> = before.keys().cloned().collect();
-        self.call_leaders(DELETE, &partitions, request, first_offsets).await
+        self.call_leaders(DELETE, &partitions, |partitions| self.delete_request(partitions, before), first_offsets)
+            .await
+    }
+
+    fn delete_request(
+        &self,
+        partitions: &[TopicPartition],
+        before: &BTreeMap<TopicPartition, i64>,
+    ) -> DeleteRecordsRequest {
+        let topics = by_topic(partitions, |key| {
+            DeleteRecordsPartition::default().with_partition_index(key.partition).with_offset(before[key])
+        });
+        let topics = topics.into_iter().map(|(name, partitions)| {
+            DeleteRecordsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
+        });
+        DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(self.broker_timeout_ms())
     }
 
     /// The bytes of each partition, without its replicas. Empty if the user lacks Describe on the cluster.
@@ -54,15 +60,16 @@ impl Admin {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
-        let request = |partitions: &[TopicPartition]| {
-            let topics = by_topic(partitions, |key| key.partition);
-            let topics = topics.into_iter().map(|(name, indexes)| {
-                DescribableLogDirTopic::default().with_topic(topic_name(name)).with_partitions(indexes)
-            });
-            DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
-        };
-        self.call_leaders(DESCRIBE_LOG_DIRS, partitions, request, sizes).await
+        self.call_leaders(DESCRIBE_LOG_DIRS, partitions, sizes_request, sizes).await
     }
+}
+
+fn sizes_request(partitions: &[TopicPartition]) -> DescribeLogDirsRequest {
+    let topics = by_topic(partitions, |key| key.partition);
+    let topics = topics
+        .into_iter()
+        .map(|(name, indexes)| DescribableLogDirTopic::default().with_topic(topic_name(name)).with_partitions(indexes));
+    DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
 }
 
 fn first_offsets(response: DeleteRecordsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
@@ -72,7 +79,8 @@ fn first_offsets(response: DeleteRecordsResponse) -> Result<BTreeMap<TopicPartit
             let partition = TopicPartition::new(&topic.name, deleted.partition_index);
             // The response has no field for a message.
             let is_protected = error_code(deleted.error_code) == ErrorCode::PolicyViolation;
-            let checked = check_code(deleted.error_code, is_protected.then(|| PROTECTED.into()));
+            let message = if is_protected { Some(PROTECTED.into()) } else { None };
+            let checked = check_code(deleted.error_code, message);
             offsets.insert(partition, checked.map(|()| deleted.low_watermark));
         }
     }
@@ -81,6 +89,7 @@ fn first_offsets(response: DeleteRecordsResponse) -> Result<BTreeMap<TopicPartit
 
 fn sizes(response: DescribeLogDirsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
     check_code(response.error_code, None)?;
+
     let mut sizes = BTreeMap::new();
     for topic in response.results.into_iter().flat_map(|folder| folder.topics) {
         // A future replica is an incomplete copy on its way to another disk.

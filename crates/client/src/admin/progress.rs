@@ -40,17 +40,20 @@ impl Admin {
             GroupKind::Share => self.share_group_lag(&group.group).await?,
             GroupKind::Consumer => {
                 for topic in group.members.iter().flat_map(|member| &member.assignment) {
-                    assigned
-                        .extend(topic.partitions.iter().map(|&partition| TopicPartition::new(&topic.topic, partition)));
+                    for &partition in &topic.partitions {
+                        assigned.insert(TopicPartition::new(&topic.topic, partition));
+                    }
                 }
                 self.group_lag(&group.group).await?
             }
         };
+
         let mut rows = Vec::new();
         for Lag { partition, committed, end, lag } in lags {
             assigned.remove(&partition);
             rows.push(PartitionProgress::new(partition, Some(committed), end, lag));
         }
+
         let uncommitted = Vec::from_iter(assigned);
         let mut starts = self.list_offsets(&uncommitted, OffsetSpec::Earliest).await?;
         for (partition, end) in self.list_offsets(&uncommitted, OffsetSpec::Latest).await? {
@@ -59,9 +62,13 @@ impl Admin {
                 continue;
             }
             let end = end.ok();
-            let lag = starts.remove(&partition).and_then(|start| Some(end? - start.ok()?));
+            let lag = match (starts.remove(&partition), end) {
+                (Some(Ok(start)), Some(end)) => Some(end - start),
+                _ => None,
+            };
             rows.push(PartitionProgress::new(partition, None, end, lag));
         }
+
         rows.sort_by(|a, b| a.partition.cmp(&b.partition));
         Ok(rows)
     }
@@ -79,11 +86,14 @@ impl Admin {
                 Err(Error::Unsupported { .. }) => break,
                 backlogs => backlogs?,
             };
+
             for (row, backlog) in rows.iter_mut().zip(backlogs) {
                 let Some(backlog) = backlog else { continue };
                 row.lag_seconds = backlog.seconds;
-                row.lost =
-                    row.committed.filter(|offset| *offset >= 0).map(|offset| (backlog.log_start - offset).max(0));
+                row.lost = match row.committed {
+                    Some(offset) if offset >= 0 => Some((backlog.log_start - offset).max(0)),
+                    _ => None,
+                };
             }
         }
         Ok(())

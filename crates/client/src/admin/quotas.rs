@@ -100,7 +100,7 @@ const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 
 impl Admin {
-    /// The quotas of entities that have at least the filter's parts, in order; of exactly the filter with `strict`.
+    /// The sorted quotas of the entities that have all parts of the filter. With `strict`, they must have no other parts.
     pub async fn list_quotas(&self, filter: &QuotaEntity, strict: bool) -> Result<Vec<Quota>> {
         let components = filter.parts().map(|(kind, name)| {
             ComponentData::default()
@@ -109,18 +109,17 @@ impl Admin {
                 .with_match(name.map(str_bytes))
         });
         let request = DescribeClientQuotasRequest::default().with_components(components.collect()).with_strict(strict);
+
         let response = self.call(DESCRIBE, &request).await?;
         check_code(response.error_code, response.error_message)?;
-        let mut quotas: Vec<Quota> = response
-            .entries
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(|entry| {
-                let parts = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
-                let values = entry.values.into_iter().map(|value| (value.key.to_string(), value.value)).collect();
-                Some(Quota { entity: QuotaEntity::from_parts(parts)?, values })
-            })
-            .collect();
+
+        let mut quotas = Vec::new();
+        for entry in response.entries.unwrap_or_default() {
+            let parts = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
+            let Some(entity) = QuotaEntity::from_parts(parts) else { continue };
+            let values = entry.values.into_iter().map(|value| (value.key.to_string(), value.value)).collect();
+            quotas.push(Quota { entity, values });
+        }
         quotas.sort_by(|a, b| a.entity.cmp(&b.entity));
         Ok(quotas)
     }
@@ -134,11 +133,14 @@ impl Admin {
         let entries = alterations.iter().map(QuotaAlteration::to_entry).collect();
         let request = AlterClientQuotasRequest::default().with_entries(entries).with_validate_only(validate_only);
         let response = self.call(ALTER, &request).await?;
-        let results = response.entries.into_iter().filter_map(|entry| {
+
+        let mut results = Vec::new();
+        for entry in response.entries {
             let parts = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
-            Some((QuotaEntity::from_parts(parts)?, check_code(entry.error_code, entry.error_message)))
-        });
-        Ok(results.collect())
+            let Some(entity) = QuotaEntity::from_parts(parts) else { continue };
+            results.push((entity, check_code(entry.error_code, entry.error_message)));
+        }
+        Ok(results)
     }
 }
 

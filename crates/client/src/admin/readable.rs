@@ -23,6 +23,7 @@ impl Admin {
         if partitions.is_empty() {
             return Ok(readable);
         }
+
         let topics = by_topic(partitions, |key| {
             FetchPartition::default().with_partition(key.partition).with_fetch_offset(BEYOND_THE_END)
         });
@@ -30,8 +31,10 @@ impl Admin {
             .into_iter()
             .map(|(name, partitions)| FetchTopic::default().with_topic(topic_name(name)).with_partitions(partitions));
         let request = FetchRequest::default().with_max_bytes(0).with_topics(topics.collect());
+
         let response = self.call(FETCH, &request).await?;
         check_code(response.error_code, None)?;
+
         for topic in response.responses {
             for fetched in topic.partitions {
                 let partition = TopicPartition::new(&topic.topic, fetched.partition_index);

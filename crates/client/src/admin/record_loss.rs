@@ -14,7 +14,8 @@ use crate::error::Result;
 /// The configs by which records are deleted, with Kafka's defaults. Those of the brokers have `log.` before the name.
 pub(crate) const CLEANUP_CONFIGS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "604800000"), ("retention.bytes", "-1")];
-/// The same for how long compaction spares replaced records and tombstones, with `log.cleaner.` at the brokers.
+/// The configs for how long compaction spares replaced records and tombstones, with Kafka's defaults. Those of the
+/// brokers have `log.cleaner.` before the name.
 const COMPACTION_CONFIGS: [(&str, &str); 2] = [("min.compaction.lag.ms", "0"), ("delete.retention.ms", "86400000")];
 const LISTED_TOPICS: usize = 20;
 
@@ -45,6 +46,7 @@ pub struct RecordLoss {
 /// The limits on the life of a topic's records, by the names of their configs. Those that delete nothing are left out.
 type Limits = BTreeMap<&'static str, i64>;
 
+/// The name that a config of the brokers has at a topic.
 fn topic_key(key: &str) -> &str {
     key.trim_start_matches("log.").trim_start_matches("cleaner.")
 }
@@ -66,6 +68,7 @@ fn limits_after(
         let default = defaults.iter().find(|(key, _)| topic_key(key) == name).map(|(_, change)| change);
         Some(value_after(entry, own, default).unwrap_or_else(|| builtin.to_owned()))
     };
+
     let [policy, retention @ ..] = CLEANUP_CONFIGS;
     let mut limits = Limits::new();
     for policy in value(policy).unwrap_or_default().split(',') {
@@ -74,10 +77,13 @@ fn limits_after(
             "compact" => COMPACTION_CONFIGS,
             _ => continue,
         };
-        for config in configs {
+        for (name, builtin) in configs {
             // A negative number means that there is no limit.
-            if let Some(limit @ 0..) = value(config).and_then(|text| text.trim().parse::<i64>().ok()) {
-                limits.insert(config.0, limit);
+            if let Some(text) = value((name, builtin))
+                && let Ok(limit) = text.trim().parse::<i64>()
+                && limit >= 0
+            {
+                limits.insert(name, limit);
             }
         }
     }
@@ -89,21 +95,29 @@ fn value_after(entry: &ConfigEntry, own: Option<&ConfigChange>, default: Option<
     if let Some(ConfigChange::Set(value)) = own {
         return Some(value.clone());
     }
+
+    // A change for all brokers does not affect a topic that has its own value.
     let change = if entry.source == ConfigSource::Topic { own } else { default };
     if change.is_none() {
         return entry.value.clone();
     }
-    let is_removed =
-        |source| source == ConfigSource::Topic || (source == ConfigSource::AllBrokers && default.is_some());
-    let synonym = entry.synonyms.iter().find(|synonym| !is_removed(synonym.source));
+
+    // The first synonym that the changes leave in place applies.
+    let synonym = entry.synonyms.iter().find(|synonym| match synonym.source {
+        ConfigSource::Topic => false,
+        ConfigSource::AllBrokers => default.is_none(),
+        _ => true,
+    });
     // The value of one broker takes precedence over that of all.
     if let Some(ConfigChange::Set(value)) = default
         && synonym.is_none_or(|synonym| synonym.source != ConfigSource::Broker)
     {
         return Some(value.clone());
     }
-    let value = synonym?.value.as_deref()?;
-    let unit_ms = match synonym?.name.as_str() {
+
+    let synonym = synonym?;
+    let value = synonym.value.as_deref()?;
+    let unit_ms = match synonym.name.as_str() {
         "log.retention.hours" => 3_600_000,
         "log.retention.minutes" => 60_000,
         _ => return Some(value.to_owned()),
@@ -128,9 +142,11 @@ impl RecordLoss {
         let written = |changes: &Changes| -> Changes {
             changes.iter().filter(|(_, change)| *change != ConfigChange::Delete).cloned().collect()
         };
+
         let before = limits_after(entries, &[], &[]);
         let without_resets = limits_after(entries, &written(&own), &written(&changes.defaults));
         let lower = lowered(&before, limits_after(entries, &own, &changes.defaults));
+
         Self {
             topic: topic.to_owned(),
             records: 0,
@@ -148,8 +164,13 @@ impl RecordLoss {
 
     /// The lowered ones of these configs, with their new values.
     fn lowered_text(&self, configs: &[(&str, &str)]) -> Option<String> {
-        let settings = configs.iter().filter_map(|(name, _)| Some(format!("{name}={}", self.lowered.get(name)?)));
-        settings.reduce(|first, second| format!("{first} and {second}"))
+        let mut settings = Vec::new();
+        for (name, _) in configs {
+            if let Some(limit) = self.lowered.get(name) {
+                settings.push(format!("{name}={limit}"));
+            }
+        }
+        if settings.is_empty() { None } else { Some(settings.join(" and ")) }
     }
 }
 
@@ -165,6 +186,7 @@ impl fmt::Display for RecordLoss {
                 format!("With {limits}, topic {topic} loses records sooner than before. It has {records}, and none is due yet.")
             });
         }
+
         if self.enables_compaction {
             sentences.push(format!(
                 "Of the {records} records of topic {topic}, compaction keeps only the last of each key."
@@ -193,6 +215,7 @@ pub fn loss_warnings(losses: &Result<Vec<RecordLoss>>) -> Vec<String> {
         Ok(losses) => losses,
         Err(error) => return vec![format!("The change may delete records, which could not be counted: {error}")],
     };
+
     let (listed, rest) = losses.split_at(losses.len().min(LISTED_TOPICS));
     let mut lines: Vec<String> = listed.iter().map(ToString::to_string).collect();
     if !rest.is_empty() {
@@ -209,12 +232,13 @@ impl Admin {
         self.combined_losses(alteration, CombinedChanges::default()).await
     }
 
-    /// The same for an alteration that is made together with other changes.
+    /// Like [`Self::record_losses`], for an alteration that is made together with other changes.
     pub async fn combined_losses(&self, alteration: &Alteration, mut all: CombinedChanges) -> Result<Vec<RecordLoss>> {
         let Alteration { resource, changes } = alteration;
         if !changes.iter().any(|(key, _)| is_cleanup_config(key)) {
             return Ok(Vec::new());
         }
+
         let topics: Vec<_> = match resource {
             ConfigResource::Group(_) => return Ok(Vec::new()),
             ConfigResource::Topic(name) => {
@@ -228,6 +252,7 @@ impl Admin {
                 self.list_topics().await?
             }
         };
+
         let is_of_topic = matches!(resource, ConfigResource::Topic(_));
         let mut losses = Vec::new();
         for topics in topics.chunks(DESCRIBE_BATCH_SIZE) {
@@ -241,6 +266,7 @@ impl Admin {
                     Some(Err(error)) => return Err(error),
                     None => Vec::new(),
                 };
+
                 let mut loss = RecordLoss::new(&topic.name, &entries, &all);
                 if loss.lowered.is_empty() {
                     continue;
@@ -252,6 +278,7 @@ impl Admin {
                 }
             }
         }
+
         losses.sort_by_key(|loss| -loss.expired);
         Ok(losses)
     }
@@ -262,6 +289,7 @@ impl Admin {
         if !compacts(&limits_after(&entries.ok()?, changes, &[])) {
             return None;
         }
+
         let topic = self.describe_topics(&[name]).await.ok()?.remove(name)?.ok()?;
         let mut count = RecordLoss::new(name, &[], &CombinedChanges::default());
         if self.count_records(&topic, &mut count).await.is_ok() && count.records == 0 {
@@ -275,10 +303,11 @@ impl Admin {
 
     /// Adds the records of a topic to `loss`, and those of them that are beyond its lowered limits.
     async fn count_records(&self, topic: &Topic, loss: &mut RecordLoss) -> Result<()> {
-        let partition = |partition| TopicPartition::new(&topic.name, partition);
-        let partitions: &Vec<_> = &topic.partitions.iter().map(|described| partition(described.index)).collect();
+        let partitions: &Vec<_> =
+            &topic.partitions.iter().map(|described| TopicPartition::new(&topic.name, described.index)).collect();
         let max_ms = loss.lowered.get("retention.ms").copied();
         let max_bytes = loss.lowered.get("retention.bytes").copied();
+
         let offsets = async |spec| self.list_offsets(partitions, spec).await?.into_values().collect::<Result<Vec<_>>>();
         let starts = offsets(OffsetSpec::Earliest).await?;
         // The time is rounded up to the end of the current second.
@@ -288,11 +317,13 @@ impl Admin {
             None => starts.clone(),
         };
         let ends = offsets(OffsetSpec::Latest).await?;
+
         let mut sizes: Vec<i64> = Vec::new();
         if max_bytes.is_some() {
             let by_partition = self.request_sizes(partitions).await?;
             sizes = by_partition.into_values().collect::<Result<Vec<_>>>()?;
         }
+
         for (index, ((start, kept), end)) in starts.into_iter().zip(kept).zip(ends).enumerate() {
             let records = end - start;
             let mut too_many = 0;

@@ -19,12 +19,14 @@ impl Admin {
     pub async fn undeletable_topics(&self, names: &[&str]) -> Result<Vec<String>> {
         let request = metadata_request(Some(names)).with_include_topic_authorized_operations(true);
         let mut topics = self.call(METADATA, &request).await?.topics;
+
         topics.retain(|topic| !allows(topic.topic_authorized_operations, AclOperation::Delete));
         Ok(topics.into_iter().filter_map(|topic| Some(topic.name?.to_string())).collect())
     }
 }
 
-/// `i32::MIN` means that the broker does not tell, so the request itself has to show it.
+/// Checks a bit set of authorized operations. `i32::MIN` means that the broker does not report them, so only the
+/// request itself can show a denial.
 fn allows(operations: i32, operation: AclOperation) -> bool {
     operations == i32::MIN || operations & (1 << operation.code()) != 0
 }

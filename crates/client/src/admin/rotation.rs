@@ -8,7 +8,7 @@ use super::client::{Admin, Api};
 use crate::ErrorCode;
 use crate::error::{Error, Result};
 
-/// A step that is done already is not done again.
+/// These requests are safe to repeat, because brokers skip a step that is done already.
 const ROTATE: Api = Api::read("replacing the cluster's secrets", 2, 2);
 const SIGN: Api = Api::read("having another PKI sign the cluster's authority", 2, 2);
 
@@ -32,7 +32,7 @@ impl Admin {
         self.decode_json(SIGN, &progress).await
     }
 
-    /// Brokers of releases without these commands do not know what is to be replaced, and change nothing.
+    /// Sends a request about signing by another PKI. Brokers of older releases refuse it as invalid, and change nothing.
     async fn sign_authority(&self, rotation: &Rotation) -> Result<bytes::Bytes> {
         match self.rotate(rotation).await {
             Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {

@@ -9,14 +9,14 @@ use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGro
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse,
 };
 use lockgate_messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
 use super::client::{Admin, Api};
 use super::groups::{Group, GroupMember, TopicPartitions};
-use super::names::{group_id, topic_name};
+use super::names::{group_id, non_negative, topic_name};
 use super::offsets::{Lag, OffsetSpec, TopicPartition, by_topic};
 use crate::error::{Result, check_code};
 
@@ -43,8 +43,11 @@ impl Admin {
         let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
         let code = |response: &ShareGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
         let response = self.call_for_group(name, DESCRIBE, &request, code).await.ok()?;
-        let described = response.groups.into_iter().next().map(decode_group);
-        described.filter(|described| described.as_ref().err().is_none_or(crate::Error::is_denied))
+
+        match decode_group(response.groups.into_iter().next()?) {
+            Err(error) if !error.is_denied() => None,
+            described => Some(described),
+        }
     }
 
     /// The partitions that have a start offset. One gets it with the first fetch, or when it is set.
@@ -52,13 +55,15 @@ impl Admin {
         let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
         let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![all]);
         let code = |response: &DescribeShareGroupOffsetsResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_for_group(group, DESCRIBE_OFFSETS, &request, code).await?;
+
         let mut offsets = BTreeMap::new();
-        for described in self.call_for_group(group, DESCRIBE_OFFSETS, &request, code).await?.groups {
+        for described in response.groups {
             check_code(described.error_code, described.error_message)?;
             for topic in described.topics {
                 for own in topic.partitions.into_iter().filter(|own| own.error_code != 0 || own.start_offset >= 0) {
                     let partition = TopicPartition::new(&topic.topic_name, own.partition_index);
-                    let offset = ShareOffset { start: own.start_offset, lag: (own.lag >= 0).then_some(own.lag) };
+                    let offset = ShareOffset { start: own.start_offset, lag: non_negative(own.lag) };
                     offsets.insert(partition, check_code(own.error_code, own.error_message).map(|()| offset));
                 }
             }
@@ -71,11 +76,14 @@ impl Admin {
         let offsets = self.share_group_offsets(group).await?;
         let partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
         let mut ends = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
-        let lag = |(partition, offset): (TopicPartition, Result<ShareOffset>)| {
+
+        let mut lags = Vec::new();
+        for (partition, offset) in offsets {
+            let ShareOffset { start, lag } = offset?;
             let end = ends.remove(&partition).and_then(Result::ok);
-            offset.map(|offset| Lag { partition, committed: offset.start, end, lag: offset.lag })
-        };
-        offsets.into_iter().map(lag).collect()
+            lags.push(Lag { partition, committed: start, end, lag });
+        }
+        Ok(lags)
     }
 
     pub(super) async fn alter_share_group_offsets(
@@ -93,9 +101,11 @@ impl Admin {
         });
         let request =
             AlterShareGroupOffsetsRequest::default().with_group_id(group_id(group)).with_topics(topics.collect());
-        let code = |response: &AlterShareGroupOffsetsResponse| Some(response.error_code);
-        let response = self.call_for_group(group, ALTER_OFFSETS, &request, code).await?;
+
+        let response =
+            self.call_for_group(group, ALTER_OFFSETS, &request, |response| Some(response.error_code)).await?;
         check_code(response.error_code, response.error_message)?;
+
         let mut results = BTreeMap::new();
         for topic in response.responses {
             for altered in topic.partitions {
@@ -109,15 +119,20 @@ impl Admin {
     pub(super) async fn delete_share_group_offsets(&self, group: &str, topic: &str) -> Result<()> {
         let topic = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic));
         let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group_id(group)).with_topics(vec![topic]);
-        let code = |response: &DeleteShareGroupOffsetsResponse| Some(response.error_code);
-        let response = self.call_for_group(group, DELETE_OFFSETS, &request, code).await?;
+
+        let response =
+            self.call_for_group(group, DELETE_OFFSETS, &request, |response| Some(response.error_code)).await?;
         check_code(response.error_code, response.error_message)?;
-        response.responses.into_iter().try_for_each(|topic| check_code(topic.error_code, topic.error_message))
+        for topic in response.responses {
+            check_code(topic.error_code, topic.error_message)?;
+        }
+        Ok(())
     }
 }
 
 fn decode_group(group: DescribedGroup) -> Result<Group> {
     check_code(group.error_code, group.error_message)?;
+
     let members = group.members.into_iter().map(|member| GroupMember {
         member_id: member.member_id.to_string(),
         instance_id: None,

@@ -25,7 +25,7 @@ const FORGET: Api = Api::read("declaring a broker lost", 2, 2);
 const REBALANCE: Api = Api::read("rebalancing", 2, 2);
 
 impl Admin {
-    /// How the cluster's brokers and shards are.
+    /// The state of the cluster's brokers and shards.
     pub async fn cluster_status(&self) -> Result<ClusterStatus> {
         let status = self.send_query(DESCRIBE, LOCKGATE_TAG, Bytes::new()).await?;
         self.decode_json(DESCRIBE, &status).await
@@ -39,7 +39,7 @@ impl Admin {
         self.send_in_elect_leaders(DRAIN, LOCKGATE_TAG, field.into()).await.map(drop)
     }
 
-    /// Declares the machine of a broker lost that cannot be reached, with the writes that only its memory had.
+    /// Declares an unreachable broker lost, along with the writes that were only in its memory.
     pub async fn forget_broker(&self, address: &str) -> Result<()> {
         self.send_in_elect_leaders(FORGET, FORGET_TAG, address.to_owned().into()).await.map(drop)
     }
@@ -63,6 +63,7 @@ impl Admin {
         // An empty list of partitions: null would mean all.
         let request = ElectLeadersRequest::default().with_timeout_ms(0).with_unknown_tagged_field(tag, field);
         let mut response = self.call(api, &request).await?;
+
         let field = response.unknown_tagged_fields.remove(&LOCKGATE_TAG);
         // The field of a refusal is one sentence.
         let message = field.as_ref().map(|field| String::from_utf8_lossy(field).into_owned().into());
@@ -74,6 +75,7 @@ impl Admin {
     pub(super) async fn call_relayed(&self, broker: i32, api: Api, request: &dyn AnyRequest) -> Result<RawResponse> {
         let connection = self.connection().await?;
         let version = api.version_for(request.api_key(), &connection)?;
+
         let mut field = BytesMut::new();
         field.put_i32(broker);
         field.put_i16(request.api_key());
@@ -81,6 +83,7 @@ impl Admin {
         request
             .encode_body(&mut field, version)
             .map_err(|error| Error::Settings(format!("The request {} cannot be sent: {error}.", api.name)))?;
+
         let carrier = Api { versions: DESCRIBE.versions, ..api };
         let body = self.send_query(carrier, RELAY_TAG, field.freeze()).await?;
         Ok(RawResponse { connection, version, body })
@@ -111,7 +114,7 @@ impl Admin {
         self.send_query(Api::read("for the schema registry", 0, 1), REGISTRY_TAG, request).await
     }
 
-    /// Fails if the response lacks the tagged field, as that of a broker does that is not Lockgate's.
+    /// Fails if the response lacks the tagged field, which means that the broker does not support the request.
     async fn require_field(&self, api: Api, field: Option<Bytes>) -> Result<Bytes> {
         match field {
             Some(field) => Ok(field),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use lockgate_messages::streams::{DescribedGroup, DescribedMember};
+use lockgate_messages::streams::DescribedGroup;
 use lockgate_messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
 use super::client::{Admin, Api};
@@ -25,30 +25,44 @@ impl Admin {
     }
 }
 
-/// A member's assignment is the input of its active tasks.
 fn decode_group(group: DescribedGroup) -> Result<Group> {
     check_code(group.error_code, group.error_message)?;
-    let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
-    let subtopologies: HashMap<_, _> = subtopologies.map(|it| (it.subtopology_id.as_str(), it)).collect();
-    let member = |member: &DescribedMember| {
-        let inputs = member.assignment.active_tasks.iter().flat_map(|tasks| {
-            let topics = subtopologies.get(tasks.subtopology_id.as_str()).into_iter().flat_map(|it| it.inputs());
-            topics.map(|topic| TopicPartitions { topic: topic.to_string(), partitions: tasks.partitions.clone() })
-        });
-        GroupMember {
+
+    let mut subtopologies = HashMap::new();
+    if let Some(topology) = &group.topology
+        && let Some(listed) = &topology.subtopologies
+    {
+        for subtopology in listed {
+            subtopologies.insert(subtopology.subtopology_id.as_str(), subtopology);
+        }
+    }
+
+    let mut members = Vec::new();
+    for member in &group.members {
+        // A member's assignment is the input of its active tasks.
+        let mut assignment = Vec::new();
+        for tasks in &member.assignment.active_tasks {
+            let Some(subtopology) = subtopologies.get(tasks.subtopology_id.as_str()) else { continue };
+            for topic in subtopology.inputs() {
+                assignment.push(TopicPartitions { topic: topic.to_string(), partitions: tasks.partitions.clone() });
+            }
+        }
+
+        members.push(GroupMember {
             member_id: member.member_id.to_string(),
             instance_id: member.instance_id.as_deref().map(str::to_owned),
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
-            assignment: inputs.collect(),
-        }
-    };
+            assignment,
+        });
+    }
+
     Ok(Group {
         group: group.group_id.to_string(),
         state: group.group_state.to_string(),
         protocol_type: STREAMS.to_owned(),
         group_type: STREAMS,
         protocol: group.assignor_name.as_deref().unwrap_or(ASSIGNOR).to_owned(),
-        members: group.members.iter().map(member).collect(),
+        members,
     })
 }

@@ -7,11 +7,14 @@ use super::{Admin, ConfigChange, NewTopic};
 impl Admin {
     /// Warns if these changes of a topic ask a single broker for tiered storage.
     pub async fn tiered_storage_warning(&self, changes: &[(String, ConfigChange)]) -> Option<String> {
-        let (name, _) = changes.iter().find(|(name, change)| match change {
-            ConfigChange::Set(value) => tiered_storage::is_requested(name, value),
-            ConfigChange::Delete => false,
-        })?;
-        self.single_broker_warning(name).await
+        for (name, change) in changes {
+            if let ConfigChange::Set(value) = change
+                && tiered_storage::is_requested(name, value)
+            {
+                return self.single_broker_warning(name).await;
+            }
+        }
+        None
     }
 
     /// Warns once if any of these topics asks a single broker for tiered storage.
@@ -29,6 +32,7 @@ impl Admin {
     async fn single_broker_warning(&self, name: &str) -> Option<String> {
         // Apache Kafka has no status. For users who may not read it, the warning is only in the broker's log.
         let status = self.cluster_status().await.ok()?;
-        status.shards.is_empty().then(|| tiered_storage::warning(name))
+        let is_single_broker = status.shards.is_empty();
+        if is_single_broker { Some(tiered_storage::warning(name)) } else { None }
     }
 }

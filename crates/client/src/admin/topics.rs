@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use serde::{Serialize, Serializer};
 
 use super::client::{Admin, Api};
-use super::names::{str_bytes, topic_name};
+use super::names::{non_negative, str_bytes, topic_name};
 use crate::error::{Result, check_code};
 
 /// A topic's id, written as Kafka writes it (base64).
@@ -78,7 +78,7 @@ pub struct NewTopic {
     pub configs: BTreeMap<String, String>,
 }
 
-/// What a creation made; brokers before Kafka 2.4 say nothing of it.
+/// The properties of a new topic. Brokers before Kafka 2.4 report none of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CreatedTopic {
     pub topic_id: Option<TopicId>,
@@ -102,10 +102,10 @@ const CREATE_PARTITIONS: Api = Api::write("CreatePartitions", 0, 3);
 
 /// Asks for the named topics, or for all.
 pub(super) fn metadata_request(names: Option<&[&str]>) -> MetadataRequest {
-    let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-    MetadataRequest::default()
-        .with_topics(names.map(|names| names.iter().map(topic).collect()))
-        .with_allow_auto_topic_creation(false)
+    let topics = names.map(|names| {
+        names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name)))).collect()
+    });
+    MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false)
 }
 
 impl Admin {
@@ -114,6 +114,7 @@ impl Admin {
     pub async fn list_topics(&self) -> Result<Vec<Topic>> {
         let response = self.call(METADATA, &metadata_request(None)).await?;
         check_code(response.error_code, None)?;
+
         let described = response.topics.into_iter().filter(|topic| topic.error_code == 0);
         let mut topics: Vec<Topic> = described.filter_map(decode_topic).collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -125,8 +126,10 @@ impl Admin {
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         let response = self.call(METADATA, &metadata_request(Some(names))).await?;
         check_code(response.error_code, None)?;
+
         let mut topics = BTreeMap::new();
         for described in response.topics {
             let Some(name) = &described.name else { continue };
@@ -151,13 +154,13 @@ impl Admin {
             .with_timeout_ms(self.broker_timeout_ms())
             .with_validate_only(validate_only);
         let response = self.call(CREATE, &request).await?;
+
         let mut results = BTreeMap::new();
         for topic in response.topics {
-            // The numbers are -1 where the broker does not report them.
             let created = CreatedTopic {
                 topic_id: decode_topic_id(topic.topic_id.into_bytes()),
-                partitions: (topic.num_partitions >= 0).then_some(topic.num_partitions),
-                replication_factor: (topic.replication_factor >= 0).then_some(topic.replication_factor),
+                partitions: non_negative(topic.num_partitions),
+                replication_factor: non_negative(topic.replication_factor),
             };
             let result = check_code(topic.error_code, topic.error_message).map(|()| created);
             results.insert(topic.name.to_string(), result);
@@ -171,6 +174,7 @@ impl Admin {
             .with_topic_names(names.iter().map(|name| topic_name(name)).collect())
             .with_timeout_ms(self.broker_timeout_ms());
         let response = self.call(DELETE, &request).await?;
+
         let mut results = BTreeMap::new();
         for topic in response.responses {
             if let Some(name) = topic.name {
@@ -196,6 +200,7 @@ impl Admin {
             .with_topics(topics.collect())
             .with_timeout_ms(self.broker_timeout_ms())
             .with_validate_only(validate_only);
+
         let response = self.call(CREATE_PARTITIONS, &request).await?;
         Ok(response
             .results
@@ -243,5 +248,5 @@ fn decode_partition(described: &MetadataResponsePartition) -> Partition {
 
 /// All zeros is how the protocol says "no id".
 fn decode_topic_id(id: [u8; 16]) -> Option<TopicId> {
-    (id != [0; 16]).then_some(TopicId(id))
+    if id == [0; 16] { None } else { Some(TopicId(id)) }
 }

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::client::{Admin, Api};
 use super::groups::{CoordinatorKey, TopicPartitions};
-use super::names::{str_bytes, topic_name};
+use super::names::{non_negative, str_bytes, topic_name};
 use super::offsets::TopicPartition;
 use crate::ErrorCode;
 use crate::error::{BrokerError, Error, Result, check_code, error_code};
@@ -60,7 +60,10 @@ fn is_open(state: &str) -> bool {
 impl Transaction {
     /// For how long it has been open; `None` if it is not.
     pub fn open_seconds(&self, now_ms: i64) -> Option<u64> {
-        let started_ms = self.started_ms.filter(|_| is_open(&self.state))?;
+        if !is_open(&self.state) {
+            return None;
+        }
+        let started_ms = self.started_ms?;
         Some(now_ms.saturating_sub(started_ms).max(0) as u64 / 1_000)
     }
 }
@@ -96,12 +99,14 @@ impl Admin {
             .with_producer_id_filters(filter.producer_ids.iter().map(|id| (*id).into()).collect())
             .with_duration_filter(filter.longer_than_ms.unwrap_or(-1))
             .with_transactional_id_pattern(filter.id_pattern.as_deref().map(str_bytes));
+
         let min = match filter {
             TransactionFilter { id_pattern: Some(_), .. } => LIST_BY_PATTERN,
             TransactionFilter { longer_than_ms: Some(_), .. } => LIST_BY_DURATION,
             _ => LIST.versions.min,
         };
         let api = Api { versions: VersionRange { min, ..LIST.versions }, ..LIST };
+
         let responses = self.call_all_brokers(api, &request, |response| response.error_code).await?;
         if let Some(response) = responses.iter().find(|response| !response.unknown_state_filters.is_empty()) {
             let unknown: Vec<_> = response.unknown_state_filters.iter().map(|state| state.as_str()).collect();
@@ -110,6 +115,7 @@ impl Admin {
                 unknown.join(", ")
             )));
         }
+
         let entries = responses.into_iter().flat_map(|response| response.transaction_states);
         let listing = entries.map(|entry| TransactionListing {
             transactional_id: entry.transactional_id.to_string(),
@@ -134,27 +140,26 @@ impl Admin {
 
     /// The named transactional ids; one that does not exist is an error of its own ([`Error::is_not_found`]).
     pub async fn describe_transactions(&self, ids: &[&str]) -> Result<BTreeMap<String, Result<Transaction>>> {
-        let request = |ids: &[&str]| {
-            let ids = ids.iter().map(|id| TransactionalId(str_bytes(id)));
-            DescribeTransactionsRequest::default().with_transactional_ids(ids.collect())
-        };
-        let response = self.call(DESCRIBE, &request(ids)).await?;
+        let response = self.call(DESCRIBE, &describe_request(ids)).await?;
+
         let mut transactions = BTreeMap::new();
         for entry in response.transaction_states {
             let id = entry.transactional_id.to_string();
             let described = match error_code(entry.error_code) {
-                ErrorCode::NotCoordinator => {
-                    let first = |response: &DescribeTransactionsResponse| response.transaction_states.first().cloned();
-                    let code = |response: &DescribeTransactionsResponse| first(response).map(|entry| entry.error_code);
-                    let key = CoordinatorKey::Transaction(&id);
-                    let response = self.call_coordinator(key, DESCRIBE, &request(&[&id]), code).await;
-                    response.and_then(|response| first(&response).ok_or_else(|| missing(ErrorCode::NotCoordinator)))
-                }
+                ErrorCode::NotCoordinator => self.describe_at_coordinator(&id).await,
                 _ => Ok(entry),
             };
             transactions.insert(id, described.and_then(decode_transaction));
         }
         Ok(transactions)
+    }
+
+    async fn describe_at_coordinator(&self, id: &str) -> Result<TransactionState> {
+        let code =
+            |response: &DescribeTransactionsResponse| response.transaction_states.first().map(|entry| entry.error_code);
+        let request = describe_request(&[id]);
+        let response = self.call_coordinator(CoordinatorKey::Transaction(id), DESCRIBE, &request, code).await?;
+        response.transaction_states.into_iter().next().ok_or_else(|| missing(ErrorCode::NotCoordinator))
     }
 
     /// The producers that a partition remembers, those with an open transaction among them, by producer id.
@@ -163,6 +168,7 @@ impl Admin {
             .with_name(topic_name(&partition.topic))
             .with_partition_indexes(vec![partition.partition]);
         let request = DescribeProducersRequest::default().with_topics(vec![topic]);
+
         let mut described = only_partition(self.call(PRODUCERS, &request).await?)?;
         if error_code(described.error_code) == ErrorCode::NotLeaderOrFollower {
             for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
@@ -170,6 +176,7 @@ impl Admin {
             }
         }
         check_code(described.error_code, described.error_message)?;
+
         let mut producers: Vec<PartitionProducer> = described.active_producers.iter().map(decode_producer).collect();
         producers.sort_by_key(|producer| producer.producer_id);
         Ok(producers)
@@ -190,9 +197,15 @@ impl Admin {
     }
 }
 
+fn describe_request(ids: &[&str]) -> DescribeTransactionsRequest {
+    let ids = ids.iter().map(|id| TransactionalId(str_bytes(id)));
+    DescribeTransactionsRequest::default().with_transactional_ids(ids.collect())
+}
+
 fn abort_request(partition: &TopicPartition, producer: &PartitionProducer) -> Result<WriteTxnMarkersRequest> {
     let producer_epoch = i16::try_from(producer.producer_epoch)
         .map_err(|_| Error::Settings(format!("{} is not a valid producer epoch.", producer.producer_epoch)))?;
+
     let topic = WritableTxnMarkerTopic::default()
         .with_name(topic_name(&partition.topic))
         .with_partition_indexes(vec![partition.partition]);
@@ -224,6 +237,7 @@ fn missing(code: ErrorCode) -> Error {
 
 fn decode_transaction(entry: TransactionState) -> Result<Transaction> {
     check_code(entry.error_code, None)?;
+
     let topics = entry.topics.into_iter();
     let topics = topics.map(|topic| TopicPartitions { topic: topic.topic.to_string(), partitions: topic.partitions });
     Ok(Transaction {
@@ -232,7 +246,7 @@ fn decode_transaction(entry: TransactionState) -> Result<Transaction> {
         producer_epoch: entry.producer_epoch,
         state: entry.transaction_state.to_string(),
         timeout_ms: entry.transaction_timeout_ms,
-        started_ms: Some(entry.transaction_start_time_ms).filter(|millis| *millis >= 0),
+        started_ms: non_negative(entry.transaction_start_time_ms),
         topics: topics.collect(),
     })
 }
@@ -241,10 +255,10 @@ fn decode_producer(state: &ProducerState) -> PartitionProducer {
     PartitionProducer {
         producer_id: state.producer_id.0,
         producer_epoch: state.producer_epoch,
-        last_sequence: Some(state.last_sequence).filter(|sequence| *sequence >= 0),
-        last_timestamp_ms: Some(state.last_timestamp).filter(|millis| *millis >= 0),
-        coordinator_epoch: Some(state.coordinator_epoch).filter(|epoch| *epoch >= 0),
-        transaction_start: Some(state.current_txn_start_offset).filter(|offset| *offset >= 0),
+        last_sequence: non_negative(state.last_sequence),
+        last_timestamp_ms: non_negative(state.last_timestamp),
+        coordinator_epoch: non_negative(state.coordinator_epoch),
+        transaction_start: non_negative(state.current_txn_start_offset),
     }
 }
 

@@ -6,6 +6,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
+use kafka_protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use lockgate_common::extensions::LOCKGATE_TAG;
 use rand::RngCore;
@@ -35,6 +36,17 @@ fn decode_mechanism(code: i8) -> Option<ScramMechanism> {
     [ScramMechanism::Sha256, ScramMechanism::Sha512].into_iter().find(|mechanism| mechanism_code(*mechanism) == code)
 }
 
+/// Converts the credentials in a response, except those of mechanisms that this client does not know.
+fn decode_credentials(infos: &[CredentialInfo]) -> Vec<ScramCredential> {
+    let mut credentials = Vec::new();
+    for info in infos {
+        if let Some(mechanism) = decode_mechanism(info.mechanism) {
+            credentials.push(ScramCredential { mechanism, iterations: info.iterations });
+        }
+    }
+    credentials
+}
+
 /// What a broker tells of a credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ScramCredential {
@@ -52,7 +64,7 @@ pub struct ScramUpsert {
 }
 
 impl ScramUpsert {
-    /// Whether a broker could take it. [`Admin::alter_users`] refuses everything it is given when one is not good.
+    /// Checks that a broker could accept it. If one upsert fails this check, [`Admin::alter_users`] sends none.
     pub fn check(&self) -> Result<()> {
         let user = &self.user;
         if user.is_empty() {
@@ -81,30 +93,25 @@ impl Admin {
         &self,
         users: Option<&[&str]>,
     ) -> Result<BTreeMap<String, Result<Vec<ScramCredential>>>> {
-        if users.is_some_and(<[_]>::is_empty) {
+        if users.is_some_and(|users| users.is_empty()) {
             return Ok(BTreeMap::new());
         }
+
         // Brokers refuse a request that names a user twice.
         let users: BTreeSet<&str> = users.unwrap_or_default().iter().copied().collect();
-        // An empty list means all, like null, to which Apache Kafka gives no response at all when the user may not see them.
+        // An empty list means all users. So does null, but Apache Kafka never answers that if the caller may not see them.
         let users = users.into_iter().map(|user| UserName::default().with_name(str_bytes(user))).collect();
         let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users));
+
         let response = self.call(DESCRIBE, &request).await?;
         check_code(response.error_code, response.error_message)?;
-        Ok(response
-            .results
-            .into_iter()
-            .map(|result| {
-                let credentials = check_code(result.error_code, result.error_message).map(|()| {
-                    let known = result.credential_infos.into_iter().filter_map(|info| {
-                        let mechanism = decode_mechanism(info.mechanism)?;
-                        Some(ScramCredential { mechanism, iterations: info.iterations })
-                    });
-                    known.collect()
-                });
-                (result.user.to_string(), credentials)
-            })
-            .collect())
+
+        let mut described = BTreeMap::new();
+        for result in response.results {
+            let checked = check_code(result.error_code, result.error_message);
+            described.insert(result.user.to_string(), checked.map(|()| decode_credentials(&result.credential_infos)));
+        }
+        Ok(described)
     }
 
     /// Sets passwords and deletes credentials; one result per user, the first that went wrong. Apache Kafka takes one
@@ -127,11 +134,12 @@ impl Admin {
         if !self.is_lockgate().await? {
             return self.alter_users(upserts, &[]).await;
         }
+
         let upsertions = encode_upserts(upserts).await?.into_iter();
         let creations =
             upsertions.map(|upsertion| upsertion.with_unknown_tagged_field(LOCKGATE_TAG, bytes::Bytes::new()));
-        self.send_alterations(vec![AlterUserScramCredentialsRequest::default().with_upsertions(creations.collect())])
-            .await
+        let request = AlterUserScramCredentialsRequest::default().with_upsertions(creations.collect());
+        self.send_alterations(vec![request]).await
     }
 
     async fn send_alterations(
@@ -152,13 +160,15 @@ impl Admin {
     }
 }
 
-/// As few requests as hold each user's changes one by one; at least one.
+/// Spreads the changes over as few requests as possible, so that no request has two changes of one user. There is
+/// always at least one request.
 fn one_change_per_user(
     deletions: Vec<ScramCredentialDeletion>,
     upsertions: Vec<ScramCredentialUpsertion>,
 ) -> Vec<AlterUserScramCredentialsRequest> {
     let mut requests = vec![AlterUserScramCredentialsRequest::default()];
     let mut changes: BTreeMap<String, usize> = BTreeMap::new();
+
     // The index of the first request without a change of the user.
     let mut reserve = |user: &str, requests: &mut Vec<AlterUserScramCredentialsRequest>| {
         let count = changes.entry(user.to_owned()).or_default();
@@ -169,6 +179,7 @@ fn one_change_per_user(
         }
         index
     };
+
     for upsertion in upsertions {
         let index = reserve(&upsertion.name, &mut requests);
         requests[index].upsertions.push(upsertion);
@@ -182,6 +193,7 @@ fn one_change_per_user(
 
 async fn encode_upserts(upserts: Vec<ScramUpsert>) -> Result<Vec<ScramCredentialUpsertion>> {
     upserts.iter().try_for_each(ScramUpsert::check)?;
+
     // Thousands of hash rounds per password would hold up the runtime's other work.
     tokio::task::spawn_blocking(move || upserts.iter().map(encode_upsert).collect())
         .await
@@ -194,6 +206,7 @@ fn encode_upsert(upsert: &ScramUpsert) -> ScramCredentialUpsertion {
     rand::rng().fill_bytes(&mut salt);
     let iterations = u32::try_from(upsert.iterations).unwrap_or(u32::MAX);
     let salted_password = upsert.mechanism.salt_password(&upsert.password, &salt, iterations);
+
     ScramCredentialUpsertion::default()
         .with_name(str_bytes(&upsert.user))
         .with_mechanism(mechanism_code(upsert.mechanism))

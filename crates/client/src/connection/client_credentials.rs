@@ -62,33 +62,31 @@ impl ClientCredentials {
     ) -> Result<Self> {
         let unusable = |reason: &str| Error::Settings(format!("The token endpoint cannot be used: {reason}."));
         let url = parse_url(endpoint.url, endpoint.is_allowed).map_err(|reason| unusable(&reason))?;
+
+        let is_https = url.scheme() == "https";
+        let tls = if is_https {
+            let ca_pem = endpoint.ca_pem.map(str::to_owned).or_else(system_authorities);
+            let ca_pem = ca_pem.ok_or_else(|| unusable("this machine has no CA certificates; set its CA"))?;
+            let tls = TlsCredentials { ca_pem, client: None, server_name: None };
+            tls.client_config().map_err(|reason| Error::Settings(format!("Token endpoint: {reason}")))?
+        } else {
+            no_tls().map_err(|error| unusable(&error.to_string()))?
+        };
+        // Without TLS, the secret must not leave this machine.
+        let filter: AddressFilter = if is_https { endpoint.is_allowed } else { |address| address.is_loopback() };
+
         // The client uses no proxy, which would resolve the name itself, and follows no redirects, which could lead anywhere.
-        let builder = Client::builder()
+        let client = Client::builder()
             .timeout(TIMEOUT)
             .no_proxy()
             .redirect(redirect::Policy::none())
             .pool_max_idle_per_host(0)
-            .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")));
-        let (tls, filter) = match url.scheme() {
-            "https" => {
-                let ca_pem = endpoint.ca_pem.map(str::to_owned).or_else(system_authorities);
-                let ca_pem = ca_pem.ok_or_else(|| unusable("this machine has no CA certificates; set its CA"))?;
-                let tls = TlsCredentials { ca_pem, client: None, server_name: None };
-                (
-                    tls.client_config().map_err(|reason| Error::Settings(format!("Token endpoint: {reason}")))?,
-                    endpoint.is_allowed,
-                )
-            }
-            _ => (
-                no_tls().map_err(|error| unusable(&error.to_string()))?,
-                (|address: IpAddr| address.is_loopback()) as AddressFilter,
-            ),
-        };
-        let client = builder
+            .user_agent(concat!("lockgate/", env!("CARGO_PKG_VERSION")))
             .use_preconfigured_tls(tls)
             .dns_resolver(Arc::new(FilteringResolver(filter)))
             .build()
             .map_err(|error| unusable(&error.to_string()))?;
+
         Ok(Self {
             client,
             url,
@@ -99,28 +97,37 @@ impl ClientCredentials {
         })
     }
 
-    /// RFC 6749 (2.3.1) has id and secret form-encoded, but some issuers do not decode them. So a refusal is followed by the other form.
+    /// Asks for a token. RFC 6749 (2.3.1) wants id and secret form-encoded, but some issuers do not decode them, so the
+    /// other form is tried after a refusal.
     async fn request(&self) -> Result<Token, String> {
         let plain = [self.client_id.as_str(), self.client_secret.expose()].map(str::to_owned);
         let encoded = plain.each_ref().map(|part| url::form_urlencoded::byte_serialize(part.as_bytes()).collect());
         let is_encoded = self.is_encoded.load(Ordering::Relaxed);
         let (first, second) = if is_encoded { (encoded, plain) } else { (plain, encoded) };
+
         let (status, body) = self.post(&first).await?;
         let token = parse_response(status, &body);
-        // Some issuers fail with status 500 at a `%` that they cannot decode.
+        // Every error status counts as a refusal: some issuers answer 500 to a `%` that they cannot decode.
         if status.is_success() || first == second {
             return token;
         }
+
         let (status, body) = self.post(&second).await?;
-        parse_response(status, &body).inspect(|_| self.is_encoded.store(!is_encoded, Ordering::Relaxed)).or(token)
+        let Ok(second_token) = parse_response(status, &body) else { return token };
+        self.is_encoded.store(!is_encoded, Ordering::Relaxed);
+        Ok(second_token)
     }
 
     async fn post(&self, [id, secret]: &[String; 2]) -> Result<(StatusCode, Vec<u8>), String> {
-        let scope = self.scope.iter().map(|scope| ("scope", scope.as_str()));
-        let form: Vec<_> = [("grant_type", "client_credentials")].into_iter().chain(scope).collect();
+        let mut form = vec![("grant_type", "client_credentials")];
+        if let Some(scope) = &self.scope {
+            form.push(("scope", scope));
+        }
+
         let request = self.client.post(self.url.clone()).basic_auth(id, Some(secret));
         let request = request.header(header::ACCEPT, "application/json").form(&form);
         let mut response = request.send().await.map_err(root_cause)?;
+
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(root_cause)? {
             if body.len() + chunk.len() > MAX_RESPONSE {
@@ -161,15 +168,19 @@ fn parse_url(text: &str, is_allowed: AddressFilter) -> Result<Url, String> {
     if !url.username().is_empty() || url.password().is_some() {
         return Err("its URL must not contain a user name or password".to_owned());
     }
+
     let address = match url.host() {
         Some(Host::Ipv4(address)) => Some(IpAddr::from(address)),
         Some(Host::Ipv6(address)) => Some(IpAddr::from(address)),
         Some(Host::Domain(_)) | None => None,
     };
-    // The resolver does not see these.
-    if let Some(address) = address.filter(|address| !is_allowed(*address)) {
+    // A literal address is checked here, because it never reaches the resolver.
+    if let Some(address) = address
+        && !is_allowed(address)
+    {
         return Err(format!("connections to {address} are not allowed"));
     }
+
     let is_loopback = url.host_str() == Some("localhost") || address.is_some_and(|address| address.is_loopback());
     match url.scheme() {
         "https" => Ok(url),
@@ -195,6 +206,7 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<Token, String> {
             None => format!("HTTP status {status}"),
         });
     }
+
     let value = response.access_token.ok_or("the response is not JSON with an access_token")?;
     let seconds = response.expires_in.as_u64().or_else(|| response.expires_in.as_str()?.parse().ok());
     Ok(Token { value: Secret::new(value), lifetime: Duration::from_secs(seconds.unwrap_or(0)) })
@@ -202,8 +214,11 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<Token, String> {
 
 fn root_cause(error: reqwest::Error) -> String {
     let error = error.without_url();
-    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-    causes.last().map(ToString::to_string).unwrap_or_default()
+    let mut cause: &dyn std::error::Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
 }
 
 struct FilteringResolver(AddressFilter);

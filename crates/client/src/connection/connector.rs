@@ -37,11 +37,13 @@ impl Connector {
             connect_timeout: self.connect_timeout,
             request_timeout: self.request_timeout,
         };
+
         Box::pin(async move {
             let error = match BrokerConnection::connect(server, settings).await {
                 Ok(inner) => return Ok(Connection { inner, limits: self.limits }),
                 Err(error) => error,
             };
+
             let unreachable = |reason| Error::Unreachable { tried: vec![(server.to_owned(), reason)] };
             let user = self.login.as_ref().map(|login| (login.user(), login.mechanism()));
             let context = ErrorContext { server, operation: "the connection", user, timeout: self.connect_timeout };

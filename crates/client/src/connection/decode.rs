@@ -10,6 +10,7 @@ use super::ConnectionError;
 
 /// Varints up to this value are never refused: they may be the number of a tagged field. As a length they cost little.
 const MAX_TAG: u64 = (1 << 14) - 1;
+const MAX_VARINT_BYTES: usize = 5;
 
 /// Bounds the memory of a decoded response, in which an element of a few bytes may take a hundred.
 #[derive(Clone, Copy, Debug)]
@@ -41,27 +42,40 @@ pub enum DecodeError {
 /// Decodes a message of the given version within limits.
 pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLimits) -> Result<T, DecodeError> {
     let mut message = None;
-    run_passes(bytes, limits, &mut |buffer| T::decode(buffer, version).map(|decoded| message = Some(decoded)))?;
+    run_passes(bytes, limits, &mut |buffer| {
+        message = Some(T::decode(buffer, version)?);
+        Ok(())
+    })?;
     Ok(message.expect("the last pass has succeeded"))
 }
 
-/// All passes use one type of buffer, because the codec is compiled for each.
+/// Decodes a message in up to three passes, as [`LengthCheckedBuf`] explains. All passes use that type of buffer,
+/// because the codec is compiled once for each type.
 fn run_passes(
     bytes: Bytes,
     limits: DecodeLimits,
     decode: &mut dyn FnMut(&mut LengthCheckedBuf) -> anyhow::Result<()>,
 ) -> Result<(), DecodeError> {
-    let mut pass = |mut buffer| match decode(&mut buffer) {
-        _ if buffer.exceeds_limits() => Err(DecodeError::TooManyElements),
-        decoded => decoded.map(|()| buffer).map_err(DecodeError::Codec),
+    let mut pass = |mut buffer: LengthCheckedBuf| {
+        let decoded = decode(&mut buffer);
+        if buffer.exceeds_limits() {
+            return Err(DecodeError::TooManyElements);
+        }
+        decoded.map_err(DecodeError::Codec)?;
+        Ok(buffer)
     };
+
     let checked = pass(LengthCheckedBuf::new(bytes.clone(), limits, None))?;
     if checked.deferred_numbers > checked.long_strings.len() {
+        // Some deferred numbers were not lengths of strings. The second pass fails if one is the length of an array.
         pass(LengthCheckedBuf::new(bytes.clone(), limits, Some(checked.long_strings)))?;
     } else if !checked.has_hidden_values {
         return Ok(());
     }
-    pass(LengthCheckedBuf { hides_values: false, ..LengthCheckedBuf::new(bytes, DecodeLimits::NONE, None) }).map(drop)
+
+    // All lengths are valid, so the last pass may see the real values.
+    pass(LengthCheckedBuf { hides_values: false, ..LengthCheckedBuf::new(bytes, DecodeLimits::NONE, None) })?;
+    Ok(())
 }
 
 /// Refuses lengths beyond the end of the message, and arrays beyond the limit.
@@ -93,7 +107,7 @@ struct LengthCheckedBuf {
 struct DeferredLength {
     /// The number of bytes that follow it.
     position: usize,
-    /// What the codec was not told.
+    /// The real length, for which the codec was told zero.
     rest: usize,
     is_varint: bool,
 }
@@ -124,14 +138,23 @@ impl LengthCheckedBuf {
 
     fn count_field(&mut self) -> Result<(), TryGetError> {
         self.fields += 1;
-        self.has_long_array |= self.deferred.take().is_some_and(|length| length.is_varint);
+        // If the codec did not ask for the bytes of a deferred varint, that was the length of an array.
+        if let Some(length) = self.deferred.take()
+            && length.is_varint
+        {
+            self.has_long_array = true;
+        }
         if self.exceeds_limits() { Err(self.too_long(u64::MAX)) } else { Ok(()) }
     }
 
-    /// Value and size of the varint that begins here, which ends after five bytes at the latest.
+    /// The value and the size of the varint that begins here.
     fn peek_varint(&self) -> Option<(u64, usize)> {
-        let size = self.bytes.iter().take(5).position(|byte| *byte < 0x80)? + 1;
-        Some((self.bytes[..size].iter().rfold(0, |value, byte| value << 7 | u64::from(byte & 0x7f)), size))
+        let last = self.bytes.iter().take(MAX_VARINT_BYTES).position(|byte| *byte < 0x80)?;
+        let mut value = 0;
+        for byte in self.bytes[..=last].iter().rev() {
+            value = value << 7 | u64::from(byte & 0x7f);
+        }
+        Some((value, last + 1))
     }
 }
 
@@ -156,31 +179,40 @@ impl Buf for LengthCheckedBuf {
         if !self.hides_values || length <= position.min(self.limits.elements) {
             return Ok(value);
         }
-        if length <= position && self.known_strings.as_ref().is_none_or(|known| known.contains(&position)) {
+
+        let may_be_string = self.known_strings.as_ref().is_none_or(|known| known.contains(&position));
+        if length <= position && may_be_string {
             self.deferred = Some(DeferredLength { position, rest: length, is_varint: false });
             self.deferred_numbers += 1;
             return Ok(0);
         }
+
         self.has_hidden_values = true;
         Ok(i32::MIN)
     }
 
-    /// The codec reads varints byte by byte, and beside them only booleans. The rest of a small varint is a smaller one.
+    /// Checks varints, which the codec reads byte by byte; only booleans are read this way too. The check runs again for
+    /// each later byte of a varint, and passes, because the remaining bytes form a smaller varint.
     fn try_get_u8(&mut self) -> Result<u8, TryGetError> {
         self.count_field()?;
         let (value, size) = self.peek_varint().ok_or_else(|| self.too_long(u64::MAX))?;
         if value <= MAX_TAG {
             return self.bytes.try_get_u8();
         }
+
         // The length of a compact array or string is its varint less one.
         let position = self.bytes.len() - size;
-        let rest = usize::try_from(value - 1).ok().filter(|length| *length <= position);
-        let rest = rest.ok_or_else(|| self.too_long(value - 1))?;
+        let rest = match usize::try_from(value - 1) {
+            Ok(length) if length <= position => length,
+            _ => return Err(self.too_long(value - 1)),
+        };
         if rest <= self.limits.elements {
             return self.bytes.try_get_u8();
         }
+
         self.bytes.advance(size);
         self.deferred = Some(DeferredLength { position, rest, is_varint: true });
+        // The varint 1 is a length of zero.
         Ok(1)
     }
 }
@@ -200,6 +232,7 @@ impl ByteBuf for LengthCheckedBuf {
         if deferred.is_some_and(|length| !length.is_varint) {
             self.long_strings.insert(position);
         }
+
         self.count_field().map_err(|_| NotEnoughBytesError)?;
         self.bytes.try_get_bytes(size + deferred.map_or(0, |length| length.rest))
     }

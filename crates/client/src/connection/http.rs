@@ -22,33 +22,46 @@ pub(crate) async fn send(
     request: hyper::Request<Full<Bytes>>,
 ) -> Result<(u16, Bytes)> {
     let what = format!("{} {}", request.method(), request.uri());
-    let unreachable = |reason| Error::Unreachable { tried: vec![(server.to_owned(), reason)] };
-    let mut socket: Box<dyn Socket> = match ssh {
-        Some(ssh) => Box::new(ssh.open_tcp(server, CONNECT_TIMEOUT).await.map_err(|error| match error {
-            TunnelError::Host(error) => Error::Ssh(error),
-            TunnelError::Broker(reason) => unreachable(reason),
-        })?),
-        None => match tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(server, |_| true)).await {
-            Ok(socket) => Box::new(socket.map_err(|error| unreachable(error.to_string()))?),
-            Err(_) => return Err(unreachable(format!("no answer within {CONNECT_TIMEOUT:?}"))),
-        },
-    };
+    let mut socket = open_socket(server, ssh).await?;
     if let Some(tls) = tls {
         let context = ErrorContext { server, operation: &what, user: None, timeout: CONNECT_TIMEOUT };
-        socket = Box::new(tls.connect(server, socket).await.map_err(|error| match error {
-            ConnectionError::Io(error) => unreachable(error.to_string()),
-            error => context.connection_error(error),
-        })?);
+        socket = match tls.connect(server, socket).await {
+            Ok(secured) => Box::new(secured),
+            Err(ConnectionError::Io(error)) => return Err(unreachable(server, error.to_string())),
+            Err(error) => return Err(context.connection_error(error)),
+        };
     }
+
     let exchange = async {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
         tokio::spawn(connection);
         let (head, body) = sender.send_request(request).await?.into_parts();
-        Ok((head.status.as_u16(), Limited::new(body, MAX_RESPONSE).collect().await?.to_bytes()))
+        let body = Limited::new(body, MAX_RESPONSE).collect().await?.to_bytes();
+        Ok((head.status.as_u16(), body))
     };
     exchange.await.map_err(|error: Box<dyn std::error::Error + Send + Sync>| Error::Connection {
         what,
         server: server.to_owned(),
         reason: error.to_string(),
     })
+}
+
+async fn open_socket(server: &str, ssh: Option<&SharedSshSession>) -> Result<Box<dyn Socket>> {
+    if let Some(ssh) = ssh {
+        return match ssh.open_tcp(server, CONNECT_TIMEOUT).await {
+            Ok(socket) => Ok(Box::new(socket)),
+            Err(TunnelError::Host(error)) => Err(Error::Ssh(error)),
+            Err(TunnelError::Broker(reason)) => Err(unreachable(server, reason)),
+        };
+    }
+
+    match tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(server, |_| true)).await {
+        Ok(Ok(socket)) => Ok(Box::new(socket)),
+        Ok(Err(error)) => Err(unreachable(server, error.to_string())),
+        Err(_) => Err(unreachable(server, format!("no answer within {CONNECT_TIMEOUT:?}"))),
+    }
+}
+
+fn unreachable(server: &str, reason: String) -> Error {
+    Error::Unreachable { tried: vec![(server.to_owned(), reason)] }
 }

@@ -48,6 +48,10 @@ use crate::tunnel::{SharedSshSession, TunnelError};
 
 /// Newest version of ApiVersions that this client speaks.
 const API_VERSIONS: i16 = 4;
+/// The first version of ApiVersions in which a client names its software.
+const FIRST_WITH_SOFTWARE: i16 = 3;
+/// A connection is replaced after this part of its login's lifetime.
+const USABLE_LIFETIME: f64 = 0.9;
 
 /// Why a connection cannot be opened or used.
 #[derive(Debug)]
@@ -129,10 +133,12 @@ impl BrokerConnection {
     /// Connects to `host:port`.
     pub(crate) async fn connect(server: &str, settings: ConnectionSettings<'_>) -> Result<Self, ConnectionError> {
         let (socket, lifetime) = open_socket(server, settings).await?;
-        let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(0.9)));
+        let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(USABLE_LIFETIME)));
+
         let mut stream = MessageStream::new(socket);
         stream.trust_server();
         let response = timeout(settings.request_timeout, fetch_versions(&mut stream, settings.limits)).await??;
+
         let versions = response.api_keys.iter().map(|api| {
             let range = VersionRange { min: api.min_version, max: api.max_version };
             (api.api_key, range)
@@ -161,14 +167,19 @@ impl BrokerConnection {
     /// The newest version of a request that both sides speak.
     pub(crate) fn negotiate_version(&self, key: i16, spoken: VersionRange) -> Option<i16> {
         let common = self.versions.get(&key)?.intersect(&spoken);
-        (!common.is_empty()).then_some(common.max)
+        if common.is_empty() { None } else { Some(common.max) }
     }
 
     /// Whether the next request may go over this connection, as far as that can be seen.
     pub(crate) fn is_usable(&self) -> bool {
-        let is_valid = self.expires_at.is_none_or(|at| Instant::now() < at);
-        // A locked stream is waiting for a response.
-        is_valid && self.stream.try_lock().map_or(true, |mut stream| stream.is_open())
+        if self.expires_at.is_some_and(|at| Instant::now() >= at) {
+            return false;
+        }
+        match self.stream.try_lock() {
+            Ok(mut stream) => stream.is_open(),
+            // A locked stream is waiting for a response.
+            Err(_) => true,
+        }
     }
 
     /// Sends a request and returns the body of its response. Requests of several callers wait for each other.
@@ -185,7 +196,7 @@ impl BrokerConnection {
 /// A socket, and how long its login is valid if the broker limits that.
 pub(crate) type OpenSocket = (Box<dyn Socket>, Option<Duration>);
 
-/// TCP, TLS and the login.
+/// Connects, does the TLS handshake, and logs in.
 pub(crate) fn open_socket<'a>(
     server: &'a str,
     settings: ConnectionSettings<'a>,
@@ -198,33 +209,35 @@ pub(crate) fn open_socket<'a>(
             ),
             None => None,
         };
-        let socket: Box<dyn Socket> = match (settings.in_process, settings.ssh) {
-            (Some(broker), _) => Box::new(broker.0()),
-            (None, Some(ssh)) => {
-                Box::new(ssh.open_tcp(server, settings.connect_timeout).await.map_err(ConnectionError::Tunnel)?)
-            }
-            (None, None) => {
-                Box::new(timeout(settings.connect_timeout, tcp::connect(server, settings.is_allowed)).await??)
-            }
+
+        let socket: Box<dyn Socket> = if let Some(InProcessBroker(open)) = settings.in_process {
+            Box::new(open())
+        } else if let Some(ssh) = settings.ssh {
+            Box::new(ssh.open_tcp(server, settings.connect_timeout).await.map_err(ConnectionError::Tunnel)?)
+        } else {
+            Box::new(timeout(settings.connect_timeout, tcp::connect(server, settings.is_allowed)).await??)
         };
+
         // A server that accepts connections and then says nothing must not hold us up for ever.
         let deadline = Instant::now() + settings.connect_timeout;
         let socket: Box<dyn Socket> = match settings.tls {
             Some(tls) => Box::new(timeout_at(deadline, tls.connect(server, socket)).await??),
             None => socket,
         };
+
         let mut stream = MessageStream::new(socket);
-        let lifetime = match settings.login.zip(proof) {
-            Some((login, proof)) => {
-                timeout_at(deadline, sasl::authenticate(&mut stream, login.mechanism(), proof)).await??
-            }
-            None => None,
-        };
+        let mut lifetime = None;
+        if let Some(login) = settings.login
+            && let Some(proof) = proof
+        {
+            lifetime = timeout_at(deadline, sasl::authenticate(&mut stream, login.mechanism(), proof)).await??;
+        }
         Ok((stream.into_socket(), lifetime))
     })
 }
 
-/// A broker that does not know the version answers in version 0 with the ones that it knows.
+/// Asks which versions the broker speaks. A broker that does not know this request's version answers in version 0
+/// with the ones that it knows, and is asked again.
 async fn fetch_versions(
     stream: &mut MessageStream,
     limits: DecodeLimits,
@@ -232,23 +245,25 @@ async fn fetch_versions(
     let mut version = API_VERSIONS;
     loop {
         let mut request = ApiVersionsRequest::default();
-        if version >= 3 {
+        if version >= FIRST_WITH_SOFTWARE {
             request = request
                 .with_client_software_name(StrBytes::from_static_str(CLIENT_ID))
                 .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         }
         let body = stream.exchange_raw(version, &request).await?;
+
         let code = body.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
         let is_unsupported = code == ResponseError::UnsupportedVersion.code();
         let response: ApiVersionsResponse = decode_within(if is_unsupported { 0 } else { version }, body, limits)
             .map_err(|error| ConnectionError::Malformed(error.to_string()))?;
-        match code {
-            0 => return Ok(response),
-            _ if is_unsupported && version > 0 => {
-                let own = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
-                version = own.map_or(0, |api| api.max_version).clamp(0, version - 1);
-            }
-            _ => return Err(ConnectionError::Malformed(format!("ApiVersions failed with the error {code}"))),
+
+        if code == 0 {
+            return Ok(response);
         }
+        if !is_unsupported || version == 0 {
+            return Err(ConnectionError::Malformed(format!("ApiVersions failed with the error {code}")));
+        }
+        let own = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
+        version = own.map_or(0, |api| api.max_version).clamp(0, version - 1);
     }
 }

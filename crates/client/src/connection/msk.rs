@@ -43,6 +43,7 @@ impl MskLogin {
         };
         let region = self.0.region(region_of(host)).map_err(failed)?;
         let keys = self.0.keys(&region).await.map_err(failed)?;
+
         let now = OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::milliseconds(SystemClock.now_ms()));
         Ok(SignedMessage { json: sign(&keys, &region, host, &timestamp(now)), session_token: keys.session_token })
     }
@@ -53,7 +54,8 @@ fn region_of(host: &str) -> Option<&str> {
     let name = [".amazonaws.com", ".amazonaws.com.cn"].iter().find_map(|domain| host.strip_suffix(*domain))?;
     let mut labels = name.rsplit('.');
     let region = labels.next()?;
-    labels.next()?.starts_with("kafka").then_some(region)
+    let service = labels.next()?;
+    if service.starts_with("kafka") { Some(region) } else { None }
 }
 
 fn timestamp(time: OffsetDateTime) -> String {
@@ -62,7 +64,8 @@ fn timestamp(time: OffsetDateTime) -> String {
 }
 
 fn sign(keys: &AwsKeys, region: &str, host: &str, timestamp: &str) -> String {
-    let scope = [timestamp.split('T').next().unwrap_or_default(), region, SERVICE, "aws4_request"];
+    let date = timestamp.split('T').next().unwrap_or_default();
+    let scope = [date, region, SERVICE, "aws4_request"];
     let credential = format!("{}/{}", keys.id, scope.join("/"));
     let mut parameters = BTreeMap::from([
         ("Action", "kafka-cluster:Connect"),
@@ -72,16 +75,23 @@ fn sign(keys: &AwsKeys, region: &str, host: &str, timestamp: &str) -> String {
         ("X-Amz-Expires", EXPIRY_SECONDS),
         ("X-Amz-SignedHeaders", "host"),
     ]);
-    parameters.extend(keys.session_token.as_ref().map(|token| ("X-Amz-Security-Token", token.expose())));
+    if let Some(token) = &keys.session_token {
+        parameters.insert("X-Amz-Security-Token", token.expose());
+    }
+
+    // AWS calls these the canonical request and the string to sign.
     let query: Vec<_> =
         parameters.iter().map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ENCODED))).collect();
     let request = format!("GET\n/\n{}\nhost:{host}\n\nhost\n{}", query.join("&"), sha256_hex(""));
     let text = format!("{ALGORITHM}\n{timestamp}\n{}\n{}", scope.join("/"), sha256_hex(&request));
-    let mac = |key: Vec<u8>, text: &str| {
-        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
-    };
-    let key = scope.into_iter().fold(format!("AWS4{}", keys.secret.expose()).into_bytes(), mac);
-    let signature = hex(&mac(key, &text));
+
+    // The signing key is derived from the secret and each part of the scope.
+    let mut key = format!("AWS4{}", keys.secret.expose()).into_bytes();
+    for part in scope {
+        key = hmac_sha256(&key, part);
+    }
+    let signature = hex(&hmac_sha256(&key, &text));
+
     let unsigned = [
         ("X-Amz-Signature", signature.as_str()),
         ("Host", host),
@@ -90,6 +100,10 @@ fn sign(keys: &AwsKeys, region: &str, host: &str, timestamp: &str) -> String {
     ];
     let fields = parameters.into_iter().chain(unsigned).map(|(name, value)| (name.to_ascii_lowercase(), value));
     fields.collect::<serde_json::Value>().to_string()
+}
+
+fn hmac_sha256(key: &[u8], text: &str) -> Vec<u8> {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
 fn sha256_hex(text: &str) -> String {

@@ -97,6 +97,7 @@ pub(super) async fn authenticate(
         };
         return Err(ConnectionError::Authentication(reason));
     }
+
     let last = match proof {
         Proof::Password(credential) => match credential.mechanism {
             SaslMechanism::Plain => {
@@ -108,15 +109,19 @@ pub(super) async fn authenticate(
         },
         Proof::Token(login, token) => exchange_token(stream, login, token).await?,
         Proof::Signature(SignedMessage { json, session_token }) => {
-            send_message(stream, json).await.map_err(|error| session_token.iter().fold(error, without_secret))?
+            send_message(stream, json).await.map_err(|error| match &session_token {
+                Some(token) => without_secret(error, token),
+                None => error,
+            })?
         }
         Proof::Ticket(exchange, first) => exchange_ticket(stream, exchange, first).await?,
     };
+
     let lifetime = u64::try_from(last.session_lifetime_ms).ok().filter(|millis| *millis > 0);
     Ok(lifetime.map(Duration::from_millis))
 }
 
-/// A server that refuses a secret may quote it.
+/// Replaces a reason that contains the secret, because a server that refuses a secret may quote it.
 fn without_secret(error: ConnectionError, secret: &Secret) -> ConnectionError {
     match error {
         ConnectionError::Authentication(reason) if reason.contains(secret.expose().trim()) => {
@@ -140,6 +145,7 @@ async fn exchange_token(
         }
         Err(error) => error,
     };
+
     if matches!(error, ConnectionError::Authentication(_)) {
         login.discard(&token).await;
     }
@@ -167,11 +173,13 @@ async fn exchange_scram(
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
     let client = ScramClient::new(mechanism, &credential.username, credential.password.clone());
     let challenge = send_message(stream, client.first_message()).await?.auth_bytes;
+
     // Thousands of hash rounds would hold up the runtime's other work.
     let proof = tokio::task::spawn_blocking(move || client.prove(&challenge))
         .await
         .map_err(|_| failed("the login was interrupted"))?
         .map_err(failed)?;
+
     let last = send_message(stream, proof.final_message).await?;
     proof.verifier.verify(&last.auth_bytes).map_err(failed)?;
     Ok(last)
@@ -186,9 +194,12 @@ async fn send_message(
     if response.error_code == 0 {
         return Ok(response);
     }
-    let message = response.error_message.as_deref().map(str::trim).filter(|message| !message.is_empty());
-    let name = || code_name(error_code(response.error_code));
-    Err(ConnectionError::Authentication(message.map_or_else(name, str::to_owned)))
+
+    let reason = match response.error_message.as_deref().map(str::trim) {
+        Some(message) if !message.is_empty() => message.to_owned(),
+        _ => code_name(error_code(response.error_code)),
+    };
+    Err(ConnectionError::Authentication(reason))
 }
 
 fn failed(reason: impl ToString) -> ConnectionError {

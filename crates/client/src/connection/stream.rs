@@ -77,8 +77,8 @@ pub(super) struct MessageStream {
     longest_response: usize,
     pub(super) budget: Option<ResponseBudget>,
     excess: Option<OwnedSemaphorePermit>,
-    /// A request is sent and its response not read in full. Left behind when an exchange fails or is cancelled; the stream is of
-    /// no use then.
+    /// Whether a request was sent whose response is not read in full. It stays set when an exchange fails or is
+    /// cancelled, which makes the stream unusable.
     in_exchange: bool,
     /// The broker asked for a pause until then (KIP-219).
     throttled_until: Instant,
@@ -107,7 +107,7 @@ impl MessageStream {
         self.max_response = MAX_RESPONSE;
     }
 
-    /// Whether a request can be sent. Between requests a server has nothing to say: what can be read is the stream's end.
+    /// Whether a request can be sent. A server sends nothing between requests, so a readable socket is taken as closed.
     pub(super) fn is_open(&mut self) -> bool {
         !self.in_exchange && self.socket.read(&mut [0]).now_or_never().is_none()
     }
@@ -142,16 +142,20 @@ impl MessageStream {
             self.in_exchange = true;
             self.socket.write_all(&frame).await?;
             self.socket.flush().await?;
+
             let mut response = self.read_frame().await?;
+            // A Lockgate broker that refuses the connection answers the first request with a text.
             if self.correlation_id == 1 && response.starts_with(BrokerProblem::REFUSAL.as_bytes()) {
                 response.truncate(MAX_HEADER);
                 return Err(io::Error::other(response.escape_ascii().to_string()).into());
             }
+
             let header_version = request.response_header_version(version);
             let header: ResponseHeader = decode_header(header_version, &mut response)?;
             if header.correlation_id != self.correlation_id {
                 return Err(ConnectionError::Malformed("its correlation id does not match the request".to_owned()));
             }
+
             self.in_exchange = false;
             self.throttled_until = Instant::now() + throttle_time(request.api_key(), version, &response);
             Ok(response)
@@ -161,11 +165,17 @@ impl MessageStream {
     /// The next frame without its length. Memory grows with what arrives.
     async fn read_frame(&mut self) -> Result<Bytes, ConnectionError> {
         let length = self.socket.read_i32().await?;
-        let length = usize::try_from(length).ok().filter(|length| *length <= self.max_response);
-        let length = length.ok_or_else(|| ConnectionError::Malformed("its length is invalid".to_owned()))?;
-        if let Some(budget) = self.budget.clone().filter(|budget| length > budget.expected) {
+        let length = match usize::try_from(length) {
+            Ok(length) if length <= self.max_response => length,
+            _ => return Err(ConnectionError::Malformed("its length is invalid".to_owned())),
+        };
+
+        if let Some(budget) = self.budget.clone()
+            && length > budget.expected
+        {
             self.excess = budget.excess.acquire_many_owned((length - budget.expected) as u32).await.ok();
         }
+
         let mut frame = Vec::new();
         while frame.len() < length {
             if frame.len() == frame.capacity() {
@@ -178,6 +188,7 @@ impl MessageStream {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
         }
+
         self.longest_response = self.longest_response.max(length);
         Ok(frame.into())
     }
@@ -189,12 +200,15 @@ fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> 
         .with_request_api_version(version)
         .with_correlation_id(correlation_id)
         .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
+
+    // The first four bytes get the length once it is known.
     let mut frame = BytesMut::new();
     frame.put_i32(0);
     header
         .encode(&mut frame, request.request_header_version(version))
         .and_then(|()| request.encode_body(&mut frame, version))
         .map_err(|error| ConnectionError::Settings(format!("The request cannot be sent: {error}.")))?;
+
     let length = i32::try_from(frame.len() - 4)
         .map_err(|_| ConnectionError::Settings("The request is too long to be sent.".to_owned()))?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
@@ -213,6 +227,7 @@ fn decode_header(version: i16, frame: &mut Bytes) -> Result<ResponseHeader, Conn
 
 /// The pause that a response asks for, mostly in its first field.
 fn throttle_time(key: i16, version: i16, mut response: &[u8]) -> Duration {
+    // Find the first version of the response that has a throttle time, and move to that field.
     let first_version = match ApiKey::from_code(key) {
         Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::WriteTxnMarkers)
         | None => {
@@ -239,12 +254,12 @@ fn throttle_time(key: i16, version: i16, mut response: &[u8]) -> Duration {
         ) => 1,
         Some(_) => 0,
     };
-    let millis = response.first_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes));
-    if version >= first_version {
-        Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(MAX_THROTTLE)
-    } else {
-        Duration::ZERO
+    if version < first_version {
+        return Duration::ZERO;
     }
+
+    let millis = response.first_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes));
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(MAX_THROTTLE)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Firewalls forget idle connections; the provider may keep one for minutes without a request.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// Whether a connection to an address may be opened. It sees what a name resolves to, so that no name leads around it.
+/// Whether a connection to an address may be opened. It gets resolved addresses, so that no host name can bypass it.
 pub type AddressFilter = fn(IpAddr) -> bool;
 
 /// The allowed addresses of `host:port`. Fails if it has only others.
@@ -35,8 +35,11 @@ pub(super) async fn connect(server: &str, is_allowed: AddressFilter) -> io::Resu
     let mut addresses = resolve(server, is_allowed).await?.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
+
     loop {
-        attempts.extend(addresses.next().map(TcpStream::connect));
+        if let Some(address) = addresses.next() {
+            attempts.push(TcpStream::connect(address));
+        }
         match timeout(ATTEMPT_DELAY, attempts.next()).await {
             Ok(Some(Ok(socket))) => {
                 socket.set_nodelay(true)?;
@@ -45,6 +48,7 @@ pub(super) async fn connect(server: &str, is_allowed: AddressFilter) -> io::Resu
             }
             Ok(Some(Err(error))) => failure = error,
             Ok(None) => return Err(failure),
+            // The attempts are slow, so the next address joins them.
             Err(_) => {}
         }
     }

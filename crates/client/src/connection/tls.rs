@@ -26,9 +26,9 @@ pub struct TlsCredentials {
 /// The authorities that this machine trusts, as PEM text.
 pub fn system_authorities() -> Option<String> {
     let mut usable = RootCertStore::empty();
-    let found = rustls_native_certs::load_native_certs().certs.into_iter();
-    let found: Vec<_> = found.filter(|certificate| usable.add(certificate.clone()).is_ok()).collect();
-    (!found.is_empty()).then(|| pem::certificate_text(&found))
+    let mut found = rustls_native_certs::load_native_certs().certs;
+    found.retain(|certificate| usable.add(certificate.clone()).is_ok());
+    if found.is_empty() { None } else { Some(pem::certificate_text(&found)) }
 }
 
 fn tls_error(error: rustls::Error) -> String {
@@ -54,6 +54,7 @@ impl TlsCredentials {
         for certificate in pem::certificates(&self.ca_pem).map_err(pem_error)? {
             authorities.add(certificate).map_err(tls_error)?;
         }
+
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(tls_error)?
@@ -75,6 +76,7 @@ impl TlsCredentials {
             // The name may be set with a port, too.
             .or_else(|_| ServerName::try_from(host(name).to_owned()))
             .map_err(|_| ConnectionError::Settings(format!("{name:?} is not a valid TLS server name.")))?;
+
         let config = self.client_config().map_err(ConnectionError::Settings)?;
         Ok(TlsConnector::from(Arc::new(config)).connect(server_name, socket).await?)
     }

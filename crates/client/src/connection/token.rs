@@ -56,7 +56,8 @@ impl TokenLogin {
     pub fn new(source: impl TokenSource + 'static, extensions: BTreeMap<String, String>) -> Result<Self> {
         for (name, value) in &extensions {
             let is_name = !name.is_empty() && name != "auth" && name.bytes().all(|byte| byte.is_ascii_alphabetic());
-            if !is_name || value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {
+            let is_value = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+            if !is_name || !is_value {
                 return Err(Error::Settings(format!(
                     "The SASL extension {name:?} needs a name of ASCII letters other than \"auth\", and a value of \
                      printable ASCII."
@@ -73,20 +74,24 @@ impl TokenLogin {
     /// The current token. Callers at the same time share one fetch, and a token is used to its end while renewals fail.
     pub(super) async fn token(&self, now: Instant) -> Result<Secret> {
         let mut cached = self.cached.lock().await;
-        if let Some(token) = cached.as_ref().filter(|token| now < token.renew_at) {
+        if let Some(token) = &*cached
+            && now < token.renew_at
+        {
             return Ok(token.value.clone());
         }
+
         match self.fetch().await {
             Ok(Token { value, lifetime }) => {
                 let lifetime = lifetime.min(MAX_LIFETIME);
                 let renew_at = now + lifetime.mul_f64(RENEW_AFTER);
                 let expires_at = now + lifetime;
-                Ok(cached.insert(CachedToken { value, renew_at, expires_at }).value.clone())
+                *cached = Some(CachedToken { value: value.clone(), renew_at, expires_at });
+                Ok(value)
             }
-            Err(error) => {
-                let valid = cached.as_ref().filter(|token| now < token.expires_at);
-                valid.map(|token| token.value.clone()).ok_or(error)
-            }
+            Err(error) => match &*cached {
+                Some(token) if now < token.expires_at => Ok(token.value.clone()),
+                _ => Err(error),
+            },
         }
     }
 

@@ -92,6 +92,7 @@ pub fn remaining_lifetime(token: &str, now_ms: i64) -> Option<Duration> {
     struct Claims {
         exp: f64,
     }
+
     let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let Claims { exp } = serde_json::from_slice(&claims).ok()?;
     Duration::try_from_secs_f64(exp - now_ms as f64 / 1000.0).ok()

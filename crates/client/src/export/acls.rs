@@ -21,8 +21,10 @@ pub async fn export_acls(admin: &Admin) -> Result<ExportFile> {
     let mut page = ExportFile::new(FILE, "the ACLs");
     let listed = admin.list_acls_of_all_kinds(&AclFilter::default()).await;
     let Some((acls, unknown)) = page.value_or_note("the ACLs", listed)? else { return Ok(page) };
-    page.left_out
-        .extend(unknown.iter().map(|acl| format!("an ACL of a kind that the provider does not support: {acl}.")));
+
+    for acl in &unknown {
+        page.left_out.push(format!("an ACL of a kind that the provider does not support: {acl}."));
+    }
     fill(&mut page, acls);
     Ok(page)
 }
@@ -32,12 +34,13 @@ fn fill(page: &mut ExportFile, acls: Vec<Acl>) {
     for acl in acls {
         scopes.entry(AclScope::from(&acl)).or_default().insert(acl.operation);
     }
+
     scopes.retain(|scope, _| {
-        let problem = export_problem(scope);
-        let sentence = |problem| format!("ACLs of {:?} on {:?}: {problem}.", scope.principal, scope.resource_name);
-        page.left_out.extend(problem.map(sentence));
-        problem.is_none()
+        let Some(problem) = export_problem(scope) else { return true };
+        page.left_out.push(format!("ACLs of {:?} on {:?}: {problem}.", scope.principal, scope.resource_name));
+        false
     });
+
     let texts: Vec<_> = scopes.keys().map(label_text).collect();
     for ((scope, operations), label) in scopes.into_iter().zip(labels(&texts)) {
         let id = scope.import_id(&operations);
@@ -70,11 +73,13 @@ fn attributes(scope: AclScope, operations: &BTreeSet<AclOperation>) -> Vec<(&'st
     if scope.host != ANY {
         attributes.push(("host", text(&scope.host)));
     }
+
     attributes.push(("resource_type", text(scope.resource_type.name())));
     attributes.push(("resource_name", text(&scope.resource_name)));
     if scope.pattern_type != AclPatternType::Literal {
         attributes.push(("pattern_type", text(scope.pattern_type.name())));
     }
+
     let operations = operations.iter().map(|operation| operation.name().to_owned());
     attributes.push(("operations", HclExpression::Texts(operations.collect())));
     if scope.permission != AclPermission::Allow {
@@ -96,18 +101,18 @@ fn label_text(scope: &AclScope) -> String {
     if scope.permission == AclPermission::Deny {
         words.push("deny".to_owned());
     }
-    words.push(
-        match scope.resource_type {
-            AclResourceType::Topic => "topic",
-            AclResourceType::Group => "group",
-            AclResourceType::Cluster => "cluster",
-            AclResourceType::TransactionalId => "transactional_id",
-            AclResourceType::DelegationToken => "delegation_token",
-            AclResourceType::User => "user",
-            AclResourceType::Subject => "subject",
-        }
-        .to_owned(),
-    );
+
+    let resource_type = match scope.resource_type {
+        AclResourceType::Topic => "topic",
+        AclResourceType::Group => "group",
+        AclResourceType::Cluster => "cluster",
+        AclResourceType::TransactionalId => "transactional_id",
+        AclResourceType::DelegationToken => "delegation_token",
+        AclResourceType::User => "user",
+        AclResourceType::Subject => "subject",
+    };
+    words.push(resource_type.to_owned());
+
     // There is only one cluster, so its name is omitted.
     if scope.resource_type != AclResourceType::Cluster {
         words.push(name(&scope.resource_name, "any"));

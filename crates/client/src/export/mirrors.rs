@@ -32,14 +32,18 @@ pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
     if !admin.is_lockgate().await? {
         return Ok(page);
     }
-    let listed = page.value_or_note("the mirrors", admin.list_mirrors().await)?.into_iter().flatten();
-    let (active, ended): (Vec<_>, Vec<_>) =
-        listed.partition(|mirror| matches!(mirror.state, MirrorState::Mirroring | MirrorState::Paused));
-    let note =
-        |it: &MirrorStatus| format!("mirror {}: it is {}, and a new one would copy again.", it.name, it.state.name());
-    page.left_out.extend(ended.iter().map(note));
+
+    let mut resources = Vec::new();
+    for mirror in page.value_or_note("the mirrors", admin.list_mirrors().await)?.unwrap_or_default() {
+        if matches!(mirror.state, MirrorState::Mirroring | MirrorState::Paused) {
+            resources.push((mirror.name.clone(), attributes(&mirror)));
+        } else {
+            let state = mirror.state.name();
+            page.left_out.push(format!("mirror {}: it is {state}, and a new one would copy again.", mirror.name));
+        }
+    }
+
     page.preamble = Some(PREAMBLE);
-    let resources = active.iter().map(|mirror| (mirror.name.clone(), attributes(mirror))).collect();
     page.add_resources("lockgate_mirror", resources, &["topics", "tls", "deletion_protection"]);
     for mirror in &mut page.blocks {
         add_secrets(&mut mirror.block.attributes, &mirror.id);
@@ -47,25 +51,33 @@ pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
     Ok(page)
 }
 
+/// The mirror's settings under the provider's names. Attributes that are null are not written.
 fn attributes(MirrorStatus { name, spec, .. }: &MirrorStatus) -> Value {
     let mut attributes = json!(spec);
-    let source = &spec.source;
-    let time = |ms| OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok()?.format(&Rfc3339).ok();
     attributes["name"] = json!(name);
-    attributes["stop_at"] = json!(spec.stop_at_ms.and_then(time));
+    attributes["stop_at"] = json!(spec.stop_at_ms.and_then(rfc3339));
     attributes["stop_at_ms"] = Value::Null;
+
+    let source = &spec.source;
     if let Some(tls) = &source.tls {
         attributes["source"]["tls"] = json!({"ca_pem": tls.ca_certificate, "client_cert_pem": tls.client_certificate});
     }
+
     if let Some(sasl) = &source.sasl {
         let login = &mut attributes["source"]["sasl"];
         login["token_endpoint_ca_pem"] = login["token_endpoint_ca_certificate"].take();
         // An import has no value for the provider's default.
-        if sasl.mechanism == if sasl.token_endpoint.is_some() { "OAUTHBEARER" } else { "SCRAM-SHA-512" } {
+        let default_mechanism = if sasl.token_endpoint.is_some() { "OAUTHBEARER" } else { "SCRAM-SHA-512" };
+        if sasl.mechanism == default_mechanism {
             login["mechanism"] = Value::Null;
         }
     }
     attributes
+}
+
+fn rfc3339(time_ms: i64) -> Option<String> {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok()?;
+    time.format(&Rfc3339).ok()
 }
 
 fn add_secrets(attributes: &mut [(String, HclExpression)], mirror: &str) {

@@ -45,6 +45,7 @@ impl ExportFile {
         for ((id, attributes), label) in resources.into_iter().zip(labels(&ids)) {
             match expression(&attributes, kept) {
                 HclExpression::Object(mut ordered) if is_nfc(&attributes.to_string()) => {
+                    // The name or prefix comes first, and nested objects come last.
                     ordered.sort_by_key(|(name, value)| {
                         (matches!(value, HclExpression::Object(_)), name != "name" && name != "prefix")
                     });
@@ -75,22 +76,29 @@ fn expression(value: &Value, kept: &[&str]) -> HclExpression {
         Value::String(text) => HclExpression::Text(text.clone()),
         Value::Array(texts) => HclExpression::Texts(texts.iter().filter_map(Value::as_str).map(Into::into).collect()),
         Value::Object(entries) => {
-            let attribute = |(name, value): (&String, &Value)| {
-                let expression = expression(value, kept);
-                let is_empty = match &expression {
-                    HclExpression::Object(attributes) => attributes.is_empty(),
-                    HclExpression::Texts(texts) => texts.is_empty(),
-                    _ => value == false || (value == "" && name == "topic_prefix"),
-                };
-                let is_word = name.bytes().all(|letter| letter.is_ascii_lowercase() || letter == b'_');
-                let key =
-                    if is_word && !["for", "null"].contains(&name.as_str()) { name.clone() } else { quoted(name) };
-                (!value.is_null() && (!is_empty || kept.contains(&name.as_str()))).then_some((key, expression))
-            };
-            HclExpression::Object(entries.iter().filter_map(attribute).collect())
+            let attributes = entries.iter().filter_map(|(name, value)| attribute(name, value, kept));
+            HclExpression::Object(attributes.collect())
         }
         _ => HclExpression::Bare(value.to_string()),
     }
+}
+
+/// Converts an entry of an object. Returns `None` if it is null, or empty and not named in `kept`.
+fn attribute(name: &str, value: &Value, kept: &[&str]) -> Option<(String, HclExpression)> {
+    let expression = expression(value, kept);
+    let is_empty = match &expression {
+        HclExpression::Object(attributes) => attributes.is_empty(),
+        HclExpression::Texts(texts) => texts.is_empty(),
+        _ => value == false || (value == "" && name == "topic_prefix"),
+    };
+    if value.is_null() || (is_empty && !kept.contains(&name)) {
+        return None;
+    }
+
+    let is_word = name.bytes().all(|letter| letter.is_ascii_lowercase() || letter == b'_');
+    let is_keyword = matches!(name, "for" | "null");
+    let key = if is_word && !is_keyword { name.to_owned() } else { quoted(name) };
+    Some((key, expression))
 }
 
 fn may_be_omitted(error: &Error) -> bool {
@@ -105,10 +113,16 @@ impl fmt::Display for ExportFile {
         for sentence in &self.left_out {
             writeln!(f, "# Not exported: {}", one_line(sentence))?;
         }
-        if let Some(preamble) = self.preamble.filter(|_| !self.blocks.is_empty()) {
+
+        if let Some(preamble) = self.preamble
+            && !self.blocks.is_empty()
+        {
             write!(f, "\n{preamble}")?;
         }
-        self.blocks.iter().try_for_each(|exported| write!(f, "\n{}", exported.block))
+        for exported in &self.blocks {
+            write!(f, "\n{}", exported.block)?;
+        }
+        Ok(())
     }
 }
 
@@ -126,11 +140,15 @@ pub fn imports(pages: &[ExportFile]) -> String {
 
 /// Escapes control characters, so that the sentence cannot end a comment or control a terminal.
 pub fn one_line(sentence: &str) -> String {
-    let clean = |letter: char| match letter {
-        letter if letter.is_control() => letter.escape_default().collect::<String>(),
-        letter => letter.to_string(),
-    };
-    sentence.chars().map(clean).collect()
+    let mut line = String::new();
+    for letter in sentence.chars() {
+        if letter.is_control() {
+            line.extend(letter.escape_default());
+        } else {
+            line.push(letter);
+        }
+    }
+    line
 }
 
 #[cfg(test)]

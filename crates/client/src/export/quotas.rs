@@ -42,11 +42,27 @@ fn fill(page: &mut ExportFile, quotas: Vec<Quota>) {
     }
 }
 
-/// The parts of an entity: the provider's attribute, the name in the import id, and the entity's name.
-fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &'static str, &QuotaName)> {
-    [("user", "user", &entity.user), ("client_id", "client-id", &entity.client_id), ("ip", "ip", &entity.ip)]
-        .into_iter()
-        .filter_map(|(attribute, kind, name)| Some((attribute, kind, name.as_ref()?)))
+/// The user, the client id or the address of an entity.
+struct EntityPart<'a> {
+    /// The provider's attribute for it.
+    attribute: &'static str,
+    /// Its key in the import id.
+    kind: &'static str,
+    name: &'a QuotaName,
+}
+
+fn parts(entity: &QuotaEntity) -> Vec<EntityPart<'_>> {
+    let mut parts = Vec::new();
+    if let Some(name) = &entity.user {
+        parts.push(EntityPart { attribute: "user", kind: "user", name });
+    }
+    if let Some(name) = &entity.client_id {
+        parts.push(EntityPart { attribute: "client_id", kind: "client-id", name });
+    }
+    if let Some(name) = &entity.ip {
+        parts.push(EntityPart { attribute: "ip", kind: "ip", name });
+    }
+    parts
 }
 
 fn text(name: &QuotaName) -> &str {
@@ -59,11 +75,8 @@ fn text(name: &QuotaName) -> &str {
 /// Whether the provider supports the quota. Adds notes about what it does not support.
 fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
     let entity = &quota.entity;
-    let named = parts(entity).filter_map(|(attribute, _, name)| match name {
-        QuotaName::Default => None,
-        QuotaName::Named(name) => Some((attribute, name.as_str())),
-    });
-    for (attribute, name) in named {
+    for EntityPart { attribute, name, .. } in parts(entity) {
+        let QuotaName::Named(name) = name else { continue };
         let problem = if name == DEFAULT {
             "the provider reserves that name for the default"
         } else if name.is_empty() {
@@ -78,19 +91,22 @@ fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
         left_out.push(format!("the quota of {entity}: {problem}."));
         return false;
     }
+
+    let mut has_supported_rate = false;
     for (key, rate) in &quota.values {
-        let problem = match RATES.iter().find(|(name, _)| name == key) {
-            None => "the provider does not support this quota",
-            // An import includes all rates that the provider supports, so an invalid value prevents it.
-            Some((_, most)) if !is_valid_rate(*rate, *most) => {
-                left_out.push(format!("the quota of {entity}: the provider does not accept {key} = {rate}."));
-                return false;
-            }
-            Some(_) => continue,
+        let Some((_, bound)) = RATES.iter().find(|(name, _)| name == key) else {
+            let problem = "the provider does not support this quota";
+            left_out.push(format!("{key} = {rate} of the quota of {entity}: {problem}."));
+            continue;
         };
-        left_out.push(format!("{key} = {rate} of the quota of {entity}: {problem}."));
+        // An import includes all rates that the provider supports, so an invalid value prevents it.
+        if !is_valid_rate(*rate, *bound) {
+            left_out.push(format!("the quota of {entity}: the provider does not accept {key} = {rate}."));
+            return false;
+        }
+        has_supported_rate = true;
     }
-    quota.values.keys().any(|key| RATES.iter().any(|(name, _)| name == key))
+    has_supported_rate
 }
 
 /// Whether the provider accepts the rate. The bound is exclusive, because as a float it is the largest integer plus
@@ -103,29 +119,41 @@ fn is_valid_rate(rate: f64, bound: Option<f64>) -> bool {
 }
 
 fn attributes(quota: &Quota) -> Vec<(&'static str, HclExpression)> {
-    let entity = parts(&quota.entity).map(|(name, _, value)| (name, HclExpression::Text(text(value).to_owned())));
-    let rates = RATES.iter().filter_map(|(name, _)| {
-        let rate = quota.values.get(*name)?;
+    let mut attributes = Vec::new();
+    for part in parts(&quota.entity) {
+        attributes.push((part.attribute, HclExpression::Text(text(part.name).to_owned())));
+    }
+
+    for (name, _) in RATES {
+        let Some(rate) = quota.values.get(name) else { continue };
         // The number is written without an exponent or rounding: the shortest form of a large float is another whole number.
         let number = if rate.fract() == 0.0 { format!("{rate:.0}") } else { rate.to_string() };
-        Some((*name, HclExpression::Bare(number)))
-    });
-    entity.chain(rates).collect()
+        attributes.push((name, HclExpression::Bare(number)));
+    }
+    attributes
 }
 
 /// Text for the resource's label: `user alice client_id default`.
 fn label_text(entity: &QuotaEntity) -> String {
-    let part = |(attribute, _, name)| match name {
-        &QuotaName::Default => format!("{attribute} default"),
-        QuotaName::Named(name) => format!("{attribute} {name}"),
-    };
-    parts(entity).map(part).collect::<Vec<_>>().join(" ")
+    let mut words = Vec::new();
+    for part in parts(entity) {
+        words.push(part.attribute);
+        words.push(match part.name {
+            QuotaName::Default => "default",
+            QuotaName::Named(name) => name,
+        });
+    }
+    words.join(" ")
 }
 
 /// The provider's import id.
 pub fn import_id(entity: &QuotaEntity) -> String {
-    let part = |(_, kind, name)| format!("{kind}={}", text(name).replace('%', "%25").replace(',', "%2C"));
-    parts(entity).map(part).collect::<Vec<_>>().join(",")
+    let mut pairs = Vec::new();
+    for part in parts(entity) {
+        let escaped = text(part.name).replace('%', "%25").replace(',', "%2C");
+        pairs.push(format!("{}={escaped}", part.kind));
+    }
+    pairs.join(",")
 }
 
 #[cfg(test)]

@@ -21,11 +21,15 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
         }
         subjects => subjects?,
     };
+
     let mut page = ExportFile::new("schemas.tf", "the latest versions of the subjects that the user may read");
-    if let Some(level) = registry.compatibility("").await?.filter(|level| *level != CompatibilityLevel::default()) {
+    if let Some(level) = registry.compatibility("").await?
+        && level != CompatibilityLevel::default()
+    {
         page.left_out
             .push(format!("the compatibility level of the whole registry, {}; set it with PUT /config.", level.name()));
     }
+
     let mut schemas = Vec::new();
     for (subject, label) in subjects.iter().zip(labels(&subjects)) {
         match optional(registry.version(subject, None).await)? {
@@ -35,6 +39,7 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
             None => {}
         }
     }
+
     let exported =
         schemas.iter().map(|(schema, label)| ((schema.subject.as_str(), schema.version), label.as_str())).collect();
     for (RegisteredSchema { subject, definition, .. }, label) in &schemas {
@@ -44,17 +49,15 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
             ("type", HclExpression::Text(definition.schema_type.name().to_owned())),
             ("schema", HclExpression::Bare(format!("file(\"${{path.module}}/{file}\")"))),
         ];
-        attributes.extend(
-            registry
-                .compatibility(subject)
-                .await?
-                .map(|level| ("compatibility", HclExpression::Text(level.name().to_owned()))),
-        );
+        if let Some(level) = registry.compatibility(subject).await? {
+            attributes.push(("compatibility", HclExpression::Text(level.name().to_owned())));
+        }
         if !definition.references.is_empty() {
             let references: Vec<_> =
                 definition.references.iter().map(|reference| reference_object(reference, &exported)).collect();
             attributes.push(("references", HclExpression::Bare(format!("[{}]", references.join(", ")))));
         }
+
         let block = HclBlock::resource(KIND, label, attributes);
         page.blocks.push(ExportedResource { kind: KIND, label: label.clone(), id: subject.clone(), block });
         page.attachments.push((file, definition.schema.clone()));
@@ -64,7 +67,9 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
 
 /// Names the resource of the referenced version if there is one, so that Terraform creates that first.
 fn reference_object(reference: &SchemaReference, exported: &HashMap<(&str, i32), &str>) -> String {
-    let resource = exported.get(&(reference.subject.as_str(), reference.version));
-    let version = resource.map_or_else(|| reference.version.to_string(), |label| format!("{KIND}.{label}.version"));
+    let version = match exported.get(&(reference.subject.as_str(), reference.version)) {
+        Some(label) => format!("{KIND}.{label}.version"),
+        None => reference.version.to_string(),
+    };
     format!("{{ name = {}, subject = {}, version = {version} }}", quoted(&reference.name), quoted(&reference.subject))
 }

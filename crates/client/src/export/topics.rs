@@ -23,6 +23,7 @@ pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
         ExportFile::new(FILE, "the topics that the user may describe, with the configs that are set on them");
     let listed = admin.list_topics().await;
     let Some(topics) = page.value_or_note("the topics", listed)? else { return Ok(page) };
+
     let (internal, mut topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
     if !internal.is_empty() {
         let names: Vec<_> = internal.into_iter().map(|topic| topic.name).collect();
@@ -32,6 +33,7 @@ pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
         topics.remove(index);
         page.left_out.push(format!("topic {SCHEMAS_TOPIC}, which belongs to the schema registry."));
     }
+
     let configs = describe_configs(admin, &topics, &mut page).await?;
     page.left_out.extend(file_defaults(&configs));
     fill(&mut page, topics, configs);
@@ -41,18 +43,22 @@ pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
 /// Notes about the cleanup that topics inherit from the brokers' config files, and would not have in another cluster.
 fn file_defaults(configs: &Configs) -> Vec<String> {
     let mut topics = BTreeMap::<_, usize>::new();
-    let is_exported = |entry: &&ConfigEntry| matches!(entry.source, ConfigSource::Topic | ConfigSource::AllBrokers);
-    for entry in configs.values().flatten().filter(|entry| !is_exported(entry)) {
-        if CLEANUP_CONFIGS.iter().any(|(name, default)| *name == entry.name && !entry.has_value(default)) {
+    for entry in configs.values().flatten() {
+        let is_exported = matches!(entry.source, ConfigSource::Topic | ConfigSource::AllBrokers);
+        let changes_cleanup =
+            CLEANUP_CONFIGS.iter().any(|(name, default)| *name == entry.name && !entry.has_value(default));
+        if changes_cleanup && !is_exported {
             *topics.entry((&entry.name, entry.value.as_deref().unwrap_or_default())).or_default() += 1;
         }
     }
-    let note = |((name, value), count)| {
-        format!(
+
+    let mut notes = Vec::new();
+    for ((name, value), count) in topics {
+        notes.push(format!(
             "{name}={value}, which {count} topics inherit from the brokers' config; set log.{name} in another cluster."
-        )
-    };
-    topics.into_iter().map(note).collect()
+        ));
+    }
+    notes
 }
 
 async fn describe_configs(admin: &Admin, topics: &[Topic], page: &mut ExportFile) -> Result<Configs> {
@@ -77,10 +83,12 @@ async fn describe_configs(admin: &Admin, topics: &[Topic], page: &mut ExportFile
 fn fill(page: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
     topics.retain(|topic| configs.contains_key(&topic.name));
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+
     for (topic, label) in topics.into_iter().zip(labels(&names)) {
         let entries = configs.remove(&topic.name).unwrap_or_default();
         let config =
             own_configs(&ConfigResource::Topic(topic.name.clone()), ConfigSource::Topic, entries, &mut page.left_out);
+
         let mut attributes = vec![
             ("name", HclExpression::Text(topic.name.clone())),
             ("partitions", HclExpression::Bare(topic.partitions.len().to_string())),
@@ -89,6 +97,7 @@ fn fill(page: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
         if !config.is_empty() {
             attributes.push(("config", HclExpression::Object(config)));
         }
+
         let block = HclBlock::resource(KIND, &label, attributes);
         page.blocks.push(ExportedResource { kind: KIND, label, id: topic.name, block });
     }

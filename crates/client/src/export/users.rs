@@ -38,6 +38,7 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     let mut page = ExportFile::new(FILE, "the users that log in with a SCRAM password");
     let described = admin.describe_users(None).await;
     let Some(users) = page.value_or_note("the users", described)? else { return Ok(page) };
+
     let (first, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
         users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str()))
     } else {
@@ -49,6 +50,7 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
             "{names}: the cluster creates and needs these users itself, and Terraform would delete them along with this file."
         ));
     }
+
     let mut known = Vec::new();
     for (user, credentials) in users {
         // Without permission, Apache Kafka returns one error without a user name.
@@ -71,6 +73,7 @@ fn fill(page: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
             page.left_out.push(format!("the user {user:?}: Terraform would change the name (NFC)."));
         }
     }
+
     let texts: Vec<_> = exported.iter().map(label_text).collect();
     for (credentials, label) in exported.into_iter().zip(labels(&texts)) {
         let id = import_id(&credentials);
@@ -79,25 +82,30 @@ fn fill(page: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
     }
 }
 
-/// Groups a user's credentials by resource. A resource has one number of iterations, so mechanisms with different
-/// numbers have separate ones. So have mechanisms of users whose name looks like the import id of a single mechanism.
+impl UserCredentials {
+    fn new(user: &str, credentials: &[ScramCredential], complete: bool) -> Self {
+        Self {
+            user: user.to_owned(),
+            mechanisms: credentials.iter().map(|credential| credential.mechanism).collect(),
+            iterations: credentials[0].iterations,
+            complete,
+        }
+    }
+}
+
+/// Groups a user's credentials by resource. Each mechanism gets its own resource if their iterations differ, or if the
+/// user's name looks like the import id of a single mechanism.
 fn group_credentials(user: &str, credentials: &[ScramCredential]) -> Vec<UserCredentials> {
-    let of = |credentials: &[ScramCredential], complete| UserCredentials {
-        user: user.to_owned(),
-        mechanisms: credentials.iter().map(|credential| credential.mechanism).collect(),
-        iterations: credentials[0].iterations,
-        complete,
-    };
+    let Some(first) = credentials.first() else { return Vec::new() };
+    let has_same_iterations = credentials.iter().all(|other| other.iterations == first.iterations);
     let is_ambiguous = user.rsplit_once('|').is_some_and(|(_, end)| end.parse::<ScramMechanism>().is_ok());
+    if has_same_iterations && !is_ambiguous {
+        return vec![UserCredentials::new(user, credentials, true)];
+    }
+
     let mut sorted = credentials.to_vec();
     sorted.sort_by_key(|credential| credential.mechanism);
-    match sorted.as_slice() {
-        [] => Vec::new(),
-        [first, rest @ ..] if !is_ambiguous && rest.iter().all(|other| other.iterations == first.iterations) => {
-            vec![of(&sorted, true)]
-        }
-        each => each.iter().map(|credential| of(std::slice::from_ref(credential), false)).collect(),
-    }
+    sorted.into_iter().map(|credential| UserCredentials::new(user, &[credential], false)).collect()
 }
 
 fn mechanisms(credentials: &UserCredentials) -> Vec<String> {

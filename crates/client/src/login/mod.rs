@@ -41,8 +41,8 @@ impl FromStr for LoginMechanism {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut all =
-            text.parse().map(Self::Password).into_iter().chain([Self::OauthBearer, Self::AwsMskIam, Self::Gssapi]);
+        let with_password = SaslMechanism::BY_STRENGTH.into_iter().map(Self::Password);
+        let mut all = with_password.chain([Self::OauthBearer, Self::AwsMskIam, Self::Gssapi]);
         all.find(|mechanism| mechanism.name().eq_ignore_ascii_case(text)).ok_or_else(|| {
             format!("{text:?} is not one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, AWS_MSK_IAM and GSSAPI")
         })
@@ -118,8 +118,11 @@ impl SaslSettings {
         let mechanism = "LOCKGATE_SASL_MECHANISM";
         let cloud = "LOCKGATE_SASL_CLOUD_IDENTITY";
         let extensions = "LOCKGATE_SASL_EXTENSIONS";
-        let list = get(extensions);
-        let pairs: Result<_, String> = list.iter().flat_map(|list| list.split(',')).map(parse_extension).collect();
+        let pairs = match get(extensions) {
+            Some(list) => list.split(',').map(parse_extension).collect(),
+            None => Ok(BTreeMap::new()),
+        };
+
         let settings = Self {
             mechanism: parse_variable(mechanism, get(mechanism))?,
             username: get("LOCKGATE_SASL_USERNAME"),
@@ -136,7 +139,7 @@ impl SaslSettings {
             keytab_file: get("LOCKGATE_SASL_KEYTAB_FILE").map(PathBuf::from),
             service_name: get("LOCKGATE_SASL_SERVICE_NAME"),
         };
-        Ok((settings != Self::default()).then_some(settings))
+        if settings == Self::default() { Ok(None) } else { Ok(Some(settings)) }
     }
 
     /// Completes these settings with those of the environment, unless those are for another user or another kind of login.
@@ -145,12 +148,14 @@ impl SaslSettings {
         if self.password.is_some() || !is_same_user {
             return self;
         }
+
         let username = self.username.clone().or_else(|| env.username.clone());
         let has_only_names = Self { mechanism: None, username: None, ..self.clone() } == Self::default();
         if has_only_names && self.mechanism.is_none_or(|own| own == env.mechanism()) {
             return Self { mechanism: self.mechanism.or(env.mechanism), username, ..env };
         }
-        // A client secret must not go to a broker.
+
+        // Otherwise only name and password are taken, and never a client secret that would then go to a broker.
         let is_password_missing = match self.mechanism() {
             LoginMechanism::Password(_) => env.token_endpoint.is_none(),
             _ => self.token_endpoint.is_some(),
@@ -160,11 +165,15 @@ impl SaslSettings {
 
     /// The mechanism that is set or implied.
     pub fn mechanism(&self) -> LoginMechanism {
-        self.mechanism.unwrap_or(match self.token_origins().first() {
-            Some(_) => LoginMechanism::OauthBearer,
-            None if self.keytab_file.is_some() => LoginMechanism::Gssapi,
-            None => LoginMechanism::Password(SaslMechanism::ScramSha512),
-        })
+        if let Some(mechanism) = self.mechanism {
+            mechanism
+        } else if !self.token_origins().is_empty() {
+            LoginMechanism::OauthBearer
+        } else if self.keytab_file.is_some() {
+            LoginMechanism::Gssapi
+        } else {
+            LoginMechanism::Password(SaslMechanism::ScramSha512)
+        }
     }
 
     /// Whether the login needs `username` and `password`.
@@ -180,7 +189,7 @@ impl SaslSettings {
             ("token_endpoint", self.token_endpoint.is_some()),
             ("cloud_identity", self.cloud_identity.is_some()),
         ];
-        origins.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect()
+        origins.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name).collect()
     }
 
     /// Fails if settings contradict each other. Missing ones may still come from the environment.
@@ -190,32 +199,45 @@ impl SaslSettings {
         if let [first, second, ..] = origins[..] {
             return Err(Error::Settings(format!("The SASL settings {first} and {second} are mutually exclusive.")));
         }
+
         let has_tokens = mechanism == LoginMechanism::OauthBearer;
         let is_kerberos = mechanism == LoginMechanism::Gssapi;
-        let has_endpoint = self.token_endpoint.is_some();
-        // A name may belong to a token endpoint that the environment sets.
-        let takes_name = self.needs_password() || is_kerberos || has_tokens && origins.is_empty();
-        let is_aws = mechanism == LoginMechanism::AwsMskIam || self.cloud_identity == Some(Cloud::Aws);
-        let oauth = "the mechanism OAUTHBEARER";
-        let kerberos = "the mechanism GSSAPI";
-        let rules = [
-            (origins.first().copied().unwrap_or_default(), !origins.is_empty(), has_tokens, oauth),
-            ("extensions", !self.extensions.is_empty(), has_tokens, oauth),
-            ("keytab_file", self.keytab_file.is_some(), is_kerberos, kerberos),
-            ("service_name", self.service_name.is_some(), is_kerberos, kerberos),
-            ("token_endpoint_ca_file", self.token_endpoint_ca_file.is_some(), has_endpoint, "token_endpoint"),
-            ("scope", self.scope.is_some(), has_endpoint, "token_endpoint"),
-            ("audience", self.audience.is_some(), self.cloud_identity.is_some(), "cloud_identity"),
-            ("aws_region", self.aws_region.is_some(), is_aws, "the mechanism AWS_MSK_IAM or the cloud identity aws"),
-            ("username", self.username.is_some(), takes_name, "PLAIN, SCRAM, GSSAPI or token_endpoint"),
-            ("password", self.password.is_some(), self.needs_password(), "PLAIN, SCRAM or token_endpoint"),
-        ];
-        match rules.into_iter().find(|(_, is_set, is_used, _)| *is_set && !is_used) {
-            Some((name, _, _, needed)) => {
-                Err(Error::Settings(format!("The SASL setting {name} needs {needed}; remove it, or set that.")))
+        if !has_tokens {
+            let needed = "the mechanism OAUTHBEARER";
+            if let Some(origin) = origins.first() {
+                return Err(unused(origin, needed));
             }
-            None => Ok(()),
+            if !self.extensions.is_empty() {
+                return Err(unused("extensions", needed));
+            }
         }
+
+        if !is_kerberos {
+            refuse_if_set(&self.keytab_file, "keytab_file", "the mechanism GSSAPI")?;
+            refuse_if_set(&self.service_name, "service_name", "the mechanism GSSAPI")?;
+        }
+        if self.token_endpoint.is_none() {
+            refuse_if_set(&self.token_endpoint_ca_file, "token_endpoint_ca_file", "token_endpoint")?;
+            refuse_if_set(&self.scope, "scope", "token_endpoint")?;
+        }
+
+        if self.cloud_identity.is_none() {
+            refuse_if_set(&self.audience, "audience", "cloud_identity")?;
+        }
+        let is_aws = mechanism == LoginMechanism::AwsMskIam || self.cloud_identity == Some(Cloud::Aws);
+        if !is_aws {
+            refuse_if_set(&self.aws_region, "aws_region", "the mechanism AWS_MSK_IAM or the cloud identity aws")?;
+        }
+
+        // A name may belong to a token endpoint that the environment sets.
+        let takes_name = self.needs_password() || is_kerberos || (has_tokens && origins.is_empty());
+        if !takes_name {
+            refuse_if_set(&self.username, "username", "PLAIN, SCRAM, GSSAPI or token_endpoint")?;
+        }
+        if !self.needs_password() {
+            refuse_if_set(&self.password, "password", "PLAIN, SCRAM or token_endpoint")?;
+        }
+        Ok(())
     }
 
     /// Checks the settings, and fetches nothing yet. `aws` chooses the keys of AWS; `is_allowed` is for the token endpoint.
@@ -237,7 +259,8 @@ impl SaslSettings {
 
     fn name_and_password(&self) -> Result<(String, Secret)> {
         let username = self.username.clone().ok_or_else(|| missing("a username", "USERNAME"))?;
-        Ok((username, self.password.clone().ok_or_else(|| missing("a password", "PASSWORD"))?))
+        let password = self.password.clone().ok_or_else(|| missing("a password", "PASSWORD"))?;
+        Ok((username, password))
     }
 
     fn aws_keys(&self, aws: &AwsIdentity) -> AwsKeySource {
@@ -252,6 +275,7 @@ impl SaslSettings {
         if let Some(line) = &self.token_command {
             return TokenLogin::new(TokenCommand(line.clone()), extensions);
         }
+
         if let Some(url) = &self.token_endpoint {
             let (id, secret) = self.name_and_password()?;
             let ca_file = self.token_endpoint_ca_file.as_deref();
@@ -259,6 +283,7 @@ impl SaslSettings {
             let endpoint = TokenEndpoint { url, ca_pem: ca_pem.as_deref(), is_allowed };
             return TokenLogin::new(ClientCredentials::new(endpoint, &id, secret, self.scope.as_deref())?, extensions);
         }
+
         let identity = match self.cloud_identity {
             Some(Cloud::Aws) => CloudIdentity::Aws(self.aws_keys(aws)),
             Some(Cloud::Azure) => CloudIdentity::Azure(Variables::of_process()),
@@ -271,6 +296,15 @@ impl SaslSettings {
         let audience = self.audience.clone().ok_or_else(|| missing("an audience for a cloud identity", "AUDIENCE"))?;
         TokenLogin::new(CloudTokens { identity, audience }, extensions)
     }
+}
+
+fn refuse_if_set<T>(value: &Option<T>, name: &str, needed: &str) -> Result<()> {
+    if value.is_some() { Err(unused(name, needed)) } else { Ok(()) }
+}
+
+/// The error for a setting that has no effect without another one.
+fn unused(name: &str, needed: &str) -> Error {
+    Error::Settings(format!("The SASL setting {name} needs {needed}; remove it, or set that."))
 }
 
 fn missing(what: &str, variable: &str) -> Error {

@@ -1,7 +1,7 @@
 //! The lines of a properties file, as `java.util.Properties` reads them: what its `store` writes comes back as it was.
 //!
-//! librdkafka's files look alike but have no escapes, so a backslash in a password stands for itself. Its own keys tell:
-//! their lines are taken literally.
+//! librdkafka's files look alike but have no escapes, so a backslash in a password stands for itself. Lines with a key
+//! that only librdkafka has are therefore taken literally.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const LIBRDKAFKA_KEYS: [&str; 10] = [
 ];
 const BLANKS: [char; 3] = [' ', '\t', '\x0C'];
 
-/// Keys with their values; of a key that is there twice the last one. No error repeats any text, which may be a password.
+/// Parses keys with their values. If a key repeats, the last value wins. Errors quote no text, which may be a password.
 pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
     let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).zip(1..);
@@ -34,6 +34,7 @@ pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String
             pairs.insert(key.to_owned(), value.to_owned());
             continue;
         }
+
         let mut logical = line.to_owned();
         while is_continued(&logical) {
             logical.pop();
@@ -43,11 +44,13 @@ pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String
         if logical.is_empty() {
             continue;
         }
+
         let (key, value) = split(&logical);
-        // Java takes a line without a separator for a key without a value. No key of Kafka is without a dot there.
+        // Java takes a line without a separator as a key without a value. Here that needs a dot, as Kafka's keys have.
         if value.is_none() && !key.contains('.') {
             return Err(format!("line {number} is not of the form key=value"));
         }
+
         let unescaped = |text: &str| {
             unescape(text)
                 .ok_or_else(|| format!("line {number} has a \\u without the four hexadecimal digits of a character"))
@@ -60,12 +63,13 @@ pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String
 
 fn parse_literal(line: &str) -> Option<(&str, &str)> {
     let (key, value) = line.split_once('=')?;
-    LIBRDKAFKA_KEYS.contains(&key.trim()).then(|| (key.trim(), value.trim()))
+    if LIBRDKAFKA_KEYS.contains(&key.trim()) { Some((key.trim(), value.trim())) } else { None }
 }
 
-/// An even number of backslashes at the end stands for half as many.
+/// Whether the line ends with an odd number of backslashes. Each pair stands for one backslash.
 fn is_continued(line: &str) -> bool {
-    (line.len() - line.trim_end_matches('\\').len()) % 2 == 1
+    let backslashes = line.len() - line.trim_end_matches('\\').len();
+    backslashes % 2 == 1
 }
 
 /// The key ends at the first `=`, `:` or blank without a backslash; blanks around the separator belong to neither side.
@@ -77,6 +81,7 @@ fn split(line: &str) -> (&str, Option<&str>) {
         found
     });
     let Some(end) = end else { return (line, None) };
+
     let rest = line[end..].trim_start_matches(BLANKS);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
     (&line[..end], Some(rest.trim_start_matches(BLANKS)))
@@ -91,12 +96,7 @@ fn unescape(text: &str) -> Option<String> {
         let letter = match letter {
             '\\' => match letters.next() {
                 Some('u') => {
-                    let digits = letters
-                        .as_str()
-                        .get(..4)
-                        .filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
-                    units.push(u16::from_str_radix(digits, 16).ok()?);
-                    letters = letters.as_str()[4..].chars();
+                    units.push(read_hex_unit(&mut letters)?);
                     continue;
                 }
                 Some('t') => '\t',
@@ -111,6 +111,16 @@ fn unescape(text: &str) -> Option<String> {
         units.extend_from_slice(letter.encode_utf16(&mut [0; 2]));
     }
     String::from_utf16(&units).ok()
+}
+
+/// Reads the four hexadecimal digits after `\u`.
+fn read_hex_unit(letters: &mut std::str::Chars<'_>) -> Option<u16> {
+    let (digits, rest) = letters.as_str().split_at_checked(4)?;
+    if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    *letters = rest.chars();
+    u16::from_str_radix(digits, 16).ok()
 }
 
 #[cfg(test)]

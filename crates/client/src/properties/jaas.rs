@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::Chars;
 
-/// Kafka wants quotes around all but plain words; here a value without them ends at a blank or `;`. No error repeats any text.
+/// Parses the options. Unlike in Kafka, any value may lack quotes, and then ends at a blank or `;`. Errors quote no text.
 pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'static str> {
     let mut options = BTreeMap::new();
     let mut rest = jaas.trim_start();
@@ -11,6 +11,7 @@ pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'stat
         let end = rest.find(|letter: char| letter.is_whitespace() || matches!(letter, '=' | ';')).unwrap_or(rest.len());
         let (name, after) = rest.split_at(end);
         let after = after.trim_start();
+
         let Some(value) = after.strip_prefix('=') else {
             // The module's class and `required` come first.
             if !options.is_empty() || name.is_empty() {
@@ -19,6 +20,7 @@ pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'stat
             rest = after;
             continue;
         };
+
         let (value, after) = parse_value(value.trim_start())?;
         options.insert(name, value);
         rest = after.trim_start();
@@ -32,6 +34,7 @@ fn parse_value(text: &str) -> Result<(String, &str), &'static str> {
         let end = text.find(|letter: char| letter.is_whitespace() || letter == ';').unwrap_or(text.len());
         return Ok((text[..end].to_owned(), &text[end..]));
     };
+
     let mut value = String::new();
     let mut letters = text[1..].chars();
     loop {
@@ -46,11 +49,13 @@ fn parse_value(text: &str) -> Result<(String, &str), &'static str> {
 
 /// Reads the escape after a backslash. The escapes are those of C, which Java's tokenizer follows.
 fn unescape(letters: &mut Chars<'_>) -> Option<char> {
+    // Up to three octal digits are the code of a character.
     let digits: String = letters.as_str().chars().take(3).take_while(|letter| ('0'..='7').contains(letter)).collect();
     if let Ok(code) = u8::from_str_radix(&digits, 8) {
         *letters = letters.as_str()[digits.len()..].chars();
         return Some(char::from(code));
     }
+
     Some(match letters.next()? {
         'a' => '\x07',
         'b' => '\x08',

@@ -24,6 +24,9 @@ const KEY_PREFIXES: &str = "acks allow api auto batch bootstrap broker buffer ch
     delivery enable exclude fetch group heartbeat interceptor isolation key linger log max message metadata metric \
     metrics partition partitioner queue receive reconnect request retries retry sasl security send session socket \
     ssl transactional value";
+/// Keys and values that are longer than this may contain a secret, so messages do not show them.
+const MAX_SHOWN_KEY_BYTES: usize = 80;
+const MAX_SHOWN_VALUE_BYTES: usize = 20;
 
 /// The content of a properties file.
 #[derive(Debug)]
@@ -37,9 +40,13 @@ pub struct Properties {
 pub fn load(path: &Path) -> Result<Properties> {
     const WHAT: &str = "properties file";
     let text = text::read_java(path).map_err(|error| Error::of_file(WHAT, path, &error))?;
-    let unusable = |reason| Error::Unusable { what: WHAT, place: path.display().to_string(), reason };
-    let mut read = parse(&text).map_err(unusable)?;
-    if let Some(tls) = read.settings.tls.as_mut().filter(|tls| tls.ca_pem.is_none() && tls.ca_file.is_none()) {
+    let mut read =
+        parse(&text).map_err(|reason| Error::Unusable { what: WHAT, place: path.display().to_string(), reason })?;
+
+    if let Some(tls) = &mut read.settings.tls
+        && tls.ca_pem.is_none()
+        && tls.ca_file.is_none()
+    {
         // Without a CA, the system's authorities are trusted, as in Java and librdkafka.
         tls.ca_pem = system_authorities();
     }
@@ -52,33 +59,34 @@ pub fn parse(text: &str) -> Result<Properties, String> {
     if keys.take(&["enable.ssl.certificate.verification"]).is_some_and(|value| value.eq_ignore_ascii_case("false")) {
         return Err("enable.ssl.certificate.verification=false is not supported: servers are always verified".into());
     }
+
     let protocol = keys.take(&["security.protocol"]).unwrap_or_else(|| "PLAINTEXT".into()).to_ascii_uppercase();
-    let (tls, sasl) = match protocol.as_str() {
-        "PLAINTEXT" => (false, false),
-        "SSL" => (true, false),
-        "SASL_PLAINTEXT" => (false, true),
-        "SASL_SSL" => (true, true),
-        other => {
-            let other = redact(other);
-            return Err(format!("security.protocol={other} is not one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"));
-        }
-    };
-    let tls = tls.then(|| tls_settings(&mut keys)).transpose()?;
-    let (sasl, aws) = sasl.then(|| sasl::read(&mut keys)).transpose()?.unzip();
-    let settings = Settings {
-        tls,
-        sasl,
-        aws: aws.unwrap_or_default(),
-        bootstrap_servers: keys.take(&["bootstrap.servers", "metadata.broker.list"]).map(|list| split_servers(&list)),
-        isolation_level: isolation_level(&mut keys),
-        ..Settings::default()
-    };
+    let has_tls = matches!(protocol.as_str(), "SSL" | "SASL_SSL");
+    let has_sasl = matches!(protocol.as_str(), "SASL_PLAINTEXT" | "SASL_SSL");
+    if !has_tls && !has_sasl && protocol != "PLAINTEXT" {
+        let other = redact(&protocol);
+        return Err(format!("security.protocol={other} is not one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"));
+    }
+
+    let mut settings = Settings::default();
+    if has_tls {
+        settings.tls = Some(tls_settings(&mut keys)?);
+    }
+    if has_sasl {
+        let (sasl, aws) = sasl::read(&mut keys)?;
+        settings.sasl = Some(sasl);
+        settings.aws = aws;
+    }
+    settings.bootstrap_servers =
+        keys.take(&["bootstrap.servers", "metadata.broker.list"]).map(|list| split_servers(&list));
+    settings.isolation_level = isolation_level(&mut keys);
     Ok(Properties { settings, unused: keys.unused() })
 }
 
 fn tls_settings(keys: &mut UnreadKeys) -> Result<TlsSettings, String> {
-    // Nothing else is done here, so it is no setting without effect.
+    // Host names are always verified, so this setting is not reported as unused.
     keys.take_if("ssl.endpoint.identification.algorithm", "https");
+
     let trust_store = pem_store(keys, "ssl.truststore", "keytool -list -rfc -keystore STORE > ca.pem")?;
     // In a PEM key store key and certificate share one file.
     let key_store = pem_store(
@@ -87,6 +95,7 @@ fn tls_settings(keys: &mut UnreadKeys) -> Result<TlsSettings, String> {
         "keytool -importkeystore -srckeystore STORE -destkeystore client.p12 -deststoretype PKCS12, then openssl pkcs12 -nodes \
          -in client.p12 -out client.pem",
     )?;
+
     Ok(TlsSettings {
         ca_pem: keys.take(&["ssl.truststore.certificates", "ssl.ca.pem"]),
         ca_file: trust_store.or_else(|| keys.take(&["ssl.ca.location"]).map(PathBuf::from)),
@@ -113,55 +122,69 @@ fn pem_store(keys: &mut UnreadKeys, store: &str, convert: &str) -> Result<Option
 
 /// Returns one plain word as it is, for messages. A longer value may contain another line, which may be secret.
 fn redact(value: &str) -> &str {
-    let is_word =
-        value.len() <= 20 && value.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter));
+    let is_word = value.len() <= MAX_SHOWN_VALUE_BYTES
+        && value.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter));
     if is_word { value } else { "…" }
 }
 
 fn isolation_level(keys: &mut UnreadKeys) -> Option<IsolationLevel> {
-    let levels =
-        [("read_committed", IsolationLevel::ReadCommitted), ("read_uncommitted", IsolationLevel::ReadUncommitted)];
-    levels.into_iter().find_map(|(name, level)| keys.take_if("isolation.level", name).then_some(level))
+    if keys.take_if("isolation.level", "read_committed") {
+        Some(IsolationLevel::ReadCommitted)
+    } else if keys.take_if("isolation.level", "read_uncommitted") {
+        Some(IsolationLevel::ReadUncommitted)
+    } else {
+        None
+    }
 }
 
 /// Keys with values that are not read yet.
 struct UnreadKeys(BTreeMap<String, String>);
 
 impl UnreadKeys {
-    /// The first of the names that has a value.
+    /// Takes the value of the first of these keys that has one.
     fn take(&mut self, names: &[&str]) -> Option<String> {
         names.iter().find_map(|name| self.0.remove(*name).filter(|value| !value.is_empty()))
     }
 
-    /// Whether the key had this value.
+    /// Takes the key if it has this value, and returns whether it did.
     fn take_if(&mut self, name: &str, value: &str) -> bool {
         let has_value = self.0.get(name).is_some_and(|found| found.eq_ignore_ascii_case(value));
-        has_value && self.0.remove(name).is_some()
+        if has_value {
+            self.0.remove(name);
+        }
+        has_value
     }
 
     fn unused(self) -> Option<String> {
         // The end of a password that was broken into two lines looks like a key, too. So only Kafka's own names are shown.
-        let is_name = |key: &String| {
-            let plain = key
-                .bytes()
-                .all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || b".-_".contains(&letter));
-            plain && key.len() <= 80 && KEY_PREFIXES.split(' ').any(|word| key.split('.').next() == Some(word))
-        };
-        let (names, others): (Vec<_>, Vec<_>) = self.0.into_keys().partition(is_name);
-        let others = match others.len() {
-            0 => None,
-            1 => Some("1 unknown key".to_owned()),
-            count => Some(format!("{count} unknown keys")),
-        };
-        // Without its separator a line is all key.
-        let secret = |name: &str| {
-            let ends = ["password", "secret", "jaas.config"].map(|word| name.find(word).map(|at| at + word.len()));
-            ends.into_iter().flatten().min()
-        };
-        let names = names.into_iter().map(|name| name[..secret(&name).unwrap_or(name.len())].to_owned());
-        let named = names.chain(others).collect::<Vec<_>>();
-        (!named.is_empty()).then(|| named.join(", "))
+        let (names, others): (Vec<_>, Vec<_>) = self.0.into_keys().partition(|key| is_kafka_key(key));
+
+        let mut listed: Vec<_> = names.iter().map(|name| without_secret(name).to_owned()).collect();
+        match others.len() {
+            0 => {}
+            1 => listed.push("1 unknown key".to_owned()),
+            count => listed.push(format!("{count} unknown keys")),
+        }
+        if listed.is_empty() { None } else { Some(listed.join(", ")) }
     }
+}
+
+fn is_kafka_key(key: &str) -> bool {
+    let plain =
+        key.bytes().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || b".-_".contains(&letter));
+    let first_word = key.split('.').next().unwrap_or_default();
+    plain && key.len() <= MAX_SHOWN_KEY_BYTES && KEY_PREFIXES.split(' ').any(|word| word == first_word)
+}
+
+/// Cuts a key after a word such as `password`. In a line without a separator, the secret becomes a part of the key.
+fn without_secret(key: &str) -> &str {
+    let mut end = key.len();
+    for word in ["password", "secret", "jaas.config"] {
+        if let Some(at) = key.find(word) {
+            end = end.min(at + word.len());
+        }
+    }
+    &key[..end]
 }
 
 #[cfg(test)]

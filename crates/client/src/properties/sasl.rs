@@ -12,12 +12,13 @@ use crate::login::{LoginMechanism, SaslSettings, parse_extension};
 type JaasOptions<'a> = BTreeMap<&'a str, String>;
 
 pub(super) fn read(keys: &mut UnreadKeys) -> Result<(SaslSettings, AwsIdentity), String> {
-    let mechanism = keys
-        .take(&["sasl.mechanism", "sasl.mechanisms"])
-        .map(|text| redact(&text).parse().map_err(|reason| format!("sasl.mechanism: {reason}")))
-        .transpose()?;
+    let mechanism = match keys.take(&["sasl.mechanism", "sasl.mechanisms"]) {
+        Some(text) => Some(redact(&text).parse().map_err(|reason| format!("sasl.mechanism: {reason}"))?),
+        None => None,
+    };
     let jaas = keys.take(&["sasl.jaas.config"]).unwrap_or_default();
     let mut options = jaas::parse_options(&jaas).map_err(|reason| format!("sasl.jaas.config {reason}"))?;
+
     let mut aws = AwsIdentity::default();
     let settings = match mechanism {
         None | Some(LoginMechanism::Password(_)) => SaslSettings {
@@ -46,17 +47,26 @@ pub(super) fn read(keys: &mut UnreadKeys) -> Result<(SaslSettings, AwsIdentity),
 }
 
 fn token_settings(keys: &mut UnreadKeys, mut options: JaasOptions<'_>) -> Result<SaslSettings, String> {
-    let list = keys.take(&["sasl.oauthbearer.extensions"]);
-    let listed: Result<_, String> = list.iter().flat_map(|list| list.split(',')).map(parse_extension).collect();
-    let mut extensions: BTreeMap<_, _> = listed.map_err(|reason| format!("sasl.oauthbearer.extensions: {reason}"))?;
-    for (name, value) in &options {
-        extensions.extend(name.strip_prefix("extension_").map(|name| (name.to_owned(), value.clone())));
+    let mut extensions = BTreeMap::new();
+    if let Some(list) = keys.take(&["sasl.oauthbearer.extensions"]) {
+        for text in list.split(',') {
+            let (name, value) =
+                parse_extension(text).map_err(|reason| format!("sasl.oauthbearer.extensions: {reason}"))?;
+            extensions.insert(name, value);
+        }
     }
+    for (name, value) in &options {
+        if let Some(name) = name.strip_prefix("extension_") {
+            extensions.insert(name.to_owned(), value.clone());
+        }
+    }
+
     let settings = SaslSettings { extensions, ..SaslSettings::default() };
     let Some(url) = keys.take(&["sasl.oauthbearer.token.endpoint.url"]) else { return Ok(settings) };
     if let Some(path) = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
         return Ok(SaslSettings { token_file: Some(path.into()), ..settings });
     }
+
     let id = keys.take(&["sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"]);
     let secret = keys.take(&["sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"]);
     Ok(SaslSettings {

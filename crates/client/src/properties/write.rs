@@ -47,6 +47,7 @@ impl ClientConfig {
             ("security.protocol", protocol.to_owned()),
             ("sasl.mechanism", self.mechanism.name().to_owned()),
         ];
+
         let password = self.password.as_ref().map_or(PASSWORD_PLACEHOLDER, |password| password.expose());
         match format {
             ClientFormat::Java => properties.push(("sasl.jaas.config", self.jaas_config(password))),
@@ -54,6 +55,7 @@ impl ClientConfig {
                 properties.extend([("sasl.username", self.user.clone()), ("sasl.password", password.to_owned())]);
             }
         }
+
         let pem_type = ("ssl.truststore.type", "PEM".to_owned());
         match (&self.trust, format) {
             (ClientTrust::Plaintext | ClientTrust::System, _) => {}
@@ -73,18 +75,7 @@ impl ClientConfig {
 
     /// The config file.
     pub fn text(&self, format: ClientFormat) -> Result<String> {
-        let line = |(key, value): (&str, String)| match format {
-            ClientFormat::Java => Ok(format!("{key}={}\n", escape_property(&value))),
-            // Its files have no escapes, and their readers trim values.
-            ClientFormat::Librdkafka if value.trim() != value || value.contains(char::is_control) => {
-                Err(Error::Settings(format!(
-                    "A config file of librdkafka cannot contain the value of {key}, which has a control character, or a \
-                     space at its start or end. Use another value, or pass the settings in the program."
-                )))
-            }
-            ClientFormat::Librdkafka => Ok(format!("{key}={value}\n")),
-        };
-        self.properties(format).into_iter().map(line).collect()
+        self.properties(format).iter().map(|(key, value)| format_line(key, value, format)).collect()
     }
 
     fn jaas_config(&self, password: &str) -> String {
@@ -92,6 +83,7 @@ impl ClientConfig {
             SaslMechanism::Plain => "plain.PlainLoginModule",
             SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => "scram.ScramLoginModule",
         };
+
         let quoted =
             |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
         format!(
@@ -100,6 +92,21 @@ impl ClientConfig {
             quoted(password)
         )
     }
+}
+
+fn format_line(key: &str, value: &str, format: ClientFormat) -> Result<String> {
+    if format == ClientFormat::Java {
+        return Ok(format!("{key}={}\n", escape_property(value)));
+    }
+
+    // librdkafka's files have no escapes, and their readers trim values.
+    if value.trim() != value || value.contains(char::is_control) {
+        return Err(Error::Settings(format!(
+            "A config file of librdkafka cannot contain the value of {key}, which has a control character, or a \
+             space at its start or end. Use another value, or pass the settings in the program."
+        )));
+    }
+    Ok(format!("{key}={value}\n"))
 }
 
 /// Escapes a value to ASCII, because Java reads these files as ISO 8859-1 or as UTF-8, depending on the program.

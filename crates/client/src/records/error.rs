@@ -9,15 +9,10 @@ impl ErrorContext<'_> {
     pub(crate) fn krafka_error(&self, error: &KrafkaError) -> Error {
         let server = self.server.to_owned();
         let what = self.operation.to_owned();
+
         match error {
             KrafkaError::Auth { message, source: None } if self.user.is_some() => {
-                let mut reason = message.trim_end_matches(['.', ' ', '-']);
-                for prefix in
-                    ["SASL authentication failed: ", "SASL authentication step failed: ", "SASL handshake failed: "]
-                {
-                    reason = reason.trim_start_matches(prefix);
-                }
-                self.authentication_error(reason.trim_start_matches("SaslAuthenticationFailed - "))
+                self.authentication_error(login_failure_reason(message))
             }
             KrafkaError::Auth { message, .. } => tls_error(server, message),
             KrafkaError::Network(io) if io.to_string().contains("alert") => tls_error(server, &io.to_string()),
@@ -44,4 +39,14 @@ impl ErrorContext<'_> {
             other => Error::Failed { what, reason: other.to_string() },
         }
     }
+}
+
+/// The reason for a failed login, without the texts that krafka puts around it.
+fn login_failure_reason(message: &str) -> &str {
+    message
+        .trim_end_matches(['.', ' ', '-'])
+        .trim_start_matches("SASL authentication failed: ")
+        .trim_start_matches("SASL authentication step failed: ")
+        .trim_start_matches("SASL handshake failed: ")
+        .trim_start_matches("SaslAuthenticationFailed - ")
 }

@@ -1,5 +1,7 @@
-//! Tells a client of krafka when the login expires that was made for it. Only a SASL exchange can say that, so krafka makes one
-//! with this process, with a password that means nothing. It then replaces the connection in time, and loses no request.
+//! Tells a krafka client when the login that this process has made for it expires.
+//!
+//! Only a SASL exchange can carry that time, so krafka makes one with this process, with a dummy password. It then
+//! replaces the connection in time, and loses no request.
 
 use std::io;
 use std::time::Duration;
@@ -13,6 +15,8 @@ use tokio::net::TcpStream;
 
 /// The size limit for the two requests of the SASL exchange (bytes).
 const MAX_REQUEST: u32 = 1 << 10;
+/// Every request has an API key, a version and a correlation id (bytes).
+const MIN_REQUEST: u32 = 8;
 
 /// The security settings of such a client.
 pub(crate) fn relayed_security() -> AuthConfig {
@@ -27,17 +31,20 @@ pub(super) async fn tell_lifetime(client: &mut TcpStream, lifetime: Option<Durat
 
 async fn respond<R: Encodable + HeaderVersion>(client: &mut TcpStream, response: &R) -> io::Result<()> {
     let length = client.read_u32().await?;
-    if !(8..=MAX_REQUEST).contains(&length) {
+    if !(MIN_REQUEST..=MAX_REQUEST).contains(&length) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "not a SASL request"));
     }
+
     let mut request = vec![0; length as usize];
     client.read_exact(&mut request).await?;
     let header = decode_request_header_from_buffer(&mut Bytes::from(request)).map_err(io::Error::other)?;
+
     let version = header.request_api_version;
     let mut body = Vec::new();
     let response_header = ResponseHeader::default().with_correlation_id(header.correlation_id);
     response_header.encode(&mut body, R::header_version(version)).map_err(io::Error::other)?;
     response.encode(&mut body, version).map_err(io::Error::other)?;
+
     let mut frame = Vec::new();
     frame.put_u32(body.len() as u32);
     frame.extend(body);

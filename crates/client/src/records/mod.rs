@@ -21,6 +21,7 @@ impl Admin {
     pub async fn kafka(&self) -> Result<Kafka> {
         let attempt = self.accepted_credential().await?;
         let profile = self.profile();
+
         let mut builder = Kafka::builder(profile.servers().join(","))
             .client_id(CLIENT_ID)
             .connect_timeout(profile.connect_timeout)
@@ -30,6 +31,7 @@ impl Admin {
         if let Some(socks) = self.socks_server().await? {
             builder = builder.proxy(socks.proxy_config());
         }
+
         builder.connect().await.map_err(|error| self.krafka_error("the first Metadata request", &error))
     }
 
@@ -39,8 +41,8 @@ impl Admin {
         if profile.ssh.is_none() && profile.relayed_login().is_none() {
             return Ok(None);
         }
-        let start = || SocksServer::start(profile.clone());
-        let started = self.shared.socks.get_or_try_init(start).await;
+
+        let started = self.shared.socks.get_or_try_init(|| SocksServer::start(profile.clone())).await;
         started.map(Some).map_err(|error| Error::Failed {
             what: "opening a port of this machine for the connections to brokers".to_owned(),
             reason: error.to_string(),
@@ -53,9 +55,14 @@ impl Admin {
             error,
             KrafkaError::Network(_) | KrafkaError::Timeout { .. } | KrafkaError::DeliveryTimeout { .. }
         );
-        if let Some(failure) = self.shared.socks.get().filter(|_| is_connection).and_then(SocksServer::last_failure) {
+        // The proxy knows why a connection failed, but cannot tell krafka.
+        if is_connection
+            && let Some(socks) = self.shared.socks.get()
+            && let Some(failure) = socks.last_failure()
+        {
             return failure;
         }
+
         let profile = self.profile();
         let server = profile.servers().join(",");
         let context =
@@ -70,10 +77,12 @@ impl Profile {
         if self.relayed_login().is_some() {
             return relayed_security();
         }
+
         let tls = self.tls().map(krafka_tls);
         let Some(credential) = self.credential(attempt) else {
             return tls.map_or_else(AuthConfig::plaintext, AuthConfig::ssl);
         };
+
         let username = credential.username.as_str();
         let password = credential.password.expose();
         let sasl = match credential.mechanism {

@@ -33,6 +33,11 @@ const LOGIN_VERSION: u8 = 1;
 const PASSWORD_METHOD: u8 = 2;
 const NO_METHOD: u8 = 0xFF;
 const CONNECT: u8 = 1;
+const LOGIN_ACCEPTED: u8 = 0;
+const LOGIN_REFUSED: u8 = 1;
+const IPV4_ADDRESS: u8 = 1;
+const HOST_NAME: u8 = 3;
+const IPV6_ADDRESS: u8 = 4;
 
 /// How the server answers a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,12 +118,15 @@ impl SocksTunnel {
         let Some(server) = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await?? else {
             return Ok(());
         };
+
+        // Unless the login is relayed, krafka does TLS and SASL itself.
         let mut settings = self.profile.connection_settings(0);
         let is_relayed = self.profile.relayed_login().is_some();
         if !is_relayed {
             settings.tls = None;
             settings.login = None;
         }
+
         let context = ErrorContext {
             server: &server,
             operation: "the connection",
@@ -127,6 +135,7 @@ impl SocksTunnel {
         };
         let connected = open_socket(&server, settings).await.map_err(|error| context.connection_error(error));
         *self.failure.lock().expect("the lock is not poisoned") = connected.as_ref().err().cloned();
+
         match connected {
             Ok((mut broker, lifetime)) => {
                 reply(&mut client, SocksReply::Succeeded).await?;
@@ -154,13 +163,17 @@ async fn read_request(
         return Ok(None);
     }
     client.write_all(&[SOCKS_VERSION, PASSWORD_METHOD]).await?;
-    client.read_u8().await?;
-    let login = (read_bytes(client).await?, read_bytes(client).await?);
-    let is_known = login.0 == USERNAME.as_bytes() && bool::from(login.1.ct_eq(password.expose().as_bytes()));
-    client.write_all(&[LOGIN_VERSION, u8::from(!is_known)]).await?;
+
+    let _login_version = client.read_u8().await?;
+    let given_user = read_bytes(client).await?;
+    let given_password = read_bytes(client).await?;
+    let is_known = given_user == USERNAME.as_bytes() && bool::from(given_password.ct_eq(password.expose().as_bytes()));
     if !is_known {
+        client.write_all(&[LOGIN_VERSION, LOGIN_REFUSED]).await?;
         return Ok(None);
     }
+    client.write_all(&[LOGIN_VERSION, LOGIN_ACCEPTED]).await?;
+
     let [_version, command, _reserved] = read_array(client).await?;
     let server = read_server(client).await?;
     if command != CONNECT {
@@ -173,20 +186,22 @@ async fn read_request(
 /// An address of any of the three kinds, as `host:port`.
 async fn read_server(client: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
     let host = match client.read_u8().await? {
-        1 => Ipv4Addr::from(read_array(client).await?).to_string(),
-        3 => String::from_utf8(read_bytes(client).await?).map_err(|_| invalid("a host name that is not UTF-8"))?,
-        4 => format!("[{}]", Ipv6Addr::from(read_array::<16>(client).await?)),
+        IPV4_ADDRESS => Ipv4Addr::from(read_array(client).await?).to_string(),
+        HOST_NAME => {
+            String::from_utf8(read_bytes(client).await?).map_err(|_| invalid("a host name that is not UTF-8"))?
+        }
+        IPV6_ADDRESS => format!("[{}]", Ipv6Addr::from(read_array::<16>(client).await?)),
         _ => return Err(invalid("an address of an unknown kind")),
     };
     Ok(format!("{host}:{}", client.read_u16().await?))
 }
 
-/// The address in the reply is that of the connection's other end, which SSH does not tell and clients ignore.
+/// Answers with the address 0.0.0.0:0, because SSH does not tell the real one and clients ignore it.
 async fn reply(client: &mut (impl AsyncWrite + Unpin), reply: SocksReply) -> io::Result<()> {
-    client.write_all(&[SOCKS_VERSION, reply as u8, 0, 1, 0, 0, 0, 0, 0, 0]).await
+    client.write_all(&[SOCKS_VERSION, reply as u8, 0, IPV4_ADDRESS, 0, 0, 0, 0, 0, 0]).await
 }
 
-/// Bytes with their number in front.
+/// Reads a length of one byte, and then that many bytes.
 async fn read_bytes(client: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; client.read_u8().await?.into()];
     client.read_exact(&mut bytes).await?;

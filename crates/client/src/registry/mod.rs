@@ -92,9 +92,12 @@ pub fn optional<T>(result: Result<T>) -> Result<Option<T>> {
 
 /// Splits `SUBJECT[@VERSION]`.
 pub fn subject_and_version(text: &str) -> (&str, Option<i32>) {
-    text.rsplit_once('@')
-        .and_then(|(subject, version)| Some((subject, Some(version.parse().ok()?))))
-        .unwrap_or((text, None))
+    if let Some((subject, version)) = text.rsplit_once('@')
+        && let Ok(version) = version.parse()
+    {
+        return (subject, Some(version));
+    }
+    (text, None)
 }
 
 /// Parses `NAME=SUBJECT[@VERSION]`. The registry takes version -1 as the latest one.
@@ -111,7 +114,9 @@ impl Registry {
     }
 
     async fn call<T: DeserializeOwned>(&self, method: &str, target: &str, body: Option<Value>) -> Result<T> {
-        let (status, body) = self.0.send(method, target, body.map(|body| body.to_string()).unwrap_or_default()).await?;
+        let body = body.map(|body| body.to_string()).unwrap_or_default();
+        let (status, body) = self.0.send(method, target, body).await?;
+
         let unreadable = |error| Error::Answer {
             what: format!("{method} {target}"),
             server: "the schema registry".to_owned(),
@@ -167,9 +172,11 @@ impl Registry {
         struct CompatibilityResponse {
             messages: Vec<String>,
         }
+
         let level = level.map(|level| format!("&compatibility={}", level.name())).unwrap_or_default();
         let target = format!("{}/versions?verbose=true{level}", path("/compatibility/subjects", subject)?);
-        self.call::<CompatibilityResponse>("POST", &target, Some(schema.body())).await.map(|response| response.messages)
+        let response: CompatibilityResponse = self.call("POST", &target, Some(schema.body())).await?;
+        Ok(response.messages)
     }
 
     /// Deletes one version or all, and returns their numbers.
@@ -216,13 +223,14 @@ impl Registry {
 
     /// A warning if a version is not the latest one of its subject.
     pub async fn older_version_warning(&self, subject: &str, version: i32) -> Result<Option<String>> {
-        let latest = optional(self.versions(subject, false).await)?.and_then(|versions| versions.into_iter().max());
-        Ok(latest.filter(|latest| *latest > version).map(|latest| {
-            format!(
+        let versions = optional(self.versions(subject, false).await)?.unwrap_or_default();
+        match versions.into_iter().max() {
+            Some(latest) if latest > version => Ok(Some(format!(
                 "The schema is an older version of {subject}: it is version {version}, and the latest version stays {latest}. \
                  Clients that use the latest version do not get it. To go back to it, delete the later versions."
-            )
-        }))
+            ))),
+            _ => Ok(None),
+        }
     }
 
     /// Lets Lockgate write to a topic that another registry has written. Returns the numbers of `subjects` and `versions`.
@@ -235,8 +243,8 @@ impl Registry {
         let mut texts = Vec::new();
         let mut names = HashSet::new();
         let mut pending: VecDeque<_> = schema.qualified_references().collect();
-        while let Some(SchemaReference { name, subject, version }) =
-            pending.pop_front().filter(|_| texts.len() < MAX_REFERENCES)
+        while texts.len() < MAX_REFERENCES
+            && let Some(SchemaReference { name, subject, version }) = pending.pop_front()
         {
             if names.insert(name.clone()) {
                 let target = format!("{}/versions/{version}?deleted=true", path("/subjects", &subject)?);
@@ -245,6 +253,7 @@ impl Registry {
                 texts.push(ReferencedText { name, text: referenced.definition.schema });
             }
         }
+
         let parsed =
             Schema::parse(schema.definition.schema_type, &schema.definition.schema, &texts, &Budget::for_stored());
         parsed.map_err(|error| Error::Unusable {
@@ -258,6 +267,7 @@ impl Registry {
 impl RegisteredSchema {
     /// The references, each with the context of this subject unless it names its own.
     pub fn qualified_references(&self) -> impl Iterator<Item = SchemaReference> {
+        // A subject in a context is written as `:.context:name`.
         let context = self.subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map(|(context, _)| context);
         self.definition.references.iter().cloned().map(move |reference| match context {
             Some(context) if !reference.subject.starts_with(":.") => {

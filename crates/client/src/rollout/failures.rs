@@ -32,7 +32,11 @@ impl StartFailureReader {
             let bucket = bucket.inspect_err(|error| tracing::debug!(%error, "bucket not opened")).ok()?;
             bucket.start_failures().await.inspect_err(|error| tracing::debug!(?error, "start failures not read")).ok()
         };
-        tokio::time::timeout(READ_TIMEOUT, read).await.ok().flatten().unwrap_or_default()
+
+        match tokio::time::timeout(READ_TIMEOUT, read).await {
+            Ok(Some(failures)) => failures,
+            Ok(None) | Err(_) => Vec::new(),
+        }
     }
 }
 
@@ -55,21 +59,33 @@ impl FailureHistory {
             target.version.as_ref().is_none_or(|version| *version == failure.version)
                 && (target.revision.is_none() || target.revision == failure.revision)
         });
+
         // A revision stands for its settings, so they are still invalid unless a broker runs with them.
         let is_unproven = target.revision.is_some() && status.is_some_and(|status| !target.is_revision_running(status));
-        let is_fatal = |failure: &&StartFailure| {
-            let last = self.last.as_deref();
-            let is_new = last.is_some_and(|last| !last.contains(failure));
-            // A crash loop rewrites its failure once a minute. A shorter one may end by itself.
-            let has_looped = last.into_iter().flatten().any(|last| last.host == failure.host && last.is_repeated);
-            (failure.is_bad_setting && (is_new || is_unproven)) || (failure.is_repeated && is_new && has_looped)
-        };
-        let fatal = failures.iter().find(is_fatal).cloned();
+        let fatal = failures.iter().find(|failure| self.is_fatal(failure, is_unproven)).cloned();
+
         // Failures are not deleted, so an empty reading after others is an error of the bucket.
         if self.last.is_none() || !failures.is_empty() {
             self.last = Some(failures);
         }
         fatal
+    }
+
+    /// `is_unproven` says that no broker runs with the target's revision yet.
+    fn is_fatal(&self, failure: &StartFailure, is_unproven: bool) -> bool {
+        if failure.is_bad_setting && is_unproven {
+            return true;
+        }
+
+        // Otherwise only a failure counts that is new since the last reading.
+        let Some(last) = &self.last else { return false };
+        if last.contains(failure) {
+            return false;
+        }
+
+        // A crash loop rewrites its failure once a minute. A shorter one may end by itself.
+        let has_looped = last.iter().any(|earlier| earlier.host == failure.host && earlier.is_repeated);
+        failure.is_bad_setting || (failure.is_repeated && has_looped)
     }
 
     pub(super) fn newest(&self) -> Option<&StartFailure> {

@@ -87,7 +87,10 @@ impl fmt::Display for TimeoutAdvice {
         if let Some(failure) = &self.failure {
             write!(f, "\n\nLast failed start of a broker: {failure}")?;
         }
-        self.quota.as_ref().map_or(Ok(()), |quota| write!(f, "\n\n{quota}"))
+        if let Some(quota) = &self.quota {
+            write!(f, "\n\n{quota}")?;
+        }
+        Ok(())
     }
 }
 
@@ -121,6 +124,7 @@ pub async fn wait(
     let mut history = FailureHistory::default();
     let mut last_status: Option<ClusterStatus> = None;
     let mut last_report: Option<(String, Instant)> = None;
+
     loop {
         let missing = match cluster.status().await {
             Ok(status) => {
@@ -133,23 +137,30 @@ pub async fn wait(
             Err(error) if error.is_transient() || last_status.is_some() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
+
         let lacks_brokers = last_status.as_ref().is_none_or(|status| target.lacks_brokers(status));
         if lacks_brokers
             && let Some(failure) = history.observe(cluster.start_failures().await, target, last_status.as_ref())
         {
             return Err(RolloutError::StartFailed { failure: Box::new(failure), missing });
         }
+
         let remaining = match timeout {
             Timeout::Total(limit) => limit.saturating_sub(began.elapsed()),
             Timeout::WithoutProgress(limit) => limit.saturating_sub(progress.at.elapsed()),
         };
         if remaining.is_zero() {
-            let advice = lacks_brokers.then(|| TimeoutAdvice::new(cluster.cluster_name(), history.newest().cloned()));
-            return Err(RolloutError::TimedOut { timeout, missing, advice: advice.unwrap_or_default() });
+            let advice = if lacks_brokers {
+                TimeoutAdvice::new(cluster.cluster_name(), history.newest().cloned())
+            } else {
+                TimeoutAdvice::default()
+            };
+            return Err(RolloutError::TimedOut { timeout, missing, advice });
         }
-        let reason = match history.newest().filter(|_| lacks_brokers) {
-            Some(failure) => format!("{missing} Last failed start of a broker: {failure}"),
-            None => missing,
+
+        let reason = match history.newest() {
+            Some(failure) if lacks_brokers => format!("{missing} Last failed start of a broker: {failure}"),
+            _ => missing,
         };
         if last_report.as_ref().is_none_or(|(reported, at)| *reported != reason || at.elapsed() >= REPORT_INTERVAL) {
             cluster.report(began.elapsed(), &reason);

@@ -29,19 +29,41 @@ pub enum WithoutRevision {
 impl Target {
     /// The brokers that still have to be replaced, draining ones included.
     pub fn outdated<'a>(&'a self, status: &'a ClusterStatus) -> impl Iterator<Item = &'a BrokerStatus> {
-        // If one new broker reports the revision, all do.
         let is_reported = self.is_revision_running(status);
-        let has_revision = move |broker: &BrokerStatus| match (&broker.revision, &self.without_revision) {
-            (Some(_), _) => broker.revision == self.revision,
-            (None, WithoutRevision::Outdated) => false,
-            (None, WithoutRevision::CurrentExcept(earlier)) => {
-                !is_reported && broker.incarnation.as_ref().is_none_or(|incarnation| !earlier.contains(incarnation))
-            }
-        };
         status.brokers.iter().filter(move |broker| {
             let has_version = self.version.as_ref().is_none_or(|version| *version == broker.release);
-            !has_version || (self.revision.is_some() && !has_revision(broker))
+            !has_version || !self.has_revision(broker, is_reported)
         })
+    }
+
+    /// Whether the broker counts as running the target's revision. `is_reported` says that some broker reports it.
+    fn has_revision(&self, broker: &BrokerStatus, is_reported: bool) -> bool {
+        if self.revision.is_none() {
+            return true;
+        }
+        if broker.revision.is_some() {
+            return broker.revision == self.revision;
+        }
+
+        match &self.without_revision {
+            WithoutRevision::Outdated => false,
+            // If one new broker reports the revision, all do.
+            WithoutRevision::CurrentExcept(earlier) => {
+                !is_reported && broker.incarnation.as_ref().is_none_or(|incarnation| !earlier.contains(incarnation))
+            }
+        }
+    }
+
+    /// The wanted version and revision, as a part of a sentence.
+    fn describe(&self) -> String {
+        let mut parts = Vec::new();
+        if let Some(version) = &self.version {
+            parts.push(format!("version {version}"));
+        }
+        if let Some(revision) = &self.revision {
+            parts.push(format!("revision {revision}"));
+        }
+        parts.join(" with ")
     }
 
     /// Why the target is not reached, as a sentence; `None` if it is.
@@ -50,15 +72,15 @@ impl Target {
         if let Some(reason) = awaited_running_member(status) {
             return Some(reason);
         }
+
         let outdated: Vec<String> = self.outdated(status).map(describe_broker).collect();
         if !outdated.is_empty() {
             let count = outdated.len();
             let all = status.brokers.len();
-            let wanted = [("version", &self.version), ("revision", &self.revision)];
-            let wanted = wanted.iter().filter_map(|(name, value)| Some(format!("{name} {}", value.as_ref()?)));
-            let wanted = wanted.collect::<Vec<_>>().join(" with ");
+            let wanted = self.describe();
             return Some(format!("{count} of {all} brokers do not run {wanted}: {}.", outdated.join(", ")));
         }
+
         let accepting = accepting(status);
         let wanted = self.brokers;
         if accepting < wanted {
@@ -68,6 +90,7 @@ impl Target {
             }
             return Some(reason);
         }
+
         balance_problem(status)
     }
 
@@ -100,20 +123,24 @@ fn describe_broker(broker: &BrokerStatus) -> String {
 }
 
 fn balance_problem(status: &ClusterStatus) -> Option<String> {
+    if status.balanced {
+        return None;
+    }
+
     let unserved = status.shards.iter().filter(|shard| shard.owner.is_none());
     let unserved = unserved.map(|shard| shard.shard.to_string()).collect::<Vec<_>>().join(",");
-    match (status.balanced, unserved.is_empty()) {
-        (true, _) => None,
-        (false, false) if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) => Some(format!(
-            "no broker serves shard {unserved} now; `lockgate cluster status` shows the journal members that are waited for."
-        )),
-        (false, false) => Some(format!("no broker serves shard {unserved} now.")),
-        (false, true) if status.balancer.as_ref().is_some_and(|balancer| balancer.bucket_is_slow) => {
-            Some("the bucket is slow, so no shard moves for balance.".to_owned())
+    if !unserved.is_empty() {
+        if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
+            return Some(format!(
+                "no broker serves shard {unserved} now; `lockgate cluster status` shows the journal members that are waited for."
+            ));
         }
-        // A controller of an earlier release does not report a slow bucket.
-        (false, true) => {
-            Some("a broker sends no heartbeats, a slow bucket holds moves back, or shard moves are pending.".to_owned())
-        }
+        return Some(format!("no broker serves shard {unserved} now."));
     }
+
+    if status.balancer.as_ref().is_some_and(|balancer| balancer.bucket_is_slow) {
+        return Some("the bucket is slow, so no shard moves for balance.".to_owned());
+    }
+    // A controller of an earlier release does not report a slow bucket.
+    Some("a broker sends no heartbeats, a slow bucket holds moves back, or shard moves are pending.".to_owned())
 }

@@ -19,9 +19,9 @@ pub struct SshTunnel {
 impl SshTunnel {
     /// `get` returns the values of variables that are not empty.
     pub(crate) fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>> {
-        let invalid = |reason| Error::Settings(format!("The variable LOCKGATE_SSH: {reason}."));
+        let address = get("LOCKGATE_SSH").map(|text| text.parse()).transpose();
         let tunnel = Self {
-            address: get("LOCKGATE_SSH").map(|text| text.parse().map_err(invalid)).transpose()?,
+            address: address.map_err(|reason| Error::Settings(format!("The variable LOCKGATE_SSH: {reason}.")))?,
             settings: SshSettings {
                 private_key_file: get("LOCKGATE_SSH_PRIVATE_KEY_FILE").map(Into::into),
                 private_key: get("LOCKGATE_SSH_PRIVATE_KEY").map(Into::into),
@@ -31,20 +31,25 @@ impl SshTunnel {
                 ..SshSettings::default()
             },
         };
-        Ok((tunnel != Self::default()).then_some(tunnel))
+        if tunnel == Self::default() { Ok(None) } else { Ok(Some(tunnel)) }
     }
 
-    /// Takes from the variables what is not set here. The host's key belongs to the host that they name.
+    /// Completes `own` from the environment. The environment's host key is not taken if it names another host.
     pub(crate) fn merge(own: Option<Self>, env: Option<Self>) -> Result<Option<Self>> {
         let Some(Self { address, settings }) = own else {
             // Anything else in the environment has no effect without a host.
-            return env.filter(|env| env.address.is_some()).map(Self::checked).transpose();
+            return match env {
+                Some(env) if env.address.is_some() => Ok(Some(env.checked()?)),
+                _ => Ok(None),
+            };
         };
+
         let env = env.unwrap_or_default();
         let (private_key, private_key_file) = match (settings.private_key, settings.private_key_file) {
             (None, None) => (env.settings.private_key, env.settings.private_key_file),
             given => given,
         };
+
         let is_same_host = address.is_none() || env.address.is_none() || address == env.address;
         let settings = SshSettings {
             private_key,

@@ -57,6 +57,7 @@ impl SharedSshSession {
     /// Has the SSH host connect to `host:port`, for `limit` at most. The session itself has its own limits.
     pub(crate) async fn open_tcp(&self, server: &str, limit: Duration) -> Result<SshStream, TunnelError> {
         let (host, port) = split_server(server).ok_or_else(|| TunnelError::Broker("it is not host:port".to_owned()))?;
+
         let mut is_repeated = false;
         loop {
             let session = self.session().await.map_err(TunnelError::Host)?;
@@ -68,8 +69,9 @@ impl SharedSshSession {
                     return Err(TunnelError::Broker(reason));
                 }
             };
+
             match error {
-                // That a session has ended may show with its next use only.
+                // A lost session may be noticed only at its next use, so it is opened again once.
                 SshError::Disconnected(reason) if !is_repeated => {
                     tracing::debug!(reason, "SSH session lost");
                     self.forget(&session).await;
@@ -84,13 +86,16 @@ impl SharedSshSession {
         }
     }
 
-    /// Callers wait here while one of them connects.
+    /// Returns the open session, or opens one. Other callers wait meanwhile.
     async fn session(&self) -> Result<Arc<SshSession>, SshError> {
         let SessionState { address, current, .. } = &*self.shared;
         let mut current = current.lock().await;
-        if let Some(session) = current.as_ref().filter(|session| !session.is_closed()) {
+        if let Some(session) = &*current
+            && !session.is_closed()
+        {
             return Ok(session.clone());
         }
+
         let session = SshSession::connect(address, &self.shared.settings().await).await?;
         tracing::debug!(host = %address, "SSH session opened");
         let session = Arc::new(session);
@@ -108,7 +113,8 @@ impl SessionState {
     /// The jump host may have been replaced since the last connection, so its key is read each time.
     async fn settings(&self) -> SshSettings {
         let mut settings = self.settings.clone();
-        if let (HostKeyPolicy::KnownHosts, Some(cluster)) = (&settings.host_key, &self.cluster)
+        if settings.host_key == HostKeyPolicy::KnownHosts
+            && let Some(cluster) = &self.cluster
             && let Some(key) = discovery::jump_host_key(cluster).await
         {
             settings.host_key = HostKeyPolicy::KnownHostsOr(key);

@@ -10,11 +10,11 @@ use super::GssError;
 const LIBRARY_NAMES: [&CStr; 3] =
     [c"libgssapi_krb5.so.2", c"libgssapi.so.3", c"/System/Library/Frameworks/GSS.framework/GSS"];
 
-/// 1.2.840.113554.1.2.2
+/// The OID of the Kerberos mechanism, 1.2.840.113554.1.2.2.
 const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
-/// 1.2.840.113554.1.2.2.1: `user@REALM`.
+/// The OID of names like `user@REALM`, 1.2.840.113554.1.2.2.1.
 const PRINCIPAL_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
-/// 1.2.840.113554.1.2.1.4: `service@host`.
+/// The OID of names like `service@host`, 1.2.840.113554.1.2.1.4.
 const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
 const COMPLETE: u32 = 0;
@@ -22,8 +22,11 @@ const CONTINUE_NEEDED: u32 = 1;
 const INITIATE: c_int = 1;
 const MAJOR_STATUS: c_int = 1;
 const MINOR_STATUS: c_int = 2;
-/// Mutual authentication, sequence numbers and integrity, as RFC 4752 asks. No delegation.
-const FLAGS: u32 = 2 | 8 | 32;
+const MUTUAL_FLAG: u32 = 2;
+const SEQUENCE_FLAG: u32 = 8;
+const INTEGRITY_FLAG: u32 = 32;
+/// The flags that RFC 4752 asks for. Credentials are not delegated.
+const FLAGS: u32 = MUTUAL_FLAG | SEQUENCE_FLAG | INTEGRITY_FLAG;
 
 type Handle = *mut c_void;
 type Release = unsafe extern "C" fn(*mut u32, *mut Handle) -> u32;
@@ -48,7 +51,7 @@ struct Buffer {
 impl Buffer {
     const EMPTY: Self = Self { length: 0, value: null_mut() };
 
-    /// The library only reads it.
+    /// An input buffer, which the library only reads.
     fn of(bytes: &[u8]) -> Self {
         Self { length: bytes.len(), value: bytes.as_ptr().cast_mut() }
     }
@@ -127,7 +130,7 @@ unsafe fn function<F>(library: Handle, name: &CStr) -> Result<F, GssError> {
 }
 
 impl Library {
-    /// A failure is not kept: the library may be installed later.
+    /// Loads the library once. A failure is not remembered, because the library may be installed later.
     pub(super) fn get() -> Result<&'static Self, GssError> {
         static LOADED: OnceLock<Library> = OnceLock::new();
         match LOADED.get() {
@@ -142,9 +145,11 @@ impl Library {
         if unsafe { libc::dlsym(libc::RTLD_DEFAULT, c"dlopen".as_ptr()) }.is_null() {
             return Err(GssError::NoLibrary);
         }
+
         // SAFETY: the names end with a zero. The library is never unloaded, so its functions stay valid.
         let mut opened = names.iter().map(|name| unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW) });
         let library = opened.find(|library| !library.is_null()).ok_or(GssError::NoLibrary)?;
+
         // SAFETY: the fields have the types that RFC 2744 and MIT's gssapi_ext.h give these functions.
         unsafe {
             Ok(Self {
@@ -176,15 +181,17 @@ impl Library {
         }
     }
 
-    /// Has to run in the thread of the call, which holds the details of the minor status.
+    /// Turns a status into a result. It has to run in the thread of the call, which holds the details of the minor status.
     fn check(&self, major: u32, minor: u32) -> Result<(), GssError> {
         if major == COMPLETE {
             return Ok(());
         }
+
         let (status, kind) = if minor == 0 { (major, MAJOR_STATUS) } else { (minor, MINOR_STATUS) };
         let mut text = Buffer::EMPTY;
         // SAFETY: all pointers are to locals, or null where that is allowed.
         unsafe { (self.display_status)(&mut 0, status, kind, null(), &mut 0, &mut text) };
+
         // It may contain text of the KDC or the broker.
         let text = String::from_utf8_lossy(&self.take(text)).replace(char::is_control, " ");
         Err(GssError::Status { major, text: text.trim().to_owned() })
@@ -217,6 +224,7 @@ impl Context {
         let none = null_mut();
         let mut this =
             Self { library, client: none, service: none, credential: none, context: none, is_established: false };
+
         this.service = this.import_name(service, SERVICE_NAME)?;
         if let Some(client) = client {
             this.client = this.import_name(client, PRINCIPAL_NAME)?;
@@ -240,6 +248,7 @@ impl Context {
         let mechanisms = OidSet { count: 1, elements: &mechanism };
         let client = self.client;
         let out = &raw mut self.credential;
+
         let major = match keytab {
             // SAFETY: all pointers are to values that outlive the call, or null where that is allowed.
             None => unsafe {
@@ -264,6 +273,7 @@ impl Context {
     pub(super) fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         let mut minor = 0;
         let mut output = Buffer::EMPTY;
+
         // SAFETY: the handles are valid, and all pointers are to values that outlive the call, or null where that is allowed.
         let major = unsafe {
             (self.library.init_sec_context)(
@@ -282,9 +292,13 @@ impl Context {
                 null_mut(),
             )
         };
+
         self.is_established = major == COMPLETE;
         let output = self.library.take(output);
-        if major == CONTINUE_NEEDED { Ok(output) } else { self.library.check(major, minor).map(|()| output) }
+        if major != CONTINUE_NEEDED {
+            self.library.check(major, minor)?;
+        }
+        Ok(output)
     }
 
     /// Signs a message, without encryption.
@@ -316,6 +330,7 @@ impl Drop for Context {
         let Library { delete_sec_context, release_cred, release_name, .. } = *self.library;
         let handles =
             [(release_cred, &mut self.credential), (release_name, &mut self.client), (release_name, &mut self.service)];
+
         // SAFETY: each handle that is not null came from the library, and is released once.
         unsafe {
             if !self.context.is_null() {

@@ -71,6 +71,7 @@ impl KerberosLogin {
         let service = format!("{}@{host}", self.service_name);
         let principal = self.principal.clone();
         let path = self.keytab.clone();
+
         let kdc = self.kdc.clone().lock_owned().await;
         let started = tokio::task::spawn_blocking(move || {
             let _kdc = kdc;
@@ -79,21 +80,28 @@ impl KerberosLogin {
             let first = context.step(&[])?;
             Ok::<_, GssError>((KerberosExchange(context), first))
         });
-        started.await.map_err(|error| GssError::Io(error.into())).flatten().map_err(|reason| {
-            let origin = match &self.keytab {
-                Some(path) => format!("the keytab {}", path.display()),
-                None => "the ticket cache of kinit".to_owned(),
-            };
-            let reason = format!("{} (service {}/{host})", reason.to_string().trim_end_matches('.'), self.service_name);
-            Error::Credential { what: "Kerberos ticket", origin, reason }
-        })
+
+        match started.await {
+            Ok(result) => result.map_err(|reason| self.ticket_error(host, &reason)),
+            Err(error) => Err(self.ticket_error(host, &GssError::Io(error.into()))),
+        }
+    }
+
+    fn ticket_error(&self, host: &str, reason: &GssError) -> Error {
+        let origin = match &self.keytab {
+            Some(path) => format!("the keytab {}", path.display()),
+            None => "the ticket cache of kinit".to_owned(),
+        };
+        let reason = format!("{} (service {}/{host})", reason.to_string().trim_end_matches('.'), self.service_name);
+        Error::Credential { what: "Kerberos ticket", origin, reason }
     }
 }
 
-/// Its tickets stay in memory, so that the user's own cache is neither read nor changed.
+/// Names a keytab for the library. Its tickets stay in memory, so that the user's own cache is neither read nor changed.
 fn keytab(path: &Path, principal: Option<&str>) -> Result<Keytab, GssError> {
     // The library reports a keytab that it cannot read as missing credentials.
     std::fs::File::open(path)?;
+
     let with_path = |start: &str| CString::new([start.as_bytes(), path.as_os_str().as_bytes()].concat());
     let cache = with_path(&format!("MEMORY:lockgate {} ", principal.unwrap_or_default()))?;
     Ok(Keytab { name: with_path("FILE:")?, cache })
@@ -105,6 +113,8 @@ impl KerberosExchange {
         if !self.0.is_established() {
             return self.0.step(challenge).map(KerberosStep::Continue);
         }
+
+        // The last message of each side has one byte of security layers, and three of a maximum message size.
         match self.0.unwrap(challenge.to_vec())?[..] {
             [layers, _, _, _] if layers & NO_LAYER != 0 => self.0.wrap(&[NO_LAYER, 0, 0, 0]).map(KerberosStep::Last),
             _ => Err(GssError::SecurityLayer),
