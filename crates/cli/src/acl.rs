@@ -103,12 +103,19 @@ impl ResourceArgs {
     const CLUSTER: &str = "kafka-cluster";
 
     fn named(&self) -> Option<(AclResourceType, String)> {
-        let named = |kind, name: &Option<String>| name.clone().map(|name| (kind, name));
-        named(AclResourceType::Topic, &self.topic)
-            .or_else(|| named(AclResourceType::Group, &self.group))
-            .or_else(|| named(AclResourceType::TransactionalId, &self.transactional_id))
-            .or_else(|| named(AclResourceType::Subject, &self.subject))
-            .or_else(|| self.cluster_resource.then(|| (AclResourceType::Cluster, Self::CLUSTER.to_owned())))
+        if let Some(topic) = &self.topic {
+            Some((AclResourceType::Topic, topic.clone()))
+        } else if let Some(group) = &self.group {
+            Some((AclResourceType::Group, group.clone()))
+        } else if let Some(id) = &self.transactional_id {
+            Some((AclResourceType::TransactionalId, id.clone()))
+        } else if let Some(subject) = &self.subject {
+            Some((AclResourceType::Subject, subject.clone()))
+        } else if self.cluster_resource {
+            Some((AclResourceType::Cluster, Self::CLUSTER.to_owned()))
+        } else {
+            None
+        }
     }
 }
 
@@ -147,6 +154,7 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
                     "specify the resource with --topic, --group, --transactional-id, --subject or --cluster-resource";
                 return Err(CliError::Usage(sentence.to_owned()));
             };
+
             let acls: Vec<Acl> = operations
                 .into_iter()
                 .map(|operation| Acl {
@@ -159,12 +167,14 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
                     permission: if deny { AclPermission::Deny } else { AclPermission::Allow },
                 })
                 .collect();
+
             if let Some(hint) = literal_star_hint(&acls[0]) {
                 eprintln!("lockgate: {hint}");
             }
             for star in [LiteralStar::in_principal(&principal), LiteralStar::in_host(&host)].into_iter().flatten() {
                 eprintln!("lockgate: {star}");
             }
+
             if dry_run {
                 return output.print(&acls, || table(&acls));
             }
@@ -190,11 +200,13 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
         AclResourceType::Subject => "--subject",
         _ => return None,
     };
+
     let LiteralStar::Name { meant, .. } = LiteralStar::in_name(resource_name, acl.pattern_type)? else { return None };
     let explanation = format!("the * in {resource_name:?} is not a wildcard");
     let Some((name, pattern_type)) = meant else {
         return Some(format!("{explanation}; ACLs match exact names or, with --prefixed, prefixes."));
     };
+
     let pattern = if pattern_type == AclPatternType::Prefixed { " --prefixed" } else { "" };
     let deny = if acl.permission == AclPermission::Deny { " --deny" } else { "" };
     let principal = shell_quoted(principal);
@@ -208,11 +220,13 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
 async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
     let results = admin.create_acls(&acls).await?;
-    let created: Vec<Acl> = acls
-        .into_iter()
-        .zip(results)
-        .filter_map(|(acl, result)| failures.collect(&format!("ACL {}", describe(&acl)), result).map(|()| acl))
-        .collect();
+    let mut created = Vec::new();
+    for (acl, result) in acls.into_iter().zip(results) {
+        if failures.collect(&format!("ACL {}", describe(&acl)), result).is_some() {
+            created.push(acl);
+        }
+    }
+
     if output.is_json() || !created.is_empty() {
         output.print(&created, || table(&created))?;
     }
@@ -225,11 +239,13 @@ async fn delete(admin: &Admin, filter: AclFilter, yes: bool, output: Output) -> 
         return Err(CliError::Text("No ACL matches.".to_owned()));
     }
     confirm(&format!("{}Delete these {} ACLs?", table(&matching), matching.len()), yes)?;
+
     let mut failures = ItemErrors::default();
     let mut deleted = Vec::new();
     for result in admin.delete_acls(&[filter]).await? {
         deleted.extend(failures.collect("ACLs", result).unwrap_or_default());
     }
+
     if output.is_json() || !deleted.is_empty() {
         output.print(&deleted, || table(&deleted))?;
     }

@@ -25,6 +25,10 @@ use super::unreadable::ReadCheck;
 
 /// The benchmark stops if no record arrives for this time.
 const STALLED: Duration = Duration::from_secs(30);
+/// The sending loop yields to other tasks after this many records.
+const RECORDS_PER_YIELD: u64 = 1024;
+/// The progress bar advances in steps of this many records.
+const PROGRESS_STEP: u64 = 1000;
 
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
@@ -97,6 +101,7 @@ impl BenchResult {
             heading.extend(["P50 MS", "P99 MS", "MAX MS"]);
             row.extend([latency.p50_ms, latency.p99_ms, latency.max_ms].map(|millis| format!("{millis:.2}")));
         }
+
         let mut table = Table::new(&heading);
         table.add_row(row);
         table
@@ -116,15 +121,17 @@ async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: O
     // The producer would wait a minute for a missing topic.
     partitions(&admin, std::slice::from_ref(&args.topic), &[]).await?;
     let producer = args.producer.build(&admin, &args.topic, Partitioner::Murmur2).await?;
+
     let progress = Progress::records(args.count, output.is_json());
     let (handles, acknowledged) = mpsc::channel(IN_FLIGHT);
-    let failed = |error| CliError::from(admin.krafka_error(&format!("writing to {}", args.topic), &error));
-    let bytes = u64::from(args.record_size);
     let start = Instant::now();
     let (sent, counted) = tokio::join!(send(args, &producer, handles), acknowledge(acknowledged, &progress));
     let elapsed = start.elapsed();
     progress.finish();
     let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
+
+    let failed = |error| CliError::from(admin.krafka_error(&format!("writing to {}", args.topic), &error));
+    let bytes = u64::from(args.record_size);
     let (records, histogram) = match counted {
         Ok(counted) => counted,
         Err(error) => return Err(explain_refusal(&admin, &args.topic, "a record", bytes, &error).await),
@@ -142,6 +149,7 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sende
     let mut value = vec![0; args.record_size as usize];
     rand::rng().fill_bytes(&mut value);
     let value = Bytes::from(value);
+
     let interrupt = tokio::signal::ctrl_c();
     tokio::pin!(interrupt);
     let start = Instant::now();
@@ -155,6 +163,7 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sende
                 }
             }
         }
+
         let record = Record::new(args.topic.clone(), value.clone());
         let begun = Instant::now();
         let handle = tokio::select! {
@@ -165,8 +174,9 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sende
         if handles.send((begun, handle)).await.is_err() {
             return Ok(());
         }
+
         // Without this, a producer that never waits would block the signal and the acknowledgements.
-        if index % 1024 == 0 {
+        if index % RECORDS_PER_YIELD == 0 {
             tokio::select! {
                 biased;
                 _ = &mut interrupt => return Ok(()),
@@ -189,8 +199,8 @@ async fn acknowledge(
         let _metadata = handle.await?;
         histogram.record(begun.elapsed());
         records += 1;
-        if records % 1000 == 0 {
-            progress.advance(1000);
+        if records % PROGRESS_STEP == 0 {
+            progress.advance(PROGRESS_STEP);
         }
     }
     Ok((records, histogram))
@@ -201,6 +211,7 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     let topics = [args.topic.clone()];
     let partitions = partitions(&admin, &topics, &[]).await?;
     let mut read_check = ReadCheck::start(&admin, partitions.clone()).await?;
+
     let begins = offsets(&admin, &partitions, OffsetSpec::Earliest).await?;
     let ends = offsets(&admin, &partitions, OffsetSpec::Latest).await?;
     let available: i64 = ends.iter().map(|(key, end)| end - begins.get(key).copied().unwrap_or(0)).sum();
@@ -209,17 +220,17 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     if wanted == 0 {
         return Err(CliError::Text(format!("The topic {} has no records to read.", args.topic)));
     }
+
     let failed = |error| CliError::from(admin.krafka_error(&format!("reading {}", args.topic), &error));
     let builder = admin.kafka().await?.consumer_without_group().enable_auto_commit(false).metrics_push(false);
     let builder = builder.max_poll_records(10_000).max_buffered_records(100_000);
     let consumer = builder.build().await.map_err(failed)?;
-    consumer
-        .assign(&args.topic, partitions.iter().map(|partition| partition.partition).collect())
-        .await
-        .map_err(failed)?;
+    let indexes = partitions.iter().map(|partition| partition.partition).collect();
+    consumer.assign(&args.topic, indexes).await.map_err(failed)?;
     for (TopicPartition { topic, partition }, offset) in &begins {
         consumer.seek(topic, *partition, *offset).await.map_err(failed)?;
     }
+
     let progress = Progress::records(wanted, output.is_json());
     let start = Instant::now();
     let mut records = 0;
@@ -227,6 +238,7 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     let mut last = start;
     let interrupt = tokio::signal::ctrl_c();
     tokio::pin!(interrupt);
+
     // Compaction and transactions leave fewer records than offsets.
     while records < wanted && last.elapsed() < STALLED && !at_end(&consumer, &ends).await {
         let batch = tokio::select! {
@@ -237,12 +249,14 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
             read_check.check_after_empty_poll(&admin).await?;
             continue;
         }
+
         last = Instant::now();
         records += batch.len() as u64;
         let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         bytes += batch.iter().map(|record| (size(&record.key) + size(&record.value)) as u64).sum::<u64>();
         progress.advance(batch.len() as u64);
     }
+
     let elapsed = last - start;
     progress.finish();
     consumer.close().await.map_err(failed)?;

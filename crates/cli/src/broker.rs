@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Subcommand;
 use lockgate_client::admin::ClusterStatus;
 use serde::Serialize;
-use serde_json::json;
 
 use super::cluster::wait_for_status;
 use super::connection::ConnectionArgs;
@@ -54,13 +53,18 @@ struct BrokerDrainState {
     draining: bool,
 }
 
+#[derive(Serialize)]
+struct ForgottenBroker {
+    address: String,
+}
+
 pub(super) async fn run(command: BrokerCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     let admin = connection.admin().await?;
     let (state, line) = match command {
         BrokerCommand::Forget { address } => {
             admin.forget_broker(&address).await?;
             let line = format!("No shard waits for the broker at {address} any more.");
-            return output.print_line(&json!({"address": address}), &line);
+            return output.print_line(&ForgottenBroker { address }, &line);
         }
         BrokerCommand::Drain { broker, wait: false, .. } => {
             admin.drain_broker(broker, true).await?;
@@ -82,11 +86,15 @@ pub(super) async fn run(command: BrokerCommand, connection: &ConnectionArgs, out
 
 /// Why the broker is not drained yet. `None` if it is.
 fn remaining_shards(status: &ClusterStatus, broker: i32) -> Option<String> {
-    let draining = status.brokers.iter().find(|status| status.id == broker).is_none_or(|status| status.draining);
-    let shards = status.shards_of(broker);
-    match (draining, shards.is_empty()) {
-        (true, true) => None,
-        (true, false) => Some(format!("broker {broker} still serves shard {}.", join_list(&shards))),
-        (false, _) => Some(format!("broker {broker} accepts shards again; was it resumed or restarted?")),
+    if let Some(found) = status.brokers.iter().find(|status| status.id == broker)
+        && !found.draining
+    {
+        return Some(format!("broker {broker} accepts shards again; was it resumed or restarted?"));
     }
+
+    let shards = status.shards_of(broker);
+    if shards.is_empty() {
+        return None;
+    }
+    Some(format!("broker {broker} still serves shard {}.", join_list(&shards)))
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
 use lockgate_common::extensions::{ClientStatus, ClientsRequest};
+use serde::Serialize;
 
 use super::cluster::duration;
 use super::limit::require_all_brokers;
@@ -14,7 +15,7 @@ use super::output::{Layout, Table, dash_if_empty};
 use super::{CliResult, Output};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// More rows would push the first ones out of a terminal.
+/// Rows that `--watch` shows. More would push the first ones out of a terminal.
 const WATCHED_ROWS: usize = 20;
 /// A group with three causes of rebalances in this time is unsettled.
 const UNSETTLED_SECONDS: u64 = 900;
@@ -89,14 +90,18 @@ impl ClientFilter {
     }
 }
 
+#[derive(Serialize)]
+struct ClosedConnections {
+    connections: usize,
+}
+
 pub(super) async fn run(command: ClientCommand, admin: &Admin, output: Output) -> CliResult {
     match command {
         ClientCommand::List(args) => list(admin, &args, output).await,
         ClientCommand::Disconnect { principal } => {
             let response = admin.clients(&ClientsRequest::Disconnect { principal }).await?;
             let connections = response.disconnected;
-            let json = serde_json::json!({ "connections": connections });
-            output.print_line(&json, &format!("Connections closed: {connections}."))?;
+            output.print_line(&ClosedConnections { connections }, &format!("Connections closed: {connections}."))?;
             require_all_brokers(&response.missing_brokers)
         }
     }
@@ -122,24 +127,30 @@ async fn list(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
         print(earlier.clients, args, None, output)?;
         return require_all_brokers(&earlier.missing_brokers);
     }
+
     loop {
         let started = Instant::now();
         tokio::time::sleep(WATCH_INTERVAL).await;
         let current = admin.clients(&ClientsRequest::List).await?;
         let mut clients = current.clients.clone();
-        for client in &mut clients {
-            if let Ok(index) = earlier.clients.binary_search_by(|other| other.name.cmp(&client.name)) {
-                for (name, count) in &mut client.counts {
-                    *count = count.saturating_sub(earlier.clients[index].count(name));
-                }
-            }
-        }
+        subtract_counts(&mut clients, &earlier.clients);
+
         // The totals of a broker that answers again would look like a burst.
         if current.missing_brokers.len() == earlier.missing_brokers.len() {
             print(clients, args, Some(started.elapsed()), output)?;
         }
         super::report(require_all_brokers(&current.missing_brokers));
         earlier = current;
+    }
+}
+
+/// Turns the totals of `clients` into their counts since `earlier`, which is sorted by name.
+fn subtract_counts(clients: &mut [ClientStatus], earlier: &[ClientStatus]) {
+    for client in clients {
+        let Ok(index) = earlier.binary_search_by(|other| other.name.cmp(&client.name)) else { continue };
+        for (name, count) in &mut client.counts {
+            *count = count.saturating_sub(earlier[index].count(name));
+        }
     }
 }
 

@@ -54,21 +54,30 @@ struct ConfigView {
 }
 
 pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
-    let password = args.password_file.as_ref().map(|file| read_password(&args.user, Some(file))).transpose()?;
+    let password = match &args.password_file {
+        Some(file) => Some(read_password(&args.user, Some(file))?),
+        None => None,
+    };
     let settings = connection.resolved()?;
     warn_of_own_tls_settings(&settings);
     let profile = profile_of(settings).await?;
+
     let mechanism = match &password {
         Some(password) => try_logins(&profile, &args, password).await?,
         None => look_up_mechanism(&profile, &args).await,
     };
-    let ca_file = args.ca_file.or_else(|| (args.format == Format::Librdkafka).then(|| DEFAULT_CA_FILE.into()));
+
+    let ca_file = match args.ca_file {
+        None if args.format == Format::Librdkafka => Some(DEFAULT_CA_FILE.into()),
+        given => given,
+    };
     let trust = match (profile.ca_pem(), ca_file) {
         (Some(pem), Some(file)) => ClientTrust::File(write_ca(&file, pem)?),
         (Some(pem), None) => ClientTrust::Pem(pem.to_owned()),
         (None, _) if profile.has_tls() => ClientTrust::System,
         (None, _) => ClientTrust::Plaintext,
     };
+
     let config = ClientConfig { servers: profile.servers().to_vec(), trust, mechanism, user: args.user, password };
     let format = match args.format {
         Format::Java => ClientFormat::Java,
@@ -76,6 +85,7 @@ pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, out
     };
     let text = if output.is_json() { String::new() } else { config.text(format)? };
     output.print(&ConfigView { properties: config.properties(format).into_iter().collect() }, || text)?;
+
     if config.password.is_none() {
         eprintln!("Note: replace {PASSWORD_PLACEHOLDER}, or give --password-file.");
     }
@@ -94,13 +104,16 @@ fn warn_of_own_tls_settings(settings: &Settings) {
     }
 }
 
-/// Developers may read `public/` under the cluster's URL, but not the administrator's password.
+/// Resolves the connection. It falls back to the CA and the addresses alone, because developers may read `public/`
+/// under the cluster's URL, but not the administrator's password.
 async fn profile_of(settings: Settings) -> CliResult<Profile> {
-    let (refused, url) = match (Profile::from_settings(settings.clone()).await, &settings.cluster) {
-        (Ok(profile), _) => return Ok(profile),
-        (Err(refused), None) => return Err(refused.into()),
-        (Err(refused), Some(url)) => (refused, url.parse().map_err(Error::from)?),
+    let refused = match Profile::from_settings(settings.clone()).await {
+        Ok(profile) => return Ok(profile),
+        Err(refused) => refused,
     };
+    let Some(url) = &settings.cluster else { return Err(refused.into()) };
+    let url = url.parse().map_err(Error::from)?;
+
     let Ok((ca_pem, servers)) = tokio::try_join!(discovery::authorities(&url), discovery::bootstrap_servers(&url))
     else {
         return Err(refused.into());
@@ -114,11 +127,15 @@ async fn profile_of(settings: Settings) -> CliResult<Profile> {
 async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secret) -> CliResult<SaslMechanism> {
     let mut refusal = None;
     for mechanism in SaslMechanism::BY_STRENGTH {
-        // PLAIN shows the password to the network unless there is TLS.
-        let is_safe = mechanism != SaslMechanism::Plain || profile.has_tls();
-        if !args.mechanism.map_or(is_safe, |chosen| chosen == mechanism) {
+        let should_try = match args.mechanism {
+            Some(chosen) => chosen == mechanism,
+            // PLAIN shows the password to the network unless there is TLS.
+            None => mechanism != SaslMechanism::Plain || profile.has_tls(),
+        };
+        if !should_try {
             continue;
         }
+
         let login = SaslSettings {
             mechanism: Some(LoginMechanism::Password(mechanism)),
             username: Some(args.user.clone()),
@@ -155,14 +172,16 @@ async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMe
         }
         _ => Vec::new(),
     };
+
     let strongest = SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| stored.contains(&mechanism.name()));
     args.mechanism.or(strongest).unwrap_or(SaslMechanism::BY_STRENGTH[0])
 }
 
-/// Returns the absolute path. Never replaces other content.
+/// Writes the CA certificate, and returns the file's absolute path. It never replaces other content.
 fn write_ca(file: &Path, pem: &str) -> CliResult<String> {
     let failed = |error| CliError::File(format!("The CA file {} cannot be written", file.display()), error);
     let path = std::path::absolute(file).map_err(failed)?;
+
     match std::fs::File::create_new(&path) {
         Ok(mut created) => {
             created.write_all(pem.as_bytes()).map_err(failed)?;
@@ -177,7 +196,9 @@ fn write_ca(file: &Path, pem: &str) -> CliResult<String> {
             )));
         }
     }
-    let not_text =
-        || CliError::Text(format!("The path {} is not valid UTF-8; give another --ca-file.", path.display()));
-    path.to_str().map(str::to_owned).ok_or_else(not_text)
+
+    match path.to_str() {
+        Some(text) => Ok(text.to_owned()),
+        None => Err(CliError::Text(format!("The path {} is not valid UTF-8; give another --ca-file.", path.display()))),
+    }
 }

@@ -146,19 +146,20 @@ async fn describe(admin: &Admin, resource: ConfigResource, all: bool, output: Ou
     let described = ItemErrors::all(admin.describe_configs(&[resource]).await?.into_iter().collect())?;
     let entries = described.into_values().flatten();
     let views: Vec<_> = entries.filter(|entry| all || !entry.is_default()).map(ConfigView::from).collect();
-    let table = || {
-        let mut table = Table::new(&["KEY", "VALUE", "SOURCE"]);
-        for view in &views {
-            let value = match (&view.value, view.sensitive) {
-                (Some(value), _) => value.clone(),
-                (None, true) => "(secret)".to_owned(),
-                (None, false) => "-".to_owned(),
-            };
-            table.add_row(vec![view.name.clone(), value, view.source.clone()]);
-        }
-        table
-    };
-    output.print(&views, table)
+    output.print(&views, || table(&views))
+}
+
+fn table(views: &[ConfigView]) -> Table {
+    let mut table = Table::new(&["KEY", "VALUE", "SOURCE"]);
+    for view in views {
+        let value = match &view.value {
+            Some(value) => value.clone(),
+            None if view.sensitive => "(secret)".to_owned(),
+            None => "-".to_owned(),
+        };
+        table.add_row(vec![view.name.clone(), value, view.source.clone()]);
+    }
+    table
 }
 
 async fn alter(
@@ -169,11 +170,14 @@ async fn alter(
     output: Output,
 ) -> CliResult {
     let name = resource.to_string();
-    let alteration = [Alteration { resource, changes }];
-    warn(loss_warnings(&admin.record_losses(&alteration[0]).await));
-    ItemErrors::all(admin.alter_configs(&alteration, dry_run).await?.into_iter().collect())?;
-    warn(admin.alteration_warnings(&alteration[0]).await);
-    warn(Vec::from_iter(admin.tiered_storage_warning(&alteration[0].changes).await));
+    let alteration = Alteration { resource, changes };
+    warn(loss_warnings(&admin.record_losses(&alteration).await));
+
+    let results = admin.alter_configs(std::slice::from_ref(&alteration), dry_run).await?;
+    ItemErrors::all(results.into_iter().collect())?;
+    warn(admin.alteration_warnings(&alteration).await);
+    warn(Vec::from_iter(admin.tiered_storage_warning(&alteration.changes).await));
+
     let verb = if dry_run { "Would alter" } else { "Altered" };
     let line = format!("{verb} the configs of {name}.");
     output.print_line(&ConfigAlteration { resource: name, dry_run }, &line)

@@ -18,6 +18,7 @@ use crate::{CliError, CliResult, ConnectionArgs, Output, Transfer};
 
 /// After this time without a login, the command turns to the bucket.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const PARTITIONS_PER_LINE: usize = 10;
 
 pub type CliFuture<'a, T> = Pin<Box<dyn Future<Output = CliResult<T>> + 'a>>;
 
@@ -68,6 +69,7 @@ pub(super) async fn check(
 ) -> CliResult {
     let report = run(&args, false, connection, bucket).await?;
     let printed = output.print(&report, || text(&report, args.checksums));
+
     if report.damaged.is_empty() {
         if report.other_objects.is_empty() && report.damaged_points.is_empty() {
             return printed;
@@ -96,18 +98,17 @@ pub(super) async fn repair(
     let report = run(&args.check, !args.dry_run, connection, bucket).await?;
     let end = if args.dry_run { "Dry run: nothing was changed.\n" } else { "" };
     let printed = output.print(&report, || text(&report, args.check.checksums) + end);
-    let failure = |shard: &DamagedShard| {
-        Some(format!(
-            "shard {} was not repaired, and may stay offline until it is: {}",
-            shard.shard,
-            shard.error.as_ref()?
-        ))
-    };
-    let failures: Vec<_> = report.damaged.iter().filter_map(failure).collect();
+
+    let mut failures = Vec::new();
+    for shard in &report.damaged {
+        if let Some(error) = &shard.error {
+            failures.push(format!("shard {} was not repaired, and may stay offline until it is: {error}", shard.shard));
+        }
+    }
     if failures.is_empty() { printed } else { Err(CliError::Items(failures)) }
 }
 
-/// Asks a broker, unless none answers for this bucket.
+/// Has a broker run the check or repair. Uses the bucket directly if no broker answers for it.
 async fn run(
     args: &CheckArgs,
     repair: bool,
@@ -117,23 +118,31 @@ async fn run(
     let task = DamageTask { repair, checksums: args.checksums };
     let url = connection.resolved()?.cluster;
     if args.direct {
-        return bucket.run(&url.ok_or_else(|| CliError::Usage("--direct needs --cluster".to_owned()))?, task).await;
+        let url = url.ok_or_else(|| CliError::Usage("--direct needs --cluster".to_owned()))?;
+        return bucket.run(&url, task).await;
     }
+
     let directly = async |reason: &str| {
-        let missing = || CliError::Text(format!("{reason} With --cluster, this command also works without a broker."));
-        let url = url.as_ref().ok_or_else(missing)?;
+        let Some(url) = &url else {
+            return Err(CliError::Text(format!("{reason} With --cluster, this command also works without a broker.")));
+        };
         eprintln!("{reason} Using the bucket directly.");
         bucket.run(url, task).await
     };
+
     let admin = match tokio::time::timeout(CONNECT_TIMEOUT, connection.admin()).await {
         Err(_) => return directly("No broker answers.").await,
         Ok(Err(CliError::Client(error))) if error.is_transient() => return directly(&error.to_string()).await,
         Ok(admin) => admin?,
     };
-    let mut request = DamageRequest { id: RandomState::new().hash_one(0), start: Some(task), bucket: None };
+
+    let random_id = RandomState::new().hash_one(0);
+    let mut request = DamageRequest { id: random_id, start: Some(task), bucket: None };
     if let Some(url) = &url {
         request.bucket = Some(bucket.fingerprint(url).await?);
     }
+
+    // The first request starts the task, and the later ones ask for its result.
     loop {
         match admin.check_or_repair(&request).await {
             Ok(DamageProgress::Done(report)) => return Ok(report),
@@ -168,6 +177,7 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
             ),
             None => writeln!(text, "Shard {} is damaged.\n", shard.shard),
         };
+
         let objects = objects(&shard.objects);
         let records = if !shard.records.is_empty() {
             records(shard).to_string()
@@ -181,6 +191,7 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
             let _ = writeln!(text, "{sentence}\n");
         }
     }
+
     if report.damaged.is_empty() {
         let _ = writeln!(text, "No damage found in {} shards.", report.shards);
     }
@@ -188,7 +199,10 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
         let _ = writeln!(text, "No broker can start without these objects.\n\n{}", objects(&report.other_objects));
     }
     text += &points_text(&report.damaged_points);
-    text + if checksums { "" } else { "The content of data objects was not verified; --checksums does that.\n" }
+    if !checksums {
+        text += "The content of data objects was not verified; --checksums does that.\n";
+    }
+    text
 }
 
 /// Names the damaged ones among these restore points, with their objects.
@@ -214,7 +228,7 @@ fn records(shard: &DamagedShard) -> Table {
     let lines = shard.records.chunk_by(|a, b| {
         (&a.topic, a.first_offset, a.last_offset, &a.state) == (&b.topic, b.first_offset, b.last_offset, &b.state)
     });
-    for line in lines.flat_map(|line| line.chunks(10)) {
+    for line in lines.flat_map(|line| line.chunks(PARTITIONS_PER_LINE)) {
         let first = &line[0];
         let partitions = Vec::from_iter(line.iter().map(|one| one.partition));
         let offsets = match first.last_offset {

@@ -41,28 +41,37 @@ pub(super) async fn run(admin: &Admin, args: DeleteRecordsArgs, output: Output) 
         (None, Some(time)) => OffsetTarget::Time(time_ms(time)),
         (None, None) => OffsetTarget::Latest,
     };
+
     let partitions = partitions(admin, std::slice::from_ref(&args.topic), &args.partitions).await?;
     let firsts = offsets(admin, &partitions, OffsetSpec::Earliest).await?;
     let mut moves: Vec<_> =
         ItemErrors::all(admin.plan_offsets(&partitions, &firsts, target).await?)?.into_values().collect();
+
     for planned in &moves {
         // A mistyped offset must not empty the partition.
-        if let Some(out_of_range) = planned.out_of_range.filter(|range| range.wanted > range.end) {
+        if let Some(out_of_range) = planned.out_of_range
+            && out_of_range.wanted > out_of_range.end
+        {
             let partition = &planned.partition;
             return Err(CliError::Text(format!("{partition} {out_of_range}. To delete all records, use --all.")));
         }
     }
+
     let mut failures = ItemErrors::default();
     if !args.dry_run {
         let count: i64 = moves.iter().map(|planned| planned.after - planned.before.unwrap_or(0)).sum();
         confirm(&format!("Delete up to {count} records of {}? They cannot be restored.", args.topic), args.yes)?;
+
         let mut deleted = admin.delete_records(&new_offsets(&moves)).await?;
+        // Show only the partitions that succeeded, with the first offsets that the broker reports.
         moves.retain_mut(|planned| {
-            let result = deleted.remove(&planned.partition);
-            let first = result.and_then(|result| failures.collect(&planned.partition.to_string(), result));
-            first.map(|first| planned.after = first).is_some()
+            let Some(result) = deleted.remove(&planned.partition) else { return false };
+            let Some(first) = failures.collect(&planned.partition.to_string(), result) else { return false };
+            planned.after = first;
+            true
         });
     }
+
     if output.is_json() || !moves.is_empty() {
         output.print(&moves, || moves_table(&moves))?;
     }

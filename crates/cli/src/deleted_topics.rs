@@ -59,9 +59,11 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
         let sentence = format!("Topic {name} exists. Choose another name with --as, or delete that topic first.");
         return Err(CliError::Text(printable(&sentence)));
     }
+
     let filter = AclFilter { resource_type: Some(AclResourceType::Topic), ..AclFilter::default() };
     let mut acls = admin.list_acls(&filter).await?;
     acls.retain(|acl| applies_to(acl, name));
+
     let old = printable(&deleted.name);
     let new = printable(name);
     if !output.is_json() {
@@ -73,10 +75,12 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
             }
         })?;
     }
+
     if !dry_run {
         confirm(&format!("Restore {old} as {new}?"), yes || name == deleted.name)?;
         admin.restore_topic(&deleted.id, Some(name)).await?;
     }
+
     let verb = if dry_run { "Would restore" } else { "Restored" };
     let line = if old == new { format!("{verb} {old}.") } else { format!("{verb} {old} as {new}.") };
     output.print_line(&RestoredTopic { topic: name, id: &deleted.id, acls: &acls, dry_run }, &line)
@@ -87,6 +91,7 @@ pub(super) async fn purge(admin: &Admin, deleted: DeletedTopicArgs, yes: bool, o
     let name = printable(&deleted.name);
     let time = format_time(deleted.deleted_ms);
     confirm(&format!("Purge {name}, which was deleted at {time}? It cannot be restored afterwards."), yes)?;
+
     admin.purge_topic(&deleted.id).await?;
     output.print_line(&deleted, &format!("Purged {name}."))
 }
@@ -98,6 +103,7 @@ impl DeletedTopicArgs {
             let sentence = format!("Several deleted topics had this name. Choose one with --id:\n{}", table(&topics));
             return Err(CliError::Text(sentence.trim_end().to_owned()));
         }
+
         topics.pop().ok_or_else(|| {
             CliError::Text(format!(
                 "No deleted topic has this {}; see `lockgate topic list --deleted`. Brokers keep deleted topics only for \

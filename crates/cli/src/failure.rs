@@ -44,7 +44,13 @@ pub(super) struct ItemErrors(Vec<String>);
 impl ItemErrors {
     /// Returns the value, or stores the error with the name of the item.
     pub(super) fn collect<T>(&mut self, item: &str, result: lockgate_client::Result<T>) -> Option<T> {
-        result.map_err(|error| self.0.push(format!("{item}: {error}"))).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.0.push(format!("{item}: {error}"));
+                None
+            }
+        }
     }
 
     /// Returns the names of the items that succeeded, and stores the errors of the others.
@@ -67,9 +73,15 @@ impl ItemErrors {
         results: BTreeMap<K, lockgate_client::Result<T>>,
     ) -> CliResult<BTreeMap<K, T>> {
         let mut failures = Self::default();
-        let collect = |(item, result): (K, _)| failures.collect(&item.to_string(), result).map(|value| (item, value));
-        let values = results.into_iter().filter_map(collect).collect();
-        failures.into_result().map(|()| values)
+        let mut values = BTreeMap::new();
+        for (item, result) in results {
+            if let Some(value) = failures.collect(&item.to_string(), result) {
+                values.insert(item, value);
+            }
+        }
+
+        failures.into_result()?;
+        Ok(values)
     }
 
     pub(super) fn into_result(self) -> CliResult {

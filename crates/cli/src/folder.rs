@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 
 use super::failure::{CliError, CliResult};
 
+/// How many existing files an error names.
+const LISTED_FILES: usize = 3;
+
 /// A file for the folder.
 pub(super) struct NewFile {
     /// A relative path.
@@ -50,13 +53,15 @@ impl OutputFolder {
     /// Fails if one of the files exists and may not be overwritten.
     pub(super) fn check(&self, files: &[&str]) -> CliResult {
         let found: Vec<&str> = files.iter().copied().filter(|file| self.path.join(file).exists()).collect();
-        match found.as_slice() {
-            found if self.force || found.is_empty() => Ok(()),
-            [first, second, third, _, rest @ ..] => {
-                Err(self.exists(&format!("{first}, {second}, {third} and {} more files", rest.len() + 1)))
-            }
-            few => Err(self.exists(&few.join(", "))),
+        if self.force || found.is_empty() {
+            return Ok(());
         }
+
+        if found.len() <= LISTED_FILES {
+            return Err(self.exists(&found.join(", ")));
+        }
+        let (listed, others) = found.split_at(LISTED_FILES);
+        Err(self.exists(&format!("{} and {} more files", listed.join(", "), others.len())))
     }
 
     /// Writes a text. `file` is a relative path, whose folders are created.
@@ -66,13 +71,19 @@ impl OutputFolder {
 
     pub(super) fn write_file(&self, file: &NewFile) -> CliResult {
         let path = self.path.join(&file.name);
-        let failed = |error| CliError::File(format!("The file {} cannot be written", path.display()), error);
         let folder = path.parent().unwrap_or(&self.path);
         std::fs::create_dir_all(folder)
             .map_err(|error| CliError::File(format!("The folder {} cannot be created", folder.display()), error))?;
+
         let mut options = OpenOptions::new();
         options.write(true).mode(file.mode);
-        let options = if self.force { options.create(true).truncate(true) } else { options.create_new(true) };
+        if self.force {
+            options.create(true).truncate(true);
+        } else {
+            options.create_new(true);
+        }
+
+        let failed = |error| CliError::File(format!("The file {} cannot be written", path.display()), error);
         match options.open(&path) {
             Ok(mut opened) => opened.write_all(&file.content).map_err(failed),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(self.exists(&file.name)),

@@ -66,13 +66,16 @@ fn bucket_index(micros: u64) -> usize {
     (u64::from(shift) * STEPS + (micros >> shift)) as usize
 }
 
+/// The largest value that [`bucket_index`] puts into this bucket.
 fn upper_bound(index: usize) -> u64 {
     let index = index as u64;
     if index < 2 * STEPS {
         return index;
     }
+
     let shift = index / STEPS - 1;
     let start = index % STEPS + STEPS;
+    // For the last bucket the shift gives 0, which wraps to `u64::MAX`.
     ((start + 1) << shift).wrapping_sub(1)
 }
 

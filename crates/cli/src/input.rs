@@ -14,16 +14,19 @@ use super::failure::{CliError, CliResult};
 const MAX_LINE_BYTES: u64 = 64 << 20;
 /// Lines that are read in advance.
 const READ_AHEAD_LINES: usize = 1024;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 
 /// Asks for confirmation of a deletion. Without a terminal the command itself is the confirmation.
 pub(super) fn confirm(question: &str, yes: bool) -> CliResult {
     if yes || !io::stdin().is_terminal() {
         return Ok(());
     }
+
     eprint!("{question} [y/N] ");
     io::stderr().flush()?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
+
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(CliError::Text("Nothing was done.".to_owned())),
@@ -44,12 +47,14 @@ pub(super) fn read_lines(file: Option<&Path>) -> CliResult<(Lines, Option<u64>)>
             if meta.is_dir() {
                 return Err(failed(io::ErrorKind::IsADirectory.into()));
             }
-            (Box::new(file), meta.is_file().then_some(meta.len()))
+            let size = if meta.is_file() { Some(meta.len()) } else { None };
+            (Box::new(file), size)
         }
         None => (Box::new(io::stdin()), None),
     };
+
     std::thread::Builder::new().name("lines".to_owned()).spawn(move || {
-        let mut input = BufReader::with_capacity(256 << 10, Utf8Reader::new(input));
+        let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, Utf8Reader::new(input));
         while let Some(line) = next_line(&mut input) {
             let failed = line.is_err();
             if sender.blocking_send(line).is_err() || failed {
@@ -68,6 +73,7 @@ fn next_line(input: &mut impl BufRead) -> Option<io::Result<Bytes>> {
         Ok(_) => {}
         Err(error) => return Some(Err(error)),
     }
+
     if line.last() == Some(&b'\n') {
         line.pop();
         if line.last() == Some(&b'\r') {

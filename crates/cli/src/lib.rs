@@ -176,6 +176,7 @@ pub const EXIT_USAGE: u8 = 2;
 pub const EXIT_BAD_CONFIG: u8 = 64;
 /// Exit status after Ctrl-C, as in shells.
 const EXIT_INTERRUPTED: u8 = 130;
+/// Exit status after SIGTERM, as in shells.
 const EXIT_TERMINATED: i32 = 143;
 
 /// Why a command takes no connection settings.
@@ -201,7 +202,10 @@ pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> E
 impl GlobalArgs {
     /// Fails with this reason if there are connection settings.
     pub fn refuse_connection(&self, reason: &str) -> Option<ExitCode> {
-        self.connection.is_given().then(|| report(Err(CliError::Usage(reason.to_owned()))))
+        if !self.connection.is_given() {
+            return None;
+        }
+        Some(report(Err(CliError::Usage(reason.to_owned()))))
     }
 }
 
@@ -213,6 +217,7 @@ pub fn block_on<T>(work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
 fn block_on_threads<T>(workers: usize, work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
     init_log();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
+
     // In a container this may be process 1, and the kernel drops signals for which process 1 has no handler.
     if std::process::id() == 1 {
         let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
@@ -222,6 +227,7 @@ fn block_on_threads<T>(workers: usize, work: impl Future<Output = CliResult<T>>)
             }
         });
     }
+
     let outcome = runtime.block_on(work);
     // A thread that waits for standard input must not delay the exit.
     runtime.shutdown_background();
@@ -238,6 +244,7 @@ async fn run_client_command(global: GlobalArgs, command: Command, bucket: &dyn B
         Command::Bench(command) => return bench::run(command, connection, output).await,
         _ => {}
     }
+
     let work = async {
         match command {
             Command::Cluster(command) => cluster::run(command, connection, bucket, output).await,
@@ -261,6 +268,7 @@ async fn run_client_command(global: GlobalArgs, command: Command, bucket: &dyn B
             Command::Mirror(command) => mirror::run(command, connection, bucket, output).await,
             Command::Backup(command) => backup::run(command, connection, bucket, output).await,
             Command::Export(command) => export::run(command, connection, output).await,
+            // The other commands are handled above, or in `run`.
             _ => Ok(()),
         }
     };
@@ -283,7 +291,7 @@ fn init_log() {
     let _ = subscriber.with_ansi(std::io::stderr().is_terminal()).try_init();
 }
 
-/// Warns if this is a development build or the static one. Commands call it that ship this program to brokers' machines.
+/// Warns if this is a development build or the static one, before a command ships it to brokers' machines.
 fn warn_of_development_build() {
     if cfg!(debug_assertions) {
         eprintln!("lockgate: warning: {}", lockgate_common::version::DEVELOPMENT_WARNING);
@@ -310,6 +318,7 @@ pub fn report(outcome: CliResult) -> ExitCode {
         CliError::Config(lines) => (lines, ExitCode::from(EXIT_BAD_CONFIG)),
         failure => (vec![failure.to_string()], ExitCode::FAILURE),
     };
+
     for line in lines {
         eprintln!("lockgate: {line}");
     }

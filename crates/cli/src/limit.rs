@@ -11,7 +11,7 @@ use super::input::confirm;
 use super::logs::line::printable;
 use super::output::{Output, Table, or_dash};
 
-/// Holders in a row of the table. JSON has more.
+/// How many holders a row of the table shows. The JSON output has more.
 const SHOWN_HOLDERS: usize = 3;
 
 #[derive(Debug, Subcommand)]
@@ -97,33 +97,22 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
         keep_offsets: args.keep_offsets,
         dry_run: true,
     };
-    let offsets = if args.keep_offsets { "without" } else { "with their" };
-    let text = |Freed { groups, transactional_ids, group_configs, .. }: &Freed| {
-        format!(
-            "{groups} groups {offsets} offsets, {transactional_ids} transactional ids and the configs of {group_configs} missing groups"
-        )
-    };
+
+    // A dry run comes first, so that the question can say what will be deleted.
     let mut freed = admin.free(&request).await?;
     if !args.dry_run && freed.total() > 0 {
         let asked = Instant::now();
-        confirm(&format!("{}Delete {}?", group_lines(&freed), text(&freed)), args.yes)?;
-        // Groups that have reached the idle time while the question was open were not in it.
+        confirm(&format!("{}Delete {}?", group_lines(&freed), counts_text(&freed, args.keep_offsets)), args.yes)?;
+
+        // Spare the groups that reached the idle time while the question was open: the user has not seen them.
         request.idle_ms += asked.elapsed().as_millis() as i64;
-        // A client that keeps creating more must not keep this command running.
-        let found = std::mem::take(&mut freed).total();
         request.dry_run = false;
-        loop {
-            let part = admin.free(&request).await?;
-            let is_last = part.total() == 0 || !part.errors.is_empty();
-            freed.denied = 0;
-            freed.add(part);
-            if is_last || freed.total() >= found {
-                break;
-            }
-        }
+        freed = free_in_parts(admin, &request, &freed).await?;
     }
+
     let verb = if args.dry_run { "Would delete" } else { "Deleted" };
-    output.print_line(&freed, &format!("{}{verb} {}.", group_lines(&freed), text(&freed)))?;
+    output.print_line(&freed, &format!("{}{verb} {}.", group_lines(&freed), counts_text(&freed, args.keep_offsets)))?;
+
     if freed.denied > 0 {
         return Err(CliError::Text(format!("{} more match, but you may not delete them.", freed.denied)));
     }
@@ -133,6 +122,31 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
         ));
     }
     require_all_brokers(&freed.errors)
+}
+
+/// Repeats the request until nothing is left, or as much is deleted as the dry run has `found`. A client that keeps
+/// creating more must not keep this command running.
+async fn free_in_parts(admin: &Admin, request: &FreeRequest, found: &Freed) -> CliResult<Freed> {
+    let mut freed = Freed::default();
+    loop {
+        let part = admin.free(request).await?;
+        let is_last = part.total() == 0 || !part.errors.is_empty();
+
+        // Only the last answer's count of denied items is kept.
+        freed.denied = 0;
+        freed.add(part);
+        if is_last || freed.total() >= found.total() {
+            return Ok(freed);
+        }
+    }
+}
+
+fn counts_text(freed: &Freed, keep_offsets: bool) -> String {
+    let Freed { groups, transactional_ids, group_configs, .. } = freed;
+    let offsets = if keep_offsets { "without" } else { "with their" };
+    format!(
+        "{groups} groups {offsets} offsets, {transactional_ids} transactional ids and the configs of {group_configs} missing groups"
+    )
 }
 
 fn group_lines(freed: &Freed) -> String {

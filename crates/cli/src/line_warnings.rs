@@ -14,26 +14,30 @@ pub(super) struct LineWarnings {
 impl LineWarnings {
     pub(super) fn check_timestamp(&mut self, line: u64, content: &RecordContent) {
         warn_once(&mut self.has_warned_of_timestamp, line, || {
-            Some(RecordTime::Millis(content.timestamp?).warning()? + ". Retention may delete such a record at once")
+            let warning = RecordTime::Millis(content.timestamp?).warning()?;
+            Some(format!("{warning}. Retention may delete such a record at once"))
         });
     }
 
     /// Warns once if the default partitioner may send a record to another partition than the one that has its key.
     pub(super) fn check_partition(&mut self, line: u64, content: &RecordContent, partitions: i32) {
-        warn_once(&mut self.has_warned_of_partition, line, || {
-            let key = Some(content.key.as_deref()?);
-            let partition = |partitioner: Partitioner| partitioner.partition(key, partitions);
-            match content.partition {
-                Some(former) if former != partition(Partitioner::Murmur2) => Some(format!(
-                    "the key was in partition {former} and goes to {}; choose with --keep-partitions or --partitioner",
-                    partition(Partitioner::Murmur2)
-                )),
-                None if content.value.is_none() && partition(Partitioner::Murmur2) != partition(Partitioner::Crc32) => {
-                    Some("the tombstone misses its key if librdkafka wrote that; choose with --partitioner".to_owned())
-                }
-                _ => None,
-            }
-        });
+        warn_once(&mut self.has_warned_of_partition, line, || partition_warning(content, partitions));
+    }
+}
+
+fn partition_warning(content: &RecordContent, partitions: i32) -> Option<String> {
+    let key = content.key.as_deref()?;
+    let partition = |partitioner: Partitioner| partitioner.partition(Some(key), partitions);
+
+    match content.partition {
+        Some(former) if former != partition(Partitioner::Murmur2) => Some(format!(
+            "the key was in partition {former} and goes to {}; choose with --keep-partitions or --partitioner",
+            partition(Partitioner::Murmur2)
+        )),
+        None if content.value.is_none() && partition(Partitioner::Murmur2) != partition(Partitioner::Crc32) => {
+            Some("the tombstone misses its key if librdkafka wrote that; choose with --partitioner".to_owned())
+        }
+        _ => None,
     }
 }
 

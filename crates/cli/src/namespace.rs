@@ -78,17 +78,20 @@ pub struct ChangeArgs {
 
 impl ChangeArgs {
     fn apply(self, mut namespace: Namespace) -> CliResult<Namespace> {
-        if let Some(unknown) = self.remove_owner.iter().find(|owner| !namespace.owners.remove(*owner)) {
-            return Err(CliError::Text(printable(&format!("{unknown} is not an owner of {}.", self.prefix))));
+        for owner in &self.remove_owner {
+            if !namespace.owners.remove(owner) {
+                return Err(CliError::Text(printable(&format!("{owner} is not an owner of {}.", self.prefix))));
+            }
         }
+
         namespace.prefix = self.prefix;
         namespace.owners.extend(self.owner);
         namespace.report_only = self.report_only.unwrap_or(namespace.report_only);
         namespace.owners_may_purge = self.owners_may_purge;
+
         let limits = &mut namespace.limits;
-        let topics = &mut namespace.topics;
         for (key, value) in self.limit {
-            *match key.replace('-', "_").as_str() {
+            let limit = match key.replace('-', "_").as_str() {
                 "partitions" => &mut limits.partitions,
                 "groups" => &mut limits.groups,
                 "transactional_ids" => &mut limits.transactional_ids,
@@ -98,36 +101,50 @@ impl ChangeArgs {
                         "{key:?} is not partitions, groups, transactional_ids or acls"
                     )));
                 }
-            } = number(&value)?;
+            };
+            *limit = number(&value)?;
         }
-        topics.name_pattern = self.name_pattern.or(topics.name_pattern.take()).filter(|pattern| !pattern.is_empty());
+
+        let topics = &mut namespace.topics;
+        let name_pattern = self.name_pattern.or(topics.name_pattern.take());
+        topics.name_pattern = name_pattern.filter(|pattern| !pattern.is_empty());
         if !self.exempt.is_empty() {
             topics.exempt = self.exempt.into_iter().filter(|pattern| !pattern.is_empty()).collect();
         }
+
         for (key, text) in self.rule {
-            let rule = match text.split_once("..") {
-                Some((min, max)) => ConfigRule { min: number(min)?, max: number(max)?, ..ConfigRule::default() },
-                None => ConfigRule { one_of: text.split('|').map(str::to_owned).collect(), ..ConfigRule::default() },
-            };
             if text.is_empty() {
-                topics.configs.remove(&key)
+                topics.configs.remove(&key);
             } else {
-                topics.configs.insert(key, rule)
-            };
+                topics.configs.insert(key, parse_rule(&text)?);
+            }
         }
         Ok(namespace)
     }
 }
 
+/// Parses `MIN..MAX`, in which either bound may be missing, or `ONE|OTHER`.
+fn parse_rule(text: &str) -> CliResult<ConfigRule> {
+    Ok(match text.split_once("..") {
+        Some((min, max)) => ConfigRule { min: number(min)?, max: number(max)?, ..ConfigRule::default() },
+        None => ConfigRule { one_of: text.split('|').map(str::to_owned).collect(), ..ConfigRule::default() },
+    })
+}
+
+/// Parses a whole number. An empty text gives `None`.
 fn number<T: std::str::FromStr>(text: &str) -> CliResult<Option<T>> {
-    let invalid = |_| CliError::Usage(format!("{text:?} is not a valid whole number"));
-    Some(text).filter(|text| !text.is_empty()).map(|text| text.parse().map_err(invalid)).transpose()
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let number = text.parse().map_err(|_| CliError::Usage(format!("{text:?} is not a valid whole number")))?;
+    Ok(Some(number))
 }
 
 pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     let admin = connection.admin().await?;
     let list =
         async |prefix, with_violations| admin.namespaces(&NamespaceRequest::List { prefix, with_violations }).await;
+
     match command {
         NamespaceCommand::List => {
             let all = list(None, false).await?;
@@ -151,25 +168,25 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
             let verb = if dry_run { "Would delete" } else { "Deleted" };
             change(&admin, NamespaceRequest::Delete { prefix, dry_run }, verb, output).await
         }
-        NamespaceCommand::Violations { prefix } => {
-            let mut all = list(prefix, true).await?;
-            all.retain(|status| !status.violations.is_empty());
-            let of = |status: &NamespaceStatus| section(&status.namespace.prefix, &status.violations);
-            output.print(&all, || {
-                if all.is_empty() { "No violations.\n".to_owned() } else { all.iter().map(of).collect() }
-            })?;
-            if all.is_empty() {
-                Ok(())
-            } else {
-                Err(CliError::Text(format!("Namespaces with violations: {}.", all.len())))
-            }
-        }
+        NamespaceCommand::Violations { prefix } => print_violations(list(prefix, true).await?, output),
         NamespaceCommand::Usage => {
             let usage = Usage { limits: Vec::new(), ..admin.usage().await? };
             output.print(&usage, || usage_text(&usage, output.layout()))?;
             require_all_brokers(&usage.missing_brokers)
         }
     }
+}
+
+fn print_violations(mut all: Vec<NamespaceStatus>, output: Output) -> CliResult {
+    all.retain(|status| !status.violations.is_empty());
+    if all.is_empty() {
+        return output.print_line(&all, "No violations.");
+    }
+
+    output.print(&all, || {
+        all.iter().map(|status| section(&status.namespace.prefix, &status.violations)).collect::<String>()
+    })?;
+    Err(CliError::Text(format!("Namespaces with violations: {}.", all.len())))
 }
 
 async fn change(admin: &Admin, request: NamespaceRequest, verb: &str, output: Output) -> CliResult {
@@ -184,16 +201,18 @@ async fn change(admin: &Admin, request: NamespaceRequest, verb: &str, output: Ou
 }
 
 fn section(title: &str, lines: &[String]) -> String {
-    let indented = lines.iter().map(|line| format!("  {}\n", printable(line)));
-    if lines.is_empty() { String::new() } else { format!("{}:\n{}", printable(title), String::from_iter(indented)) }
+    if lines.is_empty() {
+        return String::new();
+    }
+    let indented: String = lines.iter().map(|line| format!("  {}\n", printable(line))).collect();
+    format!("{}:\n{indented}", printable(title))
 }
 
 fn table(all: &[NamespaceStatus]) -> Table {
     let mut table = Table::new(&["PREFIX", "OWNERS", "MODE", "LIMITS", "NAME PATTERN", "EXEMPT", "RULES", "PURGE"])
         .optional(&["RULES", "NAME PATTERN", "EXEMPT", "PURGE"]);
-    for Namespace { prefix, owners, limits, topics, report_only, owners_may_purge } in
-        all.iter().map(|status| &status.namespace)
-    {
+    for status in all {
+        let Namespace { prefix, owners, limits, topics, report_only, owners_may_purge } = &status.namespace;
         let limits = [
             ("partitions", limits.partitions),
             ("groups", limits.groups),
@@ -201,11 +220,8 @@ fn table(all: &[NamespaceStatus]) -> Table {
             ("acls", limits.acls),
         ];
         let limits = limits.into_iter().filter_map(|(name, limit)| Some(format!("{name}={}", limit?)));
-        let rules = topics.configs.iter().map(|(name, ConfigRule { min, max, one_of })| {
-            let [min, max] = [min, max].map(|bound| bound.map(|it| it.to_string()).unwrap_or_default());
-            let range = Some(format!("{min}..{max}")).filter(|range| range != "..");
-            format!("{name}={}", Vec::from_iter(range.into_iter().chain(one_of.iter().cloned())).join("|"))
-        });
+        let rules = topics.configs.iter().map(|(name, rule)| format!("{name}={}", rule_text(rule)));
+
         let words = |words: Vec<String>| dash_if_empty(&words.join(" "));
         table.add_row(vec![
             prefix.clone(),
@@ -215,10 +231,21 @@ fn table(all: &[NamespaceStatus]) -> Table {
             or_dash(topics.name_pattern.as_ref()),
             words(topics.exempt.iter().cloned().collect()),
             words(rules.collect()),
-            or_dash(owners_may_purge.and(Some("owners"))),
+            if owners_may_purge.is_some() { "owners" } else { "-" }.to_owned(),
         ]);
     }
     table
+}
+
+fn rule_text(ConfigRule { min, max, one_of }: &ConfigRule) -> String {
+    let mut parts = Vec::new();
+    if min.is_some() || max.is_some() {
+        let min = min.map(|min| min.to_string()).unwrap_or_default();
+        let max = max.map(|max| max.to_string()).unwrap_or_default();
+        parts.push(format!("{min}..{max}"));
+    }
+    parts.extend(one_of.iter().cloned());
+    parts.join("|")
 }
 
 fn usage_text(usage: &Usage, layout: Layout) -> String {
@@ -233,12 +260,18 @@ fn usage_text(usage: &Usage, layout: Layout) -> String {
         "ACLS",
     ])
     .optional(&["GROUPS", "TRANSACTIONAL IDS", "ACLS"]);
-    for it in &usage.namespaces {
-        let bytes = [it.stored_bytes, it.produced_bytes, it.fetched_bytes].map(|bytes| bytes.to_string());
-        namespaces.add_row(
-            [it.prefix.clone()].into_iter().chain(bytes).chain(it.limits.iter().map(LimitUsage::text)).collect(),
-        );
+
+    for namespace in &usage.namespaces {
+        let mut row = vec![
+            namespace.prefix.clone(),
+            namespace.stored_bytes.to_string(),
+            namespace.produced_bytes.to_string(),
+            namespace.fetched_bytes.to_string(),
+        ];
+        row.extend(namespace.limits.iter().map(LimitUsage::text));
+        namespaces.add_row(row);
     }
+
     let mut principals = Table::new(&["PRINCIPAL", "BYTES IN", "BYTES OUT"]);
     for it in &usage.principals {
         principals.add_row(vec![it.principal.clone(), it.produced_bytes.to_string(), it.fetched_bytes.to_string()]);

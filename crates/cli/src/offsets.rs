@@ -29,9 +29,11 @@ pub(super) async fn partitions(admin: &Admin, topics: &[String], only: &[i32]) -
                 known.len()
             )));
         }
+
         let wanted = known.into_iter().filter(|index| only.is_empty() || only.contains(index));
         partitions.extend(wanted.map(|partition| TopicPartition { topic: name.clone(), partition }));
     }
+
     failures.into_result()?;
     Ok(partitions)
 }
@@ -44,19 +46,24 @@ pub(super) async fn offsets(
 ) -> CliResult<BTreeMap<TopicPartition, i64>> {
     let began = Instant::now();
     let mut is_reported = false;
-    let listed = loop {
+    loop {
         let listed = admin.list_offsets(partitions, spec).await;
         let cause = match &listed {
             Ok(offsets) => offsets.values().filter_map(|offset| offset.as_ref().err()).find(|error| is_failover(error)),
-            Err(error) => Some(error).filter(|error| is_failover(error)),
+            Err(error) if is_failover(error) => Some(error),
+            Err(_) => None,
         };
-        let Some(cause) = cause.filter(|_| began.elapsed() < FAILOVER_TIMEOUT) else { break listed? };
-        if !std::mem::replace(&mut is_reported, true) {
+        let cause = match cause {
+            Some(cause) if began.elapsed() < FAILOVER_TIMEOUT => cause,
+            _ => return ItemErrors::all(listed?),
+        };
+
+        if !is_reported {
+            is_reported = true;
             eprintln!("lockgate: waiting for the leader of a partition: {cause}");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
-    };
-    ItemErrors::all(listed)
+    }
 }
 
 /// Whether a broker has failed or a partition moves, which the cluster resolves by itself.

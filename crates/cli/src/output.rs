@@ -21,12 +21,16 @@ impl Output {
 
     /// The format that the flags and the kind of standard output ask for.
     pub(super) fn detect(json: bool, wide: bool) -> Self {
-        let layout = match rustix::termios::tcgetwinsize(io::stdout()) {
-            _ if json => Layout::Plain,
-            _ if wide => Layout::Wide,
-            // A terminal without a size belongs to a program, such as `ssh -tt` in a script.
-            Ok(size) if size.ws_col > 0 => Layout::Fit(size.ws_col.into()),
-            _ => Layout::Plain,
+        let layout = if json {
+            Layout::Plain
+        } else if wide {
+            Layout::Wide
+        } else {
+            match rustix::termios::tcgetwinsize(io::stdout()) {
+                // A terminal without a size belongs to a program, such as `ssh -tt` in a script.
+                Ok(size) if size.ws_col > 0 => Layout::Fit(size.ws_col.into()),
+                _ => Layout::Plain,
+            }
         };
         Self { json, layout }
     }
@@ -55,6 +59,12 @@ impl Output {
     pub fn print_line<T: Serialize>(self, value: &T, line: &str) -> CliResult {
         self.print(value, || format!("{line}\n"))
     }
+}
+
+/// The JSON result of a command that deletes one object.
+#[derive(Serialize)]
+pub(super) struct Deleted<'a> {
+    pub(super) deleted: &'a str,
 }
 
 /// The result of a command without `--json`.

@@ -24,6 +24,7 @@ pub(super) fn read_password(user: &str, file: Option<&PathBuf>) -> CliResult<Sec
         }
         None => read_file(Path::new("-"))?,
     };
+
     if password.is_empty() {
         return Err(CliError::Text(format!("The password for {user} is empty; nothing was done.")));
     }
@@ -56,11 +57,13 @@ pub(super) fn warn_of_spaces(path: &Path, password: &str) {
 fn prompt_password(prompt: &str) -> CliResult<String> {
     eprint!("{prompt}");
     io::stderr().flush()?;
+
     let mut line = String::new();
     {
         let _guard = EchoGuard::new()?;
         io::stdin().lock().read_line(&mut line)?;
     }
+
     eprintln!();
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }

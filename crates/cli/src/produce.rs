@@ -157,13 +157,22 @@ impl ProducerArgs {
             AcksArg::One => Acks::Leader,
             AcksArg::Zero => Acks::None,
         };
-        let builder = admin.kafka().await?.producer();
-        let builder = builder.compression(compression).acks(acks).idempotent(self.acks == AcksArg::All);
-        let builder =
-            builder.linger(Duration::from_millis(self.linger)).batch_size(self.batch_size).metrics_push(false);
-        let builder = builder.buffer_memory(BUFFER_BYTES).max_request_size(BUFFER_BYTES);
-        // krafka's own murmur2 also fills one batch after the other with records that have no key.
-        let builder = if partitioner == Partitioner::Murmur2 { builder } else { builder.partitioner(partitioner) };
+
+        let kafka = admin.kafka().await?;
+        let mut builder = kafka
+            .producer()
+            .compression(compression)
+            .acks(acks)
+            .idempotent(self.acks == AcksArg::All)
+            .linger(Duration::from_millis(self.linger))
+            .batch_size(self.batch_size)
+            .metrics_push(false)
+            .buffer_memory(BUFFER_BYTES)
+            .max_request_size(BUFFER_BYTES);
+        // For murmur2, keep krafka's own partitioner: it also fills one batch after the other with records without a key.
+        if partitioner != Partitioner::Murmur2 {
+            builder = builder.partitioner(partitioner);
+        }
         builder.build().await.map_err(|error| start_error(admin, topic, &error))
     }
 }
@@ -187,19 +196,21 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
     // The producer would wait a minute for a missing topic.
     let partitions = partitions(&admin, std::slice::from_ref(&args.topic), &[]).await?.len() as i32;
     let encoder = args.encoding.encoder(&admin.schema_registry()).await?;
+
     let partitioner = match args.partitioner {
         None | Some(PartitionerArg::Murmur2) => Partitioner::Murmur2,
         Some(PartitionerArg::Crc32) => Partitioner::Crc32,
     };
     let producer = args.producer.build(&admin, &args.topic, partitioner).await?;
+
     // No progress bar between lines that the user types.
     let is_interactive = args.file.is_none() && std::io::IsTerminal::is_terminal(&std::io::stdin());
     let progress = Progress::bytes(size, is_interactive);
-    let outcome = send_all(&args, partitions, lines, &encoder, &producer, &admin, &progress).await;
+    let (sent, outcome) = send_all(&args, partitions, lines, &encoder, &producer, &admin, &progress).await;
     progress.finish();
+
     // All records are acknowledged or failed by now.
     let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
-    let (sent, outcome) = outcome;
     print_result(&sent, output)?;
     outcome?;
     closed.map_err(|error| admin.krafka_error("closing the producer", &error).into())
@@ -212,6 +223,7 @@ fn print_result(sent: &ProduceResult, output: Output) -> CliResult {
     } else {
         eprintln!("{line}");
     }
+
     if sent.without_separator > 0 {
         eprintln!(
             "lockgate: {} of them have no key, because their lines have no key separator; --require-key makes that an error.",
@@ -237,6 +249,7 @@ async fn send_all(
     let format = args.line_format();
     let (handles, acknowledged) = mpsc::channel::<(DeliveryHandle, SentLine)>(IN_FLIGHT);
     let refused = &Notify::new();
+
     // The result says whether the input has ended.
     let send = async move {
         let mut warnings = LineWarnings::default();
@@ -252,22 +265,16 @@ async fn send_all(
                 progress.advance(line.len() as u64 + 1);
                 continue;
             }
+
             let content = format.parse(&line).and_then(|content| encoder.encode(content, number));
             let content = content.map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
-            if args.require_key && content.key.is_none() {
-                return Err(CliError::Text(format!("Line {number} has no key, but --require-key is set.")));
-            }
-            if args.keep_partitions && content.partition.is_none_or(|index| !(0..partitions).contains(&index)) {
-                let last = partitions - 1;
-                return Err(CliError::Text(format!(
-                    "Line {number}: --keep-partitions needs a \"partition\" that {} has, which is 0 to {last}.",
-                    args.topic
-                )));
-            }
+            check_line(args, &content, number, partitions)?;
+
             warnings.check_timestamp(number, &content);
             if args.partition.is_none() && args.partitioner.is_none() && !args.keep_partitions {
                 warnings.check_partition(number, &content, partitions);
             }
+
             let sent = SentLine { line: number, bytes: line.len() as u64, unseparated: content.unseparated };
             let handle = match producer.enqueue(record(args, content)).await {
                 Ok(handle) => handle,
@@ -277,11 +284,27 @@ async fn send_all(
         }
         Ok(true)
     };
+
     let count = count_acknowledged(args, acknowledged, refused, admin, progress);
     let (has_ended, (mut produced, answered)) = tokio::join!(send, count);
 
     produced.missing.has_stopped_early = !matches!(has_ended, Ok(true));
     (produced, answered.and(has_ended.map(drop)))
+}
+
+/// Checks what `--require-key` and `--keep-partitions` need of a line.
+fn check_line(args: &ProduceArgs, content: &RecordContent, number: u64, partitions: i32) -> CliResult {
+    if args.require_key && content.key.is_none() {
+        return Err(CliError::Text(format!("Line {number} has no key, but --require-key is set.")));
+    }
+    if args.keep_partitions && content.partition.is_none_or(|index| !(0..partitions).contains(&index)) {
+        let last = partitions - 1;
+        return Err(CliError::Text(format!(
+            "Line {number}: --keep-partitions needs a \"partition\" that {} has, which is 0 to {last}.",
+            args.topic
+        )));
+    }
+    Ok(())
 }
 
 async fn send_error(args: &ProduceArgs, admin: &Admin, sent: &SentLine, error: &KrafkaError) -> CliError {
@@ -304,6 +327,7 @@ async fn count_acknowledged(
         missing: MissingLines::default(),
     };
     let mut outcome = Ok(());
+
     while let Some((handle, sent)) = acknowledged.recv().await {
         produced.missing.last_sent = sent.line;
         if let Err(error) = handle.await {
@@ -317,7 +341,9 @@ async fn count_acknowledged(
 
         produced.records += 1;
         produced.bytes += sent.bytes;
-        produced.without_separator += u64::from(sent.unseparated);
+        if sent.unseparated {
+            produced.without_separator += 1;
+        }
         progress.advance(sent.bytes + 1);
     }
     (produced, outcome)

@@ -71,8 +71,10 @@ pub struct EntityArgs {
 
 impl EntityArgs {
     fn entity(self) -> QuotaEntity {
-        let name = |named: Option<String>, default: bool| {
-            named.map(QuotaName::Named).or_else(|| default.then_some(QuotaName::Default))
+        let name = |named: Option<String>, is_default: bool| match named {
+            Some(name) => Some(QuotaName::Named(name)),
+            None if is_default => Some(QuotaName::Default),
+            None => None,
         };
         QuotaEntity {
             user: name(self.user, self.default_user),
@@ -114,21 +116,16 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
         }
         QuotaCommand::Set { entity, rates, dry_run } => {
             let entity = entity.required_entity()?;
-            for (name, flag) in [(&entity.user, "--default-user"), (&entity.client_id, "--default-client-id")] {
-                if let Some(QuotaName::Named(name)) = name
-                    && name.contains('*')
-                {
-                    eprintln!(
-                        "lockgate: the * in {name:?} is not a wildcard; use {flag} for all without their own quota."
-                    );
-                }
-            }
+            warn_of_star(entity.user.as_ref(), "--default-user");
+            warn_of_star(entity.client_id.as_ref(), "--default-client-id");
+
             let changes = rates.into_iter().map(|(key, rate)| (key, Some(rate))).collect();
             alter(&connection.admin().await?, QuotaAlteration { entity, changes }, dry_run, output).await
         }
         QuotaCommand::Remove { entity, keys, dry_run } => {
             let entity = entity.required_entity()?;
             let admin = connection.admin().await?;
+
             let mut changes: BTreeMap<String, Option<f64>> = keys.into_iter().map(|key| (key, None)).collect();
             if changes.is_empty() {
                 let quotas = admin.list_quotas(&entity, true).await?;
@@ -137,8 +134,17 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
             if changes.is_empty() {
                 return Err(CliError::Text(format!("There is no quota for {entity}.")));
             }
+
             alter(&admin, QuotaAlteration { entity, changes }, dry_run, output).await
         }
+    }
+}
+
+fn warn_of_star(name: Option<&QuotaName>, flag: &str) {
+    if let Some(QuotaName::Named(name)) = name
+        && name.contains('*')
+    {
+        eprintln!("lockgate: the * in {name:?} is not a wildcard; use {flag} for all without their own quota.");
     }
 }
 
@@ -149,6 +155,7 @@ async fn alter(admin: &Admin, alteration: QuotaAlteration, dry_run: bool, output
         failures.collect(&format!("quota of {entity}"), result);
     }
     failures.into_result()?;
+
     let verb = if dry_run { "Would alter" } else { "Altered" };
     let line = format!("{verb} the quota of {entity}.");
     output.print_line(&QuotaChange { entity, dry_run }, &line)

@@ -13,7 +13,7 @@ use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::output::{Layout, Output, Table, dash_if_empty, or_dash};
 
-/// Moves in the status as text. Its JSON has all that the controller remembers.
+/// How many moves the status shows as text. Its JSON has all that the controller remembers.
 const SHOWN_MOVES: usize = 10;
 
 #[derive(Debug, Args)]
@@ -30,7 +30,9 @@ pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     let mut added_shards = 0;
     let mut moves = BTreeMap::new();
-    // New shards need a second plan, and so does one that a change of the brokers or the controller has cut short.
+
+    // Plan again until nothing is left to move. New shards need a second plan, and a change of the brokers or of the
+    // controller may cut a plan short.
     loop {
         let plan = request_plan(&args, connection, deadline).await?;
         let is_last = args.dry_run || plan.moves.is_empty();
@@ -41,17 +43,19 @@ pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output
         if is_last {
             break;
         }
+
         if Instant::now() >= deadline {
             return Err(timed_out(&args, "the controller continues with the moves; see `lockgate cluster status`"));
         }
         sleep(POLL_INTERVAL).await;
         wait_for_status(connection, deadline.saturating_duration_since(Instant::now()), unfinished_moves).await?;
     }
+
     let result = RebalancePlan { dry_run: args.dry_run, added_shards, moves: moves.into_values().collect() };
     output.print(&result, || plan_text(&result, output.layout()))
 }
 
-/// Waits until the cluster is settled and its loads are known.
+/// Asks for a plan, and retries until the cluster is settled and its loads are known.
 async fn request_plan(
     args: &RebalanceArgs,
     connection: &ConnectionArgs,
@@ -67,6 +71,7 @@ async fn request_plan(
         if Instant::now() + POLL_INTERVAL > deadline {
             return Err(timed_out(args, &reason));
         }
+
         if reason != printed {
             eprintln!("Waiting for the cluster: {reason}");
             printed = reason;
@@ -81,13 +86,17 @@ fn timed_out(args: &RebalanceArgs, reason: &str) -> CliError {
 
 fn unfinished_moves(status: &ClusterStatus) -> Option<String> {
     let count = status.balancer.as_ref().map_or(0, |balancer| balancer.moves_in_progress + balancer.moves_planned);
-    (count > 0).then(|| format!("{count} moves have not finished; the controller continues with them."))
+    if count == 0 {
+        return None;
+    }
+    Some(format!("{count} moves have not finished; the controller continues with them."))
 }
 
 fn plan_text(plan: &RebalancePlan, layout: Layout) -> String {
     if plan.moves.is_empty() && plan.added_shards == 0 {
         return "Nothing to move.\n".to_owned();
     }
+
     let mut table =
         Table::new(&["TOPIC", "PARTITION", "BROKER", "SHARD", "LOAD", "REASON"]).optional(&["REASON", "SHARD"]);
     for planned in &plan.moves {
@@ -115,6 +124,7 @@ pub(super) fn status_text(balancer: &BalancerStatus, layout: Layout) -> String {
     if balancer.moves.is_empty() {
         return text;
     }
+
     let mut table = Table::new(&["MOVED", "TOPIC", "PARTITION", "BROKER", "SHARD", "CAUSE", "REASON"])
         .optional(&["CAUSE", "REASON", "SHARD"]);
     for moved in balancer.moves.iter().take(SHOWN_MOVES) {

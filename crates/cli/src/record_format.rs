@@ -40,6 +40,8 @@ impl std::str::FromStr for RecordFormat {
                 '\\' => FormatPiece::Text(unescape_char(letters.next().ok_or_else(incomplete)?)?.to_string()),
                 other => FormatPiece::Text(other.to_string()),
             };
+
+            // Adjacent texts become one piece.
             match (pieces.last_mut(), piece) {
                 (Some(FormatPiece::Text(text)), FormatPiece::Text(more)) => text.push_str(&more),
                 (_, piece) => pieces.push(piece),
@@ -109,12 +111,14 @@ pub(super) fn write_json(record: &ConsumerRecord, out: &mut impl Write) -> io::R
     let mut content = Map::new();
     insert(&mut content, "key", record.key.as_deref());
     insert(&mut content, "value", record.value.as_deref());
+
     let headers = record.headers.iter().map(|(key, value)| {
         let mut header = Map::new();
         header.insert("key".to_owned(), key.as_str().into());
         insert(&mut header, "value", value.as_deref());
         header
     });
+
     let view = RecordView {
         topic: &record.topic,
         partition: record.partition,

@@ -42,6 +42,7 @@ impl LineFormat {
         match self {
             Self::Json => is_blank(),
             Self::Text { .. } => {
+                // A blank line is still a record if its value is the null marker.
                 values_are_json
                     && is_blank()
                     && self.parse(&Bytes::copy_from_slice(line)).is_ok_and(|content| content.value.is_some())
@@ -55,9 +56,9 @@ impl LineFormat {
             Self::Text { separator, null } => {
                 let (key, value) = split(line, separator.as_deref());
                 let unseparated = separator.is_some() && key.is_none();
-                let known = |part: &Bytes| null.as_ref().is_none_or(|null| *part != null.as_bytes());
-                let key = key.filter(known);
-                let value = Some(value).filter(known);
+                let is_not_null = |part: &Bytes| null.as_ref().is_none_or(|null| *part != null.as_bytes());
+                let key = key.filter(is_not_null);
+                let value = if is_not_null(&value) { Some(value) } else { None };
                 Ok(RecordContent { key, value, unseparated, ..RecordContent::default() })
             }
         }
@@ -66,20 +67,20 @@ impl LineFormat {
 
 /// Splits a line into key and value. A line without the separator has no key.
 fn split(line: &Bytes, separator: Option<&str>) -> (Option<Bytes>, Bytes) {
-    let at = separator.and_then(|separator| {
-        let wanted = separator.as_bytes();
-        line.windows(wanted.len()).position(|window| window == wanted).map(|at| (at, at + wanted.len()))
-    });
-    match at {
-        Some((key_end, value_start)) => (Some(line.slice(..key_end)), line.slice(value_start..)),
-        None => (None, line.clone()),
+    if let Some(separator) = separator
+        && let Some(at) = line.windows(separator.len()).position(|window| window == separator.as_bytes())
+    {
+        return (Some(line.slice(..at)), line.slice(at + separator.len()..));
     }
+    (None, line.clone())
 }
 
 /// JSON in a line, without the byte order mark that joined files have in the middle.
 pub(super) fn json_text(bytes: &[u8]) -> Result<&str, String> {
-    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    Ok(text.ok_or("it is not UTF-8; save the file as UTF-8")?.trim_start_matches('\u{feff}'))
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.contains('\0') => Ok(text.trim_start_matches('\u{feff}')),
+        _ => Err("it is not UTF-8; save the file as UTF-8".to_owned()),
+    }
 }
 
 pub(super) fn describe_syntax_error(error: &serde_json::Error) -> String {
@@ -98,20 +99,24 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     let line = json_text(line)?;
     let mut fields: Map<String, Value> = serde_json::from_str(line)
         .map_err(|error| format!("it is not a JSON object: {}", describe_syntax_error(&error)))?;
+
     let partition = fields.remove("partition").and_then(|partition| i32::try_from(partition.as_i64()?).ok());
     // The rest of the record's former position, and its deliveries, do not matter.
     for place in ["topic", "offset", "delivery_count"] {
         fields.remove(place);
     }
+
     let key = take_bytes(&mut fields, "key")?.flatten();
     if fields.contains_key("payload") {
         return Err(
             "it has the format of `kcat -J`; rename \"payload\" to \"value\", and \"ts\" to \"timestamp\"".to_owned()
         );
     }
+
     // A missing or misspelt value must not become null, which deletes the key from compacted topics.
     let value =
         take_bytes(&mut fields, "value")?.ok_or("it has no value; a null value is written as \"value\":null")?;
+
     let headers = match fields.remove("headers") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Array(headers)) => headers.into_iter().map(parse_header).collect::<Result<_, _>>()?,
@@ -122,6 +127,7 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
         None | Some(Value::Null) => None,
         Some(time) => Some(time.as_i64().ok_or("timestamp must be an integer (milliseconds)")?),
     };
+
     refuse_unknown_fields(&fields)?;
     // Kafka's -1 means that a record has no timestamp.
     let timestamp = timestamp.filter(|time| *time >= 0);
@@ -145,9 +151,11 @@ fn parse_header_object(line: &str) -> Result<Vec<(String, Option<Bytes>)>, Strin
         #[serde(deserialize_with = "entries")]
         headers: Vec<(String, Value)>,
     }
+
     fn entries<'a, D: Deserializer<'a>>(parser: D) -> Result<Vec<(String, Value)>, D::Error> {
         parser.deserialize_map(EntriesVisitor)
     }
+
     let Line { headers } = serde_json::from_str(line).map_err(|error| error.to_string())?;
     let headers = headers.into_iter().map(|(key, value)| match value {
         Value::Null => Ok((key, None)),

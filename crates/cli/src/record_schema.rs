@@ -62,6 +62,7 @@ impl EncodingArgs {
             let registered = registry.version(subject, version).await?;
             Ok(Some((registered.id, registry.parse(&registered).await?)))
         };
+
         let key = fetch(&self.key_schema).await?;
         let value = fetch(&self.value_schema).await?;
         Ok(RecordEncoder { args: self, key, value, has_warned: Cell::new(false) })
@@ -79,10 +80,13 @@ impl RecordEncoder<'_> {
             let json = json_text(data)?;
             serde_json::from_str::<IgnoredAny>(json)
                 .map_err(|error| format!("the {part} is not valid JSON: {}", describe_syntax_error(&error)))?;
+
             let encoded = schema
                 .encode_text(json, message.as_deref(), notation(self.args.logical_types))
                 .map_err(|error| format!("the {part} does not match its schema: {error}"))?;
-            if let Some(warning) = encoded.warning.filter(|_| !self.has_warned.get()) {
+            if let Some(warning) = encoded.warning
+                && !self.has_warned.get()
+            {
                 self.has_warned.set(true);
                 eprintln!("lockgate: line {line}, in the {part}: {warning}. Further warnings are not shown.");
             }
@@ -116,6 +120,37 @@ enum NumberType {
     Float,
 }
 
+impl NumberType {
+    /// The number as text, or `None` if the data is no number of this type.
+    fn decode(self, data: &[u8]) -> Option<String> {
+        match self {
+            Self::Integer => numbers::integer(data).map(|number| number.to_string()),
+            Self::Float => numbers::float(data),
+        }
+    }
+}
+
+/// The key or the value of a record.
+#[derive(Clone, Copy)]
+enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
+    fn warn(self, record: &ConsumerRecord, problem: &str) {
+        let place = format!("offset {} of {}-{}", record.offset, record.topic, record.partition);
+        eprintln!("lockgate: the {} at {place} {problem}", self.name());
+    }
+}
+
 impl DecodingArgs {
     pub(super) fn decoder(&self, registry: Registry) -> RecordDecoder<'_> {
         RecordDecoder { args: self, registry, schemas: HashMap::new(), checked: HashSet::new() }
@@ -134,50 +169,74 @@ pub(super) struct RecordDecoder<'a> {
 impl RecordDecoder<'_> {
     /// Replaces keys and values by their numbers, or by JSON if they have a known schema. The others stay as they are.
     pub(super) async fn decode(&mut self, records: &mut [ConsumerRecord]) -> CliResult {
-        let args = self.args;
         for record in records {
-            let warn = |part: &str, problem: &str| {
-                let place = format!("offset {} of {}-{}", record.offset, record.topic, record.partition);
-                eprintln!("lockgate: the {part} at {place} {problem}");
-            };
-            for (part, header, data, number_type) in [
-                ("key", KEY_HEADER, &mut record.key, args.key_as),
-                ("value", VALUE_HEADER, &mut record.value, args.value_as),
-            ] {
-                let Some(data) = data.as_mut().filter(|_| args.decode || number_type.is_some()) else { continue };
-                if let Some(number_type) = number_type {
-                    let number = match number_type {
-                        NumberType::Integer => numbers::integer(data).map(|number| number.to_string()),
-                        NumberType::Float => numbers::float(data),
-                    };
-                    match number {
-                        Some(number) => *data = number.into(),
-                        None => {
-                            warn(part, &format!("is no number with its {} bytes, and is printed as it is", data.len()))
-                        }
-                    }
-                    continue;
-                }
-                let header =
-                    record.headers.iter().rfind(|(name, _)| name == header).and_then(|(_, value)| value.as_deref());
-                let Some((id, bytes)) = framing::unframe(data, header) else { continue };
-                let subject = format!("{}-{part}", record.topic);
-                let Some(schema) = self.schema(id, subject.clone()).await? else { continue };
-                let decoded = schema.decode_text(&bytes, notation(args.logical_types));
-                if let Some(number) = numbers::framed_lookalike(data, header)
-                    && self.checked.insert((id, subject.clone()))
-                    && !self.belongs_to(id, &subject).await
-                {
-                    let advice = format!("if it is the number {number}, use --{part}-as integer");
-                    warn(part, &format!("names a schema that {subject} does not have; {advice}"));
-                }
-                match decoded {
-                    Ok(json) => *data = Bytes::from(json),
-                    Err(error) => warn(part, &format!("does not match its schema, and is printed as it is: {error}")),
-                }
+            if let Some(text) = self.decode_part(record, Part::Key).await? {
+                record.key = Some(text);
+            }
+            if let Some(text) = self.decode_part(record, Part::Value).await? {
+                record.value = Some(text);
             }
         }
         Ok(())
+    }
+
+    /// Returns the text to print instead of a key or value, or `None` if it stays as it is.
+    async fn decode_part(&mut self, record: &ConsumerRecord, part: Part) -> CliResult<Option<Bytes>> {
+        let (data, number_type) = match part {
+            Part::Key => (&record.key, self.args.key_as),
+            Part::Value => (&record.value, self.args.value_as),
+        };
+        let Some(data) = data else { return Ok(None) };
+
+        if let Some(number_type) = number_type {
+            let number = number_type.decode(data);
+            if number.is_none() {
+                part.warn(record, &format!("is no number with its {} bytes, and is printed as it is", data.len()));
+            }
+            return Ok(number.map(Bytes::from));
+        }
+
+        if !self.args.decode {
+            return Ok(None);
+        }
+        self.decode_with_schema(record, part, data).await
+    }
+
+    async fn decode_with_schema(
+        &mut self,
+        record: &ConsumerRecord,
+        part: Part,
+        data: &[u8],
+    ) -> CliResult<Option<Bytes>> {
+        let header_name = match part {
+            Part::Key => KEY_HEADER,
+            Part::Value => VALUE_HEADER,
+        };
+        let header =
+            record.headers.iter().rfind(|(name, _)| name == header_name).and_then(|(_, value)| value.as_deref());
+        let Some((id, bytes)) = framing::unframe(data, header) else { return Ok(None) };
+
+        let notation = notation(self.args.logical_types);
+        let subject = format!("{}-{}", record.topic, part.name());
+        let Some(schema) = self.schema(id, subject.clone()).await? else { return Ok(None) };
+        let decoded = schema.decode_text(&bytes, notation);
+
+        // A binary number can look like data with a schema's id.
+        if let Some(number) = numbers::framed_lookalike(data, header)
+            && self.checked.insert((id, subject.clone()))
+            && !self.belongs_to(id, &subject).await
+        {
+            let advice = format!("if it is the number {number}, use --{}-as integer", part.name());
+            part.warn(record, &format!("names a schema that {subject} does not have; {advice}"));
+        }
+
+        match decoded {
+            Ok(json) => Ok(Some(Bytes::from(json))),
+            Err(error) => {
+                part.warn(record, &format!("does not match its schema, and is printed as it is: {error}"));
+                Ok(None)
+            }
+        }
     }
 
     async fn belongs_to(&self, id: SchemaId, subject: &str) -> bool {
@@ -189,6 +248,7 @@ impl RecordDecoder<'_> {
         if self.schemas.len() > MAX_CACHED_IDS {
             self.schemas.clear();
         }
+
         Ok(match self.schemas.entry((id, subject)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => match optional(self.registry.by_id(id, &new.key().1).await)? {

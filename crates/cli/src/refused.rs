@@ -59,8 +59,9 @@ fn too_large(topic: &str, record: &str, bytes: u64, allowed: Option<u64>) -> Str
 /// A config of the topic. `None` if the user may not read it.
 async fn topic_config(admin: &Admin, topic: &str, key: &str) -> Option<String> {
     let described = admin.describe_configs(&[ConfigResource::Topic(topic.to_owned())]).await.ok()?;
-    let entries = described.into_iter().next()?.1.ok()?;
-    entries.into_iter().find(|entry| entry.name == key)?.value
+    let (_, entries) = described.into_iter().next()?;
+    let entry = entries.ok()?.into_iter().find(|entry| entry.name == key)?;
+    entry.value
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use lockgate_client::admin::{AuthorityProgress, AuthorityStage, AuthorityStep};
 use lockgate_common::{pem, text};
 use rustls::pki_types::CertificateDer;
-use serde_json::json;
+use serde::Serialize;
 use tokio::time::sleep;
 
 use super::connection::ConnectionArgs;
@@ -44,6 +44,16 @@ pub struct PasswordArgs {
     user: String,
 }
 
+#[derive(Serialize)]
+struct SigningRequest<'a> {
+    request_pem: &'a str,
+}
+
+#[derive(Serialize)]
+struct RotatedPassword {
+    user: String,
+}
+
 /// Does a step of the rotation, after the time that brokers need for the previous one.
 pub(super) async fn rotate_authority(
     command: RotateCaCommand,
@@ -53,7 +63,7 @@ pub(super) async fn rotate_authority(
     let step = match command {
         RotateCaCommand::Request => {
             let request_pem = connection.admin().await?.request_authority_certificate().await?;
-            return output.print_line(&json!({"request_pem": request_pem}), request_pem.trim_end());
+            return output.print_line(&SigningRequest { request_pem: &request_pem }, request_pem.trim_end());
         }
         RotateCaCommand::Begin(BeginArgs { certificate: Some(file) }) => {
             let certificates = read_certificates(&file)?;
@@ -64,12 +74,14 @@ pub(super) async fn rotate_authority(
         RotateCaCommand::Switch => AuthorityStep::Switch,
         RotateCaCommand::Finish => AuthorityStep::Finish,
     };
+
     loop {
         // A new connection each time, since the wait may be longer than a connection lasts.
         let progress = connection.admin().await?.rotate_authority(step).await?;
         if progress.wait_seconds == 0 {
             return output.print_line(&progress, describe_progress(progress));
         }
+
         eprintln!("Waiting {} s, until the previous step has reached every broker.", progress.wait_seconds);
         sleep(Duration::from_secs(progress.wait_seconds)).await;
     }
@@ -108,5 +120,5 @@ fn describe_progress(progress: AuthorityProgress) -> &'static str {
 pub(super) async fn rotate_password(args: PasswordArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     connection.admin().await?.rotate_password(&args.user).await?;
     let line = format!("Replaced the password of {}.", args.user);
-    output.print_line(&json!({"user": args.user}), &line)
+    output.print_line(&RotatedPassword { user: args.user }, &line)
 }

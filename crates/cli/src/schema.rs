@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use lockgate_client::registry::{Registry, SchemaDefinition, optional, parse_reference};
+use lockgate_client::registry::{RegisteredSchema, Registry, SchemaDefinition, optional, parse_reference};
 use lockgate_common::text;
 use lockgate_schema_formats::framing::SchemaId;
 use lockgate_schema_formats::{CompatibilityLevel, SchemaReference, SchemaType};
-use serde_json::json;
+use serde::Serialize;
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
@@ -75,14 +75,43 @@ pub struct SchemaArgs {
     compatibility: Option<CompatibilityLevel>,
 }
 
+#[derive(Serialize)]
+struct CheckResult<'a> {
+    /// The subject's own level.
+    compatibility: Option<CompatibilityLevel>,
+    compatible: bool,
+    problems: &'a [String],
+    /// The version of the subject that has this schema already.
+    version: Option<i32>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct RegisterResult {
+    id: i32,
+    references: Vec<SchemaReference>,
+    schema: String,
+    schema_type: SchemaType,
+    subject: String,
+    version: i32,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct DeletedVersions {
+    subject: String,
+    versions: Vec<i32>,
+}
+
 impl SchemaArgs {
     fn read(&self) -> CliResult<SchemaDefinition> {
         let path = self.file.display();
-        let has_extension =
-            |kind: &SchemaType| self.file.extension().is_some_and(|own| own.eq_ignore_ascii_case(kind.extension()));
-        let schema_type = self.kind.or(SchemaType::ALL.into_iter().find(has_extension));
-        let schema_type =
-            schema_type.ok_or_else(|| CliError::Usage(format!("specify the type of {path} with --type")))?;
+        let extension = self.file.extension().unwrap_or_default();
+        let by_extension = SchemaType::ALL.into_iter().find(|kind| extension.eq_ignore_ascii_case(kind.extension()));
+        let Some(schema_type) = self.kind.or(by_extension) else {
+            return Err(CliError::Usage(format!("specify the type of {path} with --type")));
+        };
+
         // protoc accepts comments in ISO 8859-1.
         let read = if schema_type == SchemaType::Protobuf { text::read_java } else { text::read };
         let schema = read(&self.file).map_err(|error| CliError::File(format!("{path} cannot be read"), error))?;
@@ -94,6 +123,7 @@ impl SchemaArgs {
         let Some(known) = registry.look_up(&self.subject, schema).await? else {
             return Ok((registry.incompatibilities(&self.subject, schema, self.compatibility).await?, Vec::new()));
         };
+
         let warnings = Vec::from_iter(registry.older_version_warning(&known.subject, known.version).await?);
         for warning in &warnings {
             eprintln!("lockgate: warning: {warning}");
@@ -119,31 +149,18 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
             output.print_line(&found, found.definition.schema.trim_end())
         }
         SchemaCommand::Register(args) => register(&args, &registry, output).await,
-        SchemaCommand::Check(args) => {
-            let schema = args.read()?;
-            let (problems, warnings) = args.check(&registry, &schema).await?;
-            let line = format!(
-                "The schema is {} with {}.",
-                if problems.is_empty() { "compatible" } else { "incompatible" },
-                args.subject
-            );
-            let mut result = json!({"compatible": problems.is_empty(), "problems": problems, "warnings": warnings});
-            if output.is_json() {
-                result["version"] = json!(registry.look_up(&args.subject, &schema).await?.map(|known| known.version));
-                result["compatibility"] = json!(registry.compatibility(&args.subject).await.ok().flatten());
-            }
-            output.print_line(&result, &line)?;
-            if problems.is_empty() { Ok(()) } else { Err(CliError::Items(problems)) }
-        }
+        SchemaCommand::Check(args) => check(&args, &registry, output).await,
         SchemaCommand::Delete { subject, number, permanent, yes } => {
             let what = number.map_or_else(|| "all versions".to_owned(), |number| format!("version {number}"));
             confirm(&format!("Delete {what} of {subject}{}?", if permanent { " permanently" } else { "" }), yes)?;
+
+            // Only versions that are soft-deleted can be deleted permanently.
             if permanent {
                 optional(registry.delete(&subject, number, false).await)?;
             }
             let versions = registry.delete(&subject, number, permanent).await?;
             let line = format!("Deleted versions of {subject}: {}.", join_list(&versions));
-            output.print_line(&json!({"subject": subject, "versions": versions}), &line)
+            output.print_line(&DeletedVersions { subject, versions }, &line)
         }
         SchemaCommand::TakeOver { yes } => {
             confirm("Are the other registry and all mirroring of _schemas stopped for good?", yes)?;
@@ -157,27 +174,44 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
     }
 }
 
+async fn check(args: &SchemaArgs, registry: &Registry, output: Output) -> CliResult {
+    let schema = args.read()?;
+    let (problems, warnings) = args.check(registry, &schema).await?;
+    let compatible = problems.is_empty();
+
+    let mut result = CheckResult { compatibility: None, compatible, problems: &problems, version: None, warnings };
+    if output.is_json() {
+        result.version = registry.look_up(&args.subject, &schema).await?.map(|known| known.version);
+        result.compatibility = registry.compatibility(&args.subject).await.ok().flatten();
+    }
+
+    let verdict = if compatible { "compatible" } else { "incompatible" };
+    output.print_line(&result, &format!("The schema is {verdict} with {}.", args.subject))?;
+    if compatible { Ok(()) } else { Err(CliError::Items(problems)) }
+}
+
 async fn register(args: &SchemaArgs, registry: &Registry, output: Output) -> CliResult {
     let schema = args.read()?;
     // The check comes first, so that a refused schema does not change the level.
     let (problems, warnings) = args.check(registry, &schema).await?;
     if !problems.is_empty() {
-        return Err(CliError::Items(
-            [vec![format!("The schema is incompatible with {}.", args.subject)], problems].concat(),
-        ));
+        let mut lines = vec![format!("The schema is incompatible with {}.", args.subject)];
+        lines.extend(problems);
+        return Err(CliError::Items(lines));
     }
+
     if args.compatibility.is_some() {
         registry.set_compatibility(&args.subject, args.compatibility).await?;
     }
     let registered = registry.register(&args.subject, &schema).await?;
-    let line =
-        format!("The schema is version {} of {}, with id {}.", registered.version, registered.subject, registered.id);
-    let mut result = json!(registered);
-    result["warnings"] = warnings.into();
-    output.print_line(&result, &line)
+
+    let RegisteredSchema { subject, version, id, definition } = registered;
+    let SchemaDefinition { schema_type, schema, references } = definition;
+    let line = format!("The schema is version {version} of {subject}, with id {id}.");
+    output.print_line(&RegisterResult { id, references, schema, schema_type, subject, version, warnings }, &line)
 }
 
-fn print_column<T: serde::Serialize + ToString>(heading: &str, items: &[T], output: Output) -> CliResult {
+fn print_column<T: Serialize + ToString>(heading: &str, items: &[T], output: Output) -> CliResult {
     output.print(&items, || {
         let mut table = Table::new(&[heading]);
         for item in items {

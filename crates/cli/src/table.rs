@@ -9,7 +9,7 @@ use unicode_width::UnicodeWidthChar;
 
 /// Spaces between two columns.
 const GAP: usize = 2;
-/// Text in a narrower column is harder to read than a line that is too long (characters).
+/// Columns do not shrink below this many characters: narrower text is harder to read than a line that is too long.
 const MIN_WIDTH: usize = 12;
 /// Names are shortened to this length before a column is left out. It keeps an application's name and a thread's number.
 const SHORT_NAME_WIDTH: usize = 40;
@@ -90,12 +90,14 @@ impl Table {
         headings.iter().filter_map(|heading| self.rows[0].iter().position(|cell| cell == heading)).collect()
     }
 
-    pub(super) fn add_row(&mut self, cells: Vec<String>) {
+    pub(super) fn add_row(&mut self, mut cells: Vec<String>) {
         // Control characters in names could change the terminal's state.
-        let clean = |cell: String| {
-            if cell.chars().any(char::is_control) { cell.escape_debug().to_string() } else { cell }
-        };
-        self.rows.push(cells.into_iter().map(clean).collect());
+        for cell in &mut cells {
+            if cell.chars().any(char::is_control) {
+                *cell = cell.escape_debug().to_string();
+            }
+        }
+        self.rows.push(cells);
     }
 
     pub(super) fn text(&self, layout: Layout) -> String {
@@ -142,6 +144,7 @@ impl Table {
             }
         }
 
+        // Take one character at a time: first from long names that may be shortened, then from the widest column.
         let excess = line_width(columns.iter().map(|column| column.width)).saturating_sub(width);
         for _ in 0..excess {
             let candidates = columns.iter_mut().filter(|column| column.width > column.min_width);
@@ -181,7 +184,7 @@ fn write_row(text: &mut String, row: &[String], columns: &[Column], layout: Layo
         for (parts, column) in cells.iter().zip(columns) {
             let part = parts.get(number).map_or("", String::as_str);
             line.push_str(part);
-            // A width in a format string has at most 16 bits.
+            // `format!` cannot pad here, because its widths have at most 16 bits.
             line.push_str(&" ".repeat(column.width - layout.width_of(part) + GAP));
         }
         text.push_str(line.trim_end());
@@ -205,6 +208,7 @@ fn wrap(cell: &str, width: usize) -> Vec<String> {
         if limit == rest.len() {
             break;
         }
+
         let fitting = &rest[..limit];
         let separator = fitting.rfind([' ', ',']).or_else(|| fitting.rfind(['-', '.', '_', '/', ':']));
         let (line, next) = rest.split_at(separator.map_or(limit, |at| at + 1));

@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use lockgate_client::Admin;
 use lockgate_client::admin::{
-    Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, Partition, TopicId, TopicPartition,
-    loss_warnings, reset_loses_records,
+    Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, Partition, Topic, TopicId,
+    TopicPartition, loss_warnings, reset_loses_records,
 };
 use serde::Serialize;
 
@@ -106,6 +106,25 @@ struct TopicView {
     configs: Vec<ConfigView>,
 }
 
+impl From<Topic> for TopicView {
+    fn from(topic: Topic) -> Self {
+        let replication_factor = topic.replication_factor();
+        let partitions = topic
+            .partitions
+            .into_iter()
+            .map(|partition| PartitionView { partition, start_offset: None, end_offset: None, bytes: None })
+            .collect();
+        Self {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            internal: topic.internal,
+            partitions,
+            replication_factor,
+            configs: Vec::new(),
+        }
+    }
+}
+
 #[derive(Serialize)]
 struct PartitionView {
     #[serde(flatten)]
@@ -164,19 +183,20 @@ pub(super) async fn run(command: TopicCommand, connection: &ConnectionArgs, outp
 async fn list_topics(admin: &Admin, internal: bool, output: Output) -> CliResult {
     let mut topics = admin.list_topics().await?;
     topics.retain(|topic| internal || !topic.internal);
-    let table = || {
-        let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID"]).optional(&["REPLICATION", "ID"]);
-        for topic in &topics {
-            table.add_row(vec![
-                topic.name.clone(),
-                topic.partitions.len().to_string(),
-                topic.replication_factor().to_string(),
-                or_dash(topic.topic_id),
-            ]);
-        }
-        table
-    };
-    output.print(&topics, table)
+    output.print(&topics, || list_table(&topics))
+}
+
+fn list_table(topics: &[Topic]) -> Table {
+    let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID"]).optional(&["REPLICATION", "ID"]);
+    for topic in topics {
+        table.add_row(vec![
+            topic.name.clone(),
+            topic.partitions.len().to_string(),
+            topic.replication_factor().to_string(),
+            or_dash(topic.topic_id),
+        ]);
+    }
+    table
 }
 
 async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult {
@@ -185,30 +205,14 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     let mut views = Vec::new();
     for (name, described) in admin.describe_topics(&names).await? {
         let Some(topic) = failures.collect(&format!("topic {name}"), described) else { continue };
-        let replication_factor = topic.replication_factor();
-        let view = |partition| PartitionView { partition, start_offset: None, end_offset: None, bytes: None };
-        views.push(TopicView {
-            name: topic.name,
-            topic_id: topic.topic_id,
-            internal: topic.internal,
-            partitions: topic.partitions.into_iter().map(view).collect(),
-            replication_factor,
-            configs: Vec::new(),
-        });
+        views.push(TopicView::from(topic));
     }
-    let resources: Vec<_> = views.iter().map(|view| ConfigResource::Topic(view.name.clone())).collect();
-    if !resources.is_empty() {
-        for (resource, entries) in admin.describe_configs(&resources).await? {
-            let Some(entries) = failures.collect(&format!("configs of {resource}"), entries) else { continue };
-            let view = views.iter_mut().find(|view| ConfigResource::Topic(view.name.clone()) == resource);
-            if let Some(view) = view {
-                view.configs = entries.into_iter().filter(|entry| !entry.is_default()).map(ConfigView::from).collect();
-            }
-        }
-    }
+
+    add_configs(admin, &mut views, &mut failures).await?;
     if tokio::time::timeout(FIGURES_TIMEOUT, add_figures(admin, &mut views)).await.is_err() {
         eprintln!("lockgate: warning: offsets or sizes are missing: no answer within {FIGURES_TIMEOUT:?}");
     }
+
     if output.is_json() {
         output.print_line(&views, "")?;
     } else {
@@ -218,6 +222,23 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
         }
     }
     failures.into_result()
+}
+
+/// Adds the configs that differ from the defaults.
+async fn add_configs(admin: &Admin, views: &mut [TopicView], failures: &mut ItemErrors) -> CliResult {
+    if views.is_empty() {
+        return Ok(());
+    }
+
+    let resources: Vec<_> = views.iter().map(|view| ConfigResource::Topic(view.name.clone())).collect();
+    for (resource, entries) in admin.describe_configs(&resources).await? {
+        let Some(entries) = failures.collect(&format!("configs of {resource}"), entries) else { continue };
+        let view = views.iter_mut().find(|view| ConfigResource::Topic(view.name.clone()) == resource);
+        if let Some(view) = view {
+            view.configs = entries.into_iter().filter(|entry| !entry.is_default()).map(ConfigView::from).collect();
+        }
+    }
+    Ok(())
 }
 
 /// Adds the offsets and sizes that can be had. The command has to work while a leader is down, when it is needed most.
@@ -231,6 +252,7 @@ async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
     if led.is_empty() {
         return;
     }
+
     let partitions: Vec<TopicPartition> = led.keys().cloned().collect();
     let starts = known("start offsets", admin.list_offsets(&partitions, OffsetSpec::Earliest).await);
     let ends = known("end offsets", admin.list_offsets(&partitions, OffsetSpec::Latest).await);
@@ -238,6 +260,7 @@ async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
         view.start_offset = starts.get(partition).copied();
         view.end_offset = ends.get(partition).copied();
     }
+
     let sizes = known("sizes", admin.partition_sizes(&partitions).await);
     for (partition, view) in &mut led {
         view.bytes = sizes.get(partition).copied();
@@ -249,11 +272,26 @@ fn known(
     what: &str,
     figures: lockgate_client::Result<BTreeMap<TopicPartition, lockgate_client::Result<i64>>>,
 ) -> BTreeMap<TopicPartition, i64> {
-    let of_partitions = figures.iter().flat_map(BTreeMap::values).filter_map(|figure| figure.as_ref().err());
-    if let Some(error) = of_partitions.chain(figures.as_ref().err()).find(|error| !error.is_denied()) {
+    let mut known = BTreeMap::new();
+    let mut errors = Vec::new();
+    match figures {
+        Ok(figures) => {
+            for (partition, figure) in figures {
+                match figure {
+                    Ok(figure) => {
+                        known.insert(partition, figure);
+                    }
+                    Err(error) => errors.push(error),
+                }
+            }
+        }
+        Err(error) => errors.push(error),
+    }
+
+    if let Some(error) = errors.iter().find(|error| !error.is_denied()) {
         eprintln!("lockgate: warning: {what} are missing: {error}");
     }
-    figures.into_iter().flatten().filter_map(|(partition, figure)| Some((partition, figure.ok()?))).collect()
+    known
 }
 
 fn summary(view: &TopicView) -> Table {
@@ -319,11 +357,13 @@ async fn alter(
     let alteration = Alteration { resource: ConfigResource::Topic(topic.to_owned()), changes };
     let losses = admin.record_losses(&alteration).await;
     warn(loss_warnings(&losses));
+
     if let Some(total) = partitions {
         warn(Vec::from_iter(admin.moved_keys_warning(topic, &alteration.changes).await));
         let new = NewPartitions { topic: topic.to_owned(), total };
         failures.succeeded("partitions of", admin.create_partitions(&[new], dry_run).await?);
     }
+
     if !alteration.changes.is_empty() {
         for (resource, result) in admin.alter_configs(std::slice::from_ref(&alteration), dry_run).await? {
             if failures.collect(&format!("configs of {resource}"), result).is_some() {
@@ -333,6 +373,7 @@ async fn alter(
         }
     }
     failures.into_result()?;
+
     let verb = if dry_run { "Would alter" } else { "Altered" };
     let reset_loses_records = reset_loses_records(&alteration, &losses);
     let altered = TopicAlteration { topics: [topic], dry_run, reset_loses_records };

@@ -108,6 +108,7 @@ async fn list(admin: &Admin, filter: FilterArgs, output: Output) -> CliResult {
     let FilterArgs { states, producer_ids, longer_than: longer_than_ms, id_pattern } = filter;
     let filter = TransactionFilter { states, producer_ids, longer_than_ms, id_pattern };
     let listed = admin.list_transactions(&filter).await?;
+
     let mut open = admin.describe_open_transactions(&listed).await?;
     let mut transactions = Vec::new();
     for listing in listed {
@@ -115,19 +116,20 @@ async fn list(admin: &Admin, filter: FilterArgs, output: Output) -> CliResult {
         let open_seconds = described.and_then(|transaction| transaction.open_seconds(SystemClock.now_ms()));
         transactions.push(ListedTransaction { listing, open_seconds });
     }
-    let table = || {
-        let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE", "AGE"]).optional(&["PRODUCER"]);
-        for ListedTransaction { listing, open_seconds } in &transactions {
-            table.add_row(vec![
-                listing.transactional_id.clone(),
-                listing.producer_id.to_string(),
-                listing.state.clone(),
-                or_dash(open_seconds.map(duration)),
-            ]);
-        }
-        table
-    };
-    output.print(&transactions, table)
+    output.print(&transactions, || list_table(&transactions))
+}
+
+fn list_table(transactions: &[ListedTransaction]) -> Table {
+    let mut table = Table::new(&["TRANSACTIONAL ID", "PRODUCER", "STATE", "AGE"]).optional(&["PRODUCER"]);
+    for ListedTransaction { listing, open_seconds } in transactions {
+        table.add_row(vec![
+            listing.transactional_id.clone(),
+            listing.producer_id.to_string(),
+            listing.state.clone(),
+            or_dash(open_seconds.map(duration)),
+        ]);
+    }
+    table
 }
 
 async fn describe(admin: &Admin, ids: &[String], output: Output) -> CliResult {
@@ -137,6 +139,7 @@ async fn describe(admin: &Admin, ids: &[String], output: Output) -> CliResult {
     for (id, described) in admin.describe_transactions(&ids).await? {
         transactions.extend(failures.collect(&format!("transactional id {id}"), described));
     }
+
     if output.is_json() || !transactions.is_empty() {
         output.print(&transactions, || details(&transactions))?;
     }
@@ -170,28 +173,23 @@ fn details(transactions: &[Transaction]) -> Table {
 async fn producers(admin: &Admin, partition: &TopicPartition, open: bool, output: Output) -> CliResult {
     let mut producers = admin.describe_producers(partition).await?;
     producers.retain(|producer| !open || producer.transaction_start.is_some());
-    let table = || {
-        let mut table = Table::new(&[
-            "PRODUCER",
-            "EPOCH",
-            "LAST SEQUENCE",
-            "LAST WRITE MS",
-            "COORDINATOR EPOCH",
-            "TRANSACTION SINCE",
+    output.print(&producers, || producers_table(&producers))
+}
+
+fn producers_table(producers: &[PartitionProducer]) -> Table {
+    let mut table =
+        Table::new(&["PRODUCER", "EPOCH", "LAST SEQUENCE", "LAST WRITE MS", "COORDINATOR EPOCH", "TRANSACTION SINCE"]);
+    for producer in producers {
+        table.add_row(vec![
+            producer.producer_id.to_string(),
+            producer.producer_epoch.to_string(),
+            or_dash(producer.last_sequence),
+            or_dash(producer.last_timestamp_ms),
+            or_dash(producer.coordinator_epoch),
+            or_dash(producer.transaction_start),
         ]);
-        for producer in &producers {
-            table.add_row(vec![
-                producer.producer_id.to_string(),
-                producer.producer_epoch.to_string(),
-                or_dash(producer.last_sequence),
-                or_dash(producer.last_timestamp_ms),
-                or_dash(producer.coordinator_epoch),
-                or_dash(producer.transaction_start),
-            ]);
-        }
-        table
-    };
-    output.print(&producers, table)
+    }
+    table
 }
 
 async fn abort(admin: &Admin, partition: &TopicPartition, which: &WhichArgs, yes: bool, output: Output) -> CliResult {
@@ -203,10 +201,12 @@ async fn abort(admin: &Admin, partition: &TopicPartition, which: &WhichArgs, yes
             partition.topic, partition.partition
         )));
     };
+
     let PartitionProducer { producer_id, producer_epoch, transaction_start: start_offset, .. } = *producer;
     let since = or_dash(start_offset);
     let what = format!("the transaction of producer {producer_id} in {partition}, open since offset {since}");
     confirm(&format!("Abort {what}?"), yes)?;
+
     admin.abort_transaction(partition, producer).await?;
     let aborted = AbortedTransaction { partition, producer_id, producer_epoch, start_offset };
     output.print_line(&aborted, &format!("Aborted {what}."))

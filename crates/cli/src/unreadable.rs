@@ -23,6 +23,7 @@ pub(super) struct ReadCheck {
 impl ReadCheck {
     /// Fails if the user may not read one of the partitions.
     pub(super) async fn start(admin: &Admin, partitions: Vec<TopicPartition>) -> CliResult<Self> {
+        // `has_failed` is set, so that the first refusal already ends the command.
         let mut check = Self { partitions, next: Instant::now(), has_failed: true, reported: BTreeSet::new() };
         check.check_after_empty_poll(admin).await?;
         Ok(check)
@@ -33,20 +34,26 @@ impl ReadCheck {
         if Instant::now() < self.next {
             return Ok(());
         }
+
         // The consumer itself waits for a broker that cannot be reached.
         let checked = admin.check_readable(&self.partitions).await.unwrap_or_default();
         self.next = Instant::now() + INTERVAL;
+
         let mut refusal = None;
         for (partition, result) in checked {
             match result {
-                Ok(()) => _ = self.reported.remove(&partition),
+                Ok(()) => {
+                    self.reported.remove(&partition);
+                }
                 Err(error) if error.is_transient() => self.report(partition, &error),
                 Err(error) => refusal = refusal.or(Some((partition.topic, error))),
             }
         }
-        let again = std::mem::replace(&mut self.has_failed, refusal.is_some());
+
+        let has_failed_before = self.has_failed;
+        self.has_failed = refusal.is_some();
         match refusal {
-            Some((topic, error)) if again => Err(CliError::Text(format!("topic {topic}: {error}"))),
+            Some((topic, error)) if has_failed_before => Err(CliError::Text(format!("topic {topic}: {error}"))),
             _ => Ok(()),
         }
     }

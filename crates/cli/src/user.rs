@@ -6,7 +6,6 @@ use clap::Subcommand;
 use lockgate_client::admin::{DEFAULT_ITERATIONS, ScramCredential, ScramMechanism, ScramUpsert};
 use lockgate_client::{Admin, FIRST_USERS};
 use serde::Serialize;
-use serde_json::json;
 
 use super::config::warn;
 use super::connection::ConnectionArgs;
@@ -59,49 +58,71 @@ struct UserView {
     credentials: Vec<ScramCredential>,
 }
 
+#[derive(Serialize)]
+struct ChangedUsers<'a> {
+    users: &'a [String],
+}
+
 pub(super) async fn run(command: UserCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     match command {
         UserCommand::List => list(&connection.admin().await?, output).await,
         UserCommand::Create { user, password_file, mechanisms, iterations } => {
-            let admin = connection.admin().await?;
-            if let Some(user) = first_user(&admin, [&user]).await? {
-                return Err(CliError::Text(format!(
-                    "The cluster itself keeps the password of {user}. `lockgate cluster rotate-password {user}` replaces it."
-                )));
-            }
-            let name = user.clone();
-            // The prompt blocks its thread, and Ctrl-C must still work.
-            let password = tokio::task::spawn_blocking(move || password::read_password(&name, password_file.as_ref()))
-                .await
-                .map_err(std::io::Error::other)??;
-            let upserts = mechanisms
-                .into_iter()
-                .map(|mechanism| ScramUpsert { user: user.clone(), mechanism, iterations, password: password.clone() })
-                .collect();
-            let mut failures = ItemErrors::default();
-            failures.succeeded("user", admin.alter_users(upserts, &[]).await?);
-            failures.into_result()?;
-            let users = [user];
-            output.print_line(&json!({"users": users}), &format!("Set the password of {}.", users[0]))?;
-            Ok(())
+            create(&connection.admin().await?, user, password_file, mechanisms, iterations, output).await
         }
         UserCommand::Delete { users, mechanism, first_users, yes, dry_run } => {
             let admin = connection.admin().await?;
-            if let Some(user) = first_user(&admin, &users).await?.filter(|_| !first_users) {
+            if let Some(user) = first_user(&admin, &users).await?
+                && !first_users
+            {
                 return Err(CliError::Text(format!(
                     "{user} is one of the users that the cluster created for its administration, and whose passwords it keeps. \
                      `lockgate cluster rotate-password {user}` replaces the password; --first-users deletes the user."
                 )));
             }
-            if let Some(own) = admin.profile().username().filter(|own| users.iter().any(|user| user == own)) {
+            if let Some(own) = admin.profile().username()
+                && users.iter().any(|user| user == own)
+            {
                 warn(vec![format!(
                     "This connection logs in as {own}. Once that credential is deleted, later logins with it fail."
                 )]);
             }
+
             confirm(&format!("Delete {}?", users.join(", ")), yes || dry_run)?;
             delete(&admin, &users, mechanism, dry_run, output).await
         }
     }
+}
+
+async fn create(
+    admin: &Admin,
+    user: String,
+    password_file: Option<PathBuf>,
+    mechanisms: Vec<ScramMechanism>,
+    iterations: i32,
+    output: Output,
+) -> CliResult {
+    if let Some(user) = first_user(admin, [&user]).await? {
+        return Err(CliError::Text(format!(
+            "The cluster itself keeps the password of {user}. `lockgate cluster rotate-password {user}` replaces it."
+        )));
+    }
+
+    let name = user.clone();
+    // The prompt blocks its thread, and Ctrl-C must still work.
+    let password = tokio::task::spawn_blocking(move || password::read_password(&name, password_file.as_ref()))
+        .await
+        .map_err(std::io::Error::other)??;
+
+    let upserts = mechanisms
+        .into_iter()
+        .map(|mechanism| ScramUpsert { user: user.clone(), mechanism, iterations, password: password.clone() })
+        .collect();
+    let mut failures = ItemErrors::default();
+    failures.succeeded("user", admin.alter_users(upserts, &[]).await?);
+    failures.into_result()?;
+
+    let line = format!("Set the password of {user}.");
+    output.print_line(&ChangedUsers { users: &[user] }, &line)
 }
 
 /// Returns one of `users` that a Lockgate cluster has created itself. The command line and the Terraform provider read
@@ -121,19 +142,20 @@ async fn list(admin: &Admin, output: Output) -> CliResult {
         let Some(credentials) = failures.collect(&format!("user {user}"), credentials) else { continue };
         views.push(UserView { user, credentials });
     }
-    let table = || {
-        let mut table = Table::new(&["USER", "MECHANISM", "ITERATIONS"]);
-        for view in &views {
-            for credential in &view.credentials {
-                let mechanism = credential.mechanism.to_string();
-                let iterations = credential.iterations.to_string();
-                table.add_row(vec![view.user.clone(), mechanism, iterations]);
-            }
-        }
-        table
-    };
-    output.print(&views, table)?;
+    output.print(&views, || list_table(&views))?;
     failures.into_result()
+}
+
+fn list_table(views: &[UserView]) -> Table {
+    let mut table = Table::new(&["USER", "MECHANISM", "ITERATIONS"]);
+    for view in views {
+        for credential in &view.credentials {
+            let mechanism = credential.mechanism.to_string();
+            let iterations = credential.iterations.to_string();
+            table.add_row(vec![view.user.clone(), mechanism, iterations]);
+        }
+    }
+    table
 }
 
 async fn delete(
@@ -151,12 +173,15 @@ async fn delete(
         let Some(credentials) = failures.collect(&format!("user {user}"), credentials.clone()) else { continue };
         let wanted = credentials.iter().map(|credential| credential.mechanism);
         let wanted: Vec<_> = wanted.filter(|own| mechanism.is_none_or(|mechanism| mechanism == *own)).collect();
-        if let (true, Some(mechanism)) = (wanted.is_empty(), mechanism) {
+        if wanted.is_empty()
+            && let Some(mechanism) = mechanism
+        {
             let none = lockgate_client::Error::Settings(format!("The user has no {mechanism} credential."));
             failures.collect::<()>(&format!("user {user}"), Err(none));
         }
         deletions.extend(wanted.into_iter().map(|mechanism| (user.as_str(), mechanism)));
     }
+
     let mut deleted = Vec::new();
     if dry_run {
         deleted.extend(deletions.iter().map(|(user, _)| (*user).to_owned()));
@@ -164,9 +189,10 @@ async fn delete(
     } else if !deletions.is_empty() {
         deleted.extend(failures.succeeded("user", admin.alter_users(Vec::new(), &deletions).await?));
     }
+
     if output.is_json() || !deleted.is_empty() {
         let verb = if dry_run { "Would delete" } else { "Deleted" };
-        output.print_line(&json!({"users": deleted}), &format!("{verb} {}.", deleted.join(", ")))?;
+        output.print_line(&ChangedUsers { users: &deleted }, &format!("{verb} {}.", deleted.join(", ")))?;
     }
     failures.into_result()
 }

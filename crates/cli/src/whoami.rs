@@ -7,12 +7,12 @@ use super::output::{Output, Table, dash_if_empty, join_list, or_dash};
 
 pub(super) async fn run(connection: &ConnectionArgs, output: Output) -> CliResult {
     let identity = connection.admin().await?.identity().await?;
-    let list = |values: &[String]| dash_if_empty(&join_list(values));
+
     let mut table = Table::new(&["PROPERTY", "VALUE"]);
     for (name, value) in [
         ("principal", identity.principal.clone()),
         ("super user", if identity.is_super_user { "yes" } else { "no" }.to_owned()),
-        ("namespaces", list(&identity.namespaces)),
+        ("namespaces", dash_if_empty(&join_list(&identity.namespaces))),
         ("expires", or_dash(identity.expires_ms.map(format_time))),
         ("address", identity.host.clone()),
         ("listener", identity.listener.clone()),
@@ -22,5 +22,6 @@ pub(super) async fn run(connection: &ConnectionArgs, output: Output) -> CliResul
     for group in &identity.groups {
         table.add_row(vec!["group".to_owned(), group.clone()]);
     }
+
     output.print(&identity, || table)
 }

@@ -1,4 +1,4 @@
-//! A list of ACLs.
+//! Creates and deletes ACLs so that the cluster matches a list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use lockgate_client::admin::{
 };
 use serde::Deserialize;
 
-use super::{ApplyArgs, ListEntry, Report, State};
+use super::{ApplyArgs, ListEntry, ObjectState, Report, State};
 use crate::acl::{describe, principal};
 use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
@@ -59,6 +59,7 @@ fn refusal(acl: &Acl) -> Option<String> {
         AclResourceType::Subject => &[Read, Write, Delete, AlterConfigs],
         AclResourceType::DelegationToken | AclResourceType::User => AclOperation::ALL,
     };
+
     let reason = if !matches!(acl.operation, All | Describe) && !operations.contains(&acl.operation) {
         "the resource has no such operation"
     } else if acl.host != "*" && acl.host.parse::<std::net::IpAddr>().is_err() {
@@ -71,7 +72,8 @@ fn refusal(acl: &Acl) -> Option<String> {
     Some(format!("{}: {reason}", name(acl)))
 }
 
-pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
+/// Parses the list, and refuses an ACL that is listed with both states.
+fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
     let mut wanted = BTreeMap::new();
     for entry in list {
         let acl =
@@ -80,8 +82,14 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
             return Err(CliError::Usage(format!("{} is listed as present and as absent", name(&acl))));
         }
     }
+    Ok(wanted)
+}
+
+pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
+    let mut wanted = wanted_states(list)?;
     let existing = BTreeSet::from_iter(admin.list_acls(&AclFilter::default()).await?);
     let own = if args.remove_unlisted.is_some() { own_principals(admin).await? } else { Vec::new() };
+
     let mut report = Report::default();
     let mut deleted = Vec::new();
     for acl in &existing {
@@ -94,29 +102,38 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
                     warn(vec![format!("All is an operation of its own, so this stays: {}.", name(acl))]);
                 }
             }
-            None if acl.permission == AclPermission::Deny => report.spared.extend([(name(acl), "Deny")]),
-            None if own.contains(&acl.principal) => report.spared.extend([(name(acl), "own right")]),
+            None if acl.permission == AclPermission::Deny => {
+                report.spared.insert(name(acl), "Deny");
+            }
+            None if own.contains(&acl.principal) => {
+                report.spared.insert(name(acl), "own right");
+            }
             None => deleted.push(acl),
         }
     }
+
     wanted.retain(|_, state| *state == State::Present);
     warn(wanted.keys().flat_map(LiteralStar::in_acl).map(|star| star.to_string()).collect());
     let created: Vec<Acl> = wanted.into_keys().filter(|acl| !existing.contains(acl)).collect();
+
     let refusals: Vec<_> = created.iter().filter_map(refusal).collect();
     if !refusals.is_empty() && admin.is_lockgate().await? {
         return Err(CliError::Items(refusals));
     }
     check_rights(admin, created.iter().chain(deleted.iter().copied()).collect()).await?;
-    report.before.extend(deleted.iter().map(|acl| (name(acl), "present".into())));
-    report.after.extend(created.iter().map(|acl| (name(acl), "present".into())));
 
-    // An old right goes only after all that replace it exist.
+    report.before.extend(deleted.iter().map(|acl| (name(acl), ObjectState::Present)));
+    report.after.extend(created.iter().map(|acl| (name(acl), ObjectState::Present)));
+
+    // Create first, so that an old right is deleted only after its replacements exist.
     if !args.dry_run && !created.is_empty() {
-        ItemErrors::all(created.iter().map(name).zip(admin.create_acls(&created).await?).collect())?;
+        let results = admin.create_acls(&created).await?;
+        ItemErrors::all(created.iter().map(name).zip(results).collect())?;
     }
     if !args.dry_run && !deleted.is_empty() {
         let filters: Vec<_> = deleted.iter().copied().map(AclFilter::exactly).collect();
-        ItemErrors::all(deleted.into_iter().map(name).zip(admin.delete_acls(&filters).await?).collect())?;
+        let results = admin.delete_acls(&filters).await?;
+        ItemErrors::all(deleted.into_iter().map(name).zip(results).collect())?;
     }
     Ok(report)
 }
@@ -126,15 +143,22 @@ async fn check_rights(admin: &Admin, mut changed: Vec<&Acl>) -> CliResult {
     if changed.is_empty() || admin.may_on_cluster(AclOperation::Alter).await? {
         return Ok(());
     }
+
     let own = if admin.is_lockgate().await? { admin.identity().await?.namespaces } else { Vec::new() };
+    let mut own_prefixes = Vec::new();
     for prefix in own {
-        for status in admin.namespaces(&NamespaceRequest::List { prefix: Some(prefix), with_violations: false }).await?
-        {
-            for prefix in status.dead_letter_prefix.iter().chain([&status.namespace.prefix]) {
-                changed.retain(|acl| acl.permission == AclPermission::Deny || !acl.resource_name.starts_with(prefix));
-            }
+        let request = NamespaceRequest::List { prefix: Some(prefix), with_violations: false };
+        for status in admin.namespaces(&request).await? {
+            own_prefixes.extend(status.dead_letter_prefix);
+            own_prefixes.push(status.namespace.prefix);
         }
     }
+
+    // Keep the changes that the caller may not make.
+    for prefix in &own_prefixes {
+        changed.retain(|acl| acl.permission == AclPermission::Deny || !acl.resource_name.starts_with(prefix));
+    }
+
     if changed.is_empty() {
         return Ok(());
     }

@@ -11,7 +11,6 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
@@ -47,10 +46,28 @@ trait ListEntry: DeserializeOwned {
     fn is_present_under(&self, prefix: &str) -> bool;
 }
 
+/// An object as the report shows it: the word `present`, or the settings of a topic.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ObjectState {
+    Present,
+    #[serde(untagged)]
+    Topic(TopicState),
+}
+
+#[derive(PartialEq, Serialize)]
+struct TopicState {
+    /// All configs of a new topic, or those that change in an existing one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    config: Option<BTreeMap<String, Option<String>>>,
+    partitions: Option<i32>,
+}
+
+/// The objects that change, by name.
 #[derive(Default, Serialize)]
 struct Report {
-    before: BTreeMap<String, Value>,
-    after: BTreeMap<String, Value>,
+    before: BTreeMap<String, ObjectState>,
+    after: BTreeMap<String, ObjectState>,
     /// The unlisted objects that stay, each with the reason.
     spared: BTreeMap<String, &'static str>,
 }
@@ -60,7 +77,10 @@ pub(super) async fn run(args: ApplyArgs, connection: &ConnectionArgs, output: Ou
         Kind::Topics => topics::apply(read_list(&args)?, &connection.admin().await?, &args).await?,
         Kind::Acls => acls::apply(read_list(&args)?, &connection.admin().await?, &args).await?,
     };
-    output.print_line(&report, &serde_json::json!(report).to_string())
+
+    // Without `--json`, the report is one line of JSON with sorted keys.
+    let sorted = serde_json::to_value(&report).map_err(std::io::Error::from)?;
+    output.print_line(&report, &sorted.to_string())
 }
 
 fn read_list<T: ListEntry>(args: &ApplyArgs) -> CliResult<Vec<T>> {

@@ -1,4 +1,4 @@
-//! A list of topics. The cluster validates all of its changes before the first one is made.
+//! Makes the cluster's topics match a list. The cluster validates all changes before the first one is made.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,8 @@ use lockgate_client::admin::{
     reset_loses_records,
 };
 use serde::Deserialize;
-use serde_json::json;
 
-use super::{ApplyArgs, ListEntry, Report, State, unlisted_topics};
+use super::{ApplyArgs, ListEntry, ObjectState, Report, State, TopicState, unlisted_topics};
 use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
 
@@ -56,9 +55,12 @@ struct Plan {
 
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
     let mut names = BTreeSet::new();
-    if let Some(entry) = list.iter().find(|entry| !names.insert(entry.name.as_str())) {
-        return Err(CliError::Usage(format!("topic {} is listed twice", entry.name)));
+    for entry in &list {
+        if !names.insert(entry.name.as_str()) {
+            return Err(CliError::Usage(format!("topic {} is listed twice", entry.name)));
+        }
     }
+
     let existing = describe(admin, &Vec::from_iter(names.iter().copied())).await?;
     let mut plan = Plan::default();
     for entry in &list {
@@ -76,27 +78,23 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     if !plan.refusals.is_empty() {
         return Err(CliError::Items(plan.refusals));
     }
+
     if let Some(prefix) = &args.remove_unlisted {
         for entry in list.iter().filter(|entry| entry.state == State::Present && !entry.name.starts_with(prefix)) {
             warn(vec![format!("Topic {0} lacks the prefix, so it does not stand for {prefix}{0}.", entry.name)]);
         }
         plan.deleted.extend(unlisted_topics::find(admin, prefix, &names, &mut plan.report).await?);
     }
-    plan.report.before.extend(plan.deleted.iter().map(|name| (name.clone(), "present".into())));
+    plan.report.before.extend(plan.deleted.iter().map(|name| (name.clone(), ObjectState::Present)));
+
     if !plan.deleted.is_empty() {
         warn(admin.deletion_warnings(&plan.deleted).await);
     }
     if !plan.created.is_empty() {
-        warn(Vec::from_iter(admin.creation_warning(&plan.created).await));
-        // Only Lockgate has this list, and only for administrators.
-        for name in admin.list_deleted_topics().await.into_iter().flatten().map(|deleted| deleted.name) {
-            if plan.created.iter().any(|new| new.name == name) {
-                warn(vec![format!(
-                    "The new topic is empty. The deleted one can be restored: lockgate topic restore {name}"
-                )]);
-            }
-        }
+        warn_about_creation(admin, &plan.created).await;
     }
+
+    // The first pass only validates.
     plan.send(admin, true).await?;
     if !args.dry_run {
         plan.send(admin, false).await?;
@@ -104,16 +102,34 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     Ok(plan.report)
 }
 
-/// Leaves out the topics that do not exist.
+async fn warn_about_creation(admin: &Admin, created: &[NewTopic]) {
+    warn(Vec::from_iter(admin.creation_warning(created).await));
+
+    // Only Lockgate has this list, and only for administrators.
+    let Ok(deleted_topics) = admin.list_deleted_topics().await else { return };
+    for deleted in deleted_topics {
+        let name = deleted.name;
+        if created.iter().any(|new| new.name == name) {
+            warn(vec![format!(
+                "The new topic is empty. The deleted one can be restored: lockgate topic restore {name}"
+            )]);
+        }
+    }
+}
+
+/// Describes the topics with their own configs. Topics that do not exist are left out.
 pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMap<String, Existing>> {
     let mut described = admin.describe_topics(names).await?;
     described.retain(|_, topic| !topic.as_ref().is_err_and(|error| error.is_not_found()));
     let topics = ItemErrors::all(described)?;
+
     let resources: Vec<_> = topics.keys().cloned().map(ConfigResource::Topic).collect();
     let mut all_configs = BTreeMap::new();
     for resources in resources.chunks(BATCH_SIZE) {
-        all_configs.extend(ItemErrors::all(admin.describe_config_values(resources).await?.into_iter().collect())?);
+        let results = admin.describe_config_values(resources).await?;
+        all_configs.extend(ItemErrors::all(results.into_iter().collect())?);
     }
+
     let mut existing = BTreeMap::new();
     for (name, topic) in topics {
         let replication_factor = topic.replication_factor();
@@ -129,8 +145,12 @@ impl Plan {
         let configs = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
         let new =
             NewTopic { name: name.clone(), partitions: *partitions, replication_factor: *replication_factor, configs };
-        self.report.after.insert(name.clone(), json!({"partitions": partitions, "config": new.configs}));
         self.created.push(new);
+
+        let mut set_configs = config.clone();
+        set_configs.retain(|_, value| value.is_some());
+        let state = TopicState { config: Some(set_configs), partitions: *partitions };
+        self.report.after.insert(name.clone(), ObjectState::Topic(state));
     }
 
     async fn alter(&mut self, admin: &Admin, entry: &Entry, topic: &Existing) {
@@ -152,8 +172,8 @@ impl Plan {
         }
 
         let total = entry.partitions.unwrap_or(topic.partitions);
-        let mut before = json!({"partitions": topic.partitions});
-        let mut after = json!({"partitions": total});
+        let mut before = TopicState { config: None, partitions: Some(topic.partitions) };
+        let mut after = TopicState { config: None, partitions: Some(total) };
         let mut changes = Vec::new();
         for (key, value) in &wanted_configs {
             let old = topic.configs.iter().find(|config| config.name == *key);
@@ -164,14 +184,16 @@ impl Plan {
                 (_, Some(value)) => ConfigChange::Set(value.clone()),
             };
             changes.push((key.clone(), change));
-            before["config"][key] = json!(old.map(|old| &old.value));
-            after["config"][key] = json!(value);
+            before.config.get_or_insert_default().insert(key.clone(), old.and_then(|old| old.value.clone()));
+            after.config.get_or_insert_default().insert(key.clone(), value.clone());
         }
+
         if before == after {
             return;
         }
-        self.report.before.insert(name.clone(), before);
-        self.report.after.insert(name.clone(), after);
+        self.report.before.insert(name.clone(), ObjectState::Topic(before));
+        self.report.after.insert(name.clone(), ObjectState::Topic(after));
+
         if total < topic.partitions {
             self.refusals
                 .push(format!("Topic {name} has {} partitions, which cannot be reduced to {total}.", topic.partitions));
@@ -180,9 +202,13 @@ impl Plan {
             warn(Vec::from_iter(admin.moved_keys_warning(name, &changes).await));
             self.grown.push(NewPartitions { topic: name.clone(), total });
         }
-        if changes.is_empty() {
-            return;
+        if !changes.is_empty() {
+            self.alter_configs(admin, entry, changes).await;
         }
+    }
+
+    async fn alter_configs(&mut self, admin: &Admin, entry: &Entry, changes: Vec<(String, ConfigChange)>) {
+        let name = &entry.name;
         let alteration = Alteration { resource: ConfigResource::Topic(name.clone()), changes };
         let losses = admin.record_losses(&alteration).await;
         if entry.deletion_protection && reset_loses_records(&alteration, &losses) {
@@ -190,13 +216,14 @@ impl Plan {
                 "Topic {name} is protected from losing records. Keep the value, or write the new one out."
             ));
         }
+
         warn(loss_warnings(&losses));
         warn(admin.alteration_warnings(&alteration).await);
         warn(Vec::from_iter(admin.tiered_storage_warning(&alteration.changes).await));
         self.altered.push(alteration);
     }
 
-    /// Stops at the first request that fails. What can lose records comes last.
+    /// Sends the changes, and stops at the first request that fails. Those that can lose records come last.
     async fn send(&self, admin: &Admin, validate_only: bool) -> CliResult {
         if !self.created.is_empty() {
             ItemErrors::all(admin.create_topics(&self.created, validate_only).await?)?;
@@ -207,6 +234,7 @@ impl Plan {
         if !self.altered.is_empty() {
             ItemErrors::all(admin.alter_configs(&self.altered, validate_only).await?.into_iter().collect())?;
         }
+
         let deleted = Vec::from_iter(self.deleted.iter().map(String::as_str));
         if deleted.is_empty() {
             return Ok(());
@@ -214,6 +242,7 @@ impl Plan {
         if !validate_only {
             return ItemErrors::all(admin.delete_topics(&deleted).await?).map(drop);
         }
+
         let refused = admin.undeletable_topics(&deleted).await?;
         if !refused.is_empty() {
             return Err(CliError::Text(format!("The right Delete is missing for: {}", refused.join(", "))));

@@ -18,6 +18,7 @@ pub(super) async fn find(
     let all = admin.list_topics().await?;
     let names = all.iter().filter(|topic| !topic.internal).map(|topic| topic.name.as_str());
     let unlisted: Vec<_> = names.clone().filter(|name| name.starts_with(prefix) && !listed.contains(name)).collect();
+
     // MirrorMaker's copies begin with the name of their source, as its topic of checkpoints does.
     let sources: Vec<_> = names.filter_map(|name| name.strip_suffix("checkpoints.internal")).collect();
     let mut mirrored = BTreeSet::new();
@@ -27,6 +28,7 @@ pub(super) async fn find(
         })?;
         mirrored.extend(mirrors.into_iter().flat_map(|mirror| mirror.topics).map(|topic| topic.name));
     }
+
     let mut deleted = Vec::new();
     for (name, topic) in describe(admin, &unlisted).await? {
         if mirrored.contains(&name) || sources.iter().any(|source| name.starts_with(source)) {
@@ -53,13 +55,19 @@ fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let ends_with = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
     let has = |key: &str, value| topic.configs.iter().any(|config| config.name == key && config.has_value(value));
+
     let is_of_connect = ends_with(&["-configs", "-offsets", "-status"]) && has("cleanup.policy", "compact");
     if name.starts_with('_') || name.ends_with(".internal") || is_of_connect {
         return Some("internal");
     }
+
     if ends_with(&["-changelog", "-repartition"]) || (name.contains("-subscription-") && name.ends_with("-topic")) {
         return Some("Kafka Streams");
     }
-    let is_named_so = name.split(['.', '-', '_']).any(|word| matches!(word, "dlq" | "dlt"));
-    (is_named_so || has("errors.deadletterqueue.group.enable", "true")).then_some("dead letters")
+
+    let has_dead_letter_name = name.split(['.', '-', '_']).any(|word| matches!(word, "dlq" | "dlt"));
+    if has_dead_letter_name || has("errors.deadletterqueue.group.enable", "true") {
+        return Some("dead letters");
+    }
+    None
 }

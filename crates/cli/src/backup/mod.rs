@@ -21,15 +21,17 @@ use self::restore_topic::RestoreTopicArgs;
 use crate::damage::{self, BucketAccess};
 use crate::input::confirm;
 use crate::logs::line::{format_time, printable};
-use crate::output::{Table, join_list, or_dash};
+use crate::output::{Deleted, Table, join_list, or_dash};
 use crate::{CliError, CliResult, ConnectionArgs, Output};
 
 /// How long the command waits for a new point, which is longer than a broker tries to create one.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
-/// Topics, users and ACLs that the text of a restore lists.
+/// How many topics, users or ACLs the report of a restore lists at most.
 const LISTED: usize = 50;
+/// For a topic with more partitions than this, the report shows only the sum of the end offsets.
 const LISTED_PARTITIONS: usize = 12;
+const MIB: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -169,34 +171,18 @@ pub(super) async fn run(
             confirm(&format!("Delete the restore point {id}?"), yes)?;
             match &from {
                 Some(url) => bucket.delete_copy(url, &id).await?,
-                None => _ = ask_broker(connection.resolved()?, &BackupRequest::Delete { id: id.clone() }).await?,
+                None => {
+                    ask_broker(connection.resolved()?, &BackupRequest::Delete { id: id.clone() }).await?;
+                }
             }
-            output.print_line(&serde_json::json!({"deleted": id}), &format!("Deleted the restore point {id}."))
+            output.print_line(&Deleted { deleted: &id }, &format!("Deleted the restore point {id}."))
         }
-        BackupCommand::Verify { point, checksums } => {
-            let transfer = point.resolve(connection)?;
-            let points = with_notices(&transfer, bucket.verify_points(&transfer, checksums)).await?;
-            if points.is_empty() {
-                return Err(CliError::Text(format!("there is no restore point at {}", transfer.from)));
-            }
-            let hint = if checksums { "" } else { "The content of objects was not verified; --checksums does that.\n" };
-            let printed = output.print(&points, || {
-                format!("{}{}{hint}", table(&points).text(output.layout()), damage::points_text(&points))
-            });
-            let damaged = Vec::from_iter(points.into_iter().filter(RestorePointStatus::is_damaged));
-            if damaged.is_empty() {
-                return printed;
-            }
-
-            let cluster = connection.resolved().ok().and_then(|settings| settings.cluster);
-            let mut lines = vec!["Damage found.".to_owned()];
-            lines.extend(bucket.advise(&transfer.from, &damaged, cluster.as_deref()).await?);
-            Err(CliError::Items(lines))
-        }
+        BackupCommand::Verify { point, checksums } => verify(point, checksums, connection, bucket, output).await,
         BackupCommand::Copy { point, to, keep, checksums, notify_cluster } => {
             let transfer = point.resolve(connection)?;
             let options = CopyOptions { keep: keep.map(|keep| keep as usize), checksums, notify_cluster };
             let report = with_notices(&transfer, bucket.copy_point(&transfer, &to, options)).await?;
+
             let mut line = format!("Copied the restore point {}: {}.", report.point.id, counts(report.copied));
             if !report.deleted.is_empty() {
                 line += &format!(" Deleted in the backup: {}.", report.deleted.join(", "));
@@ -207,30 +193,67 @@ pub(super) async fn run(
             let transfer = point.resolve(connection)?;
             let options = RestoreOptions { dry_run, disable_retention };
             let report = with_notices(&transfer, bucket.restore(&transfer, &to, options)).await?;
+
             let printed = output.print(&report, || restore_text(&report, options));
-            if !report.point.is_damaged() {
-                return printed;
+            if report.point.is_damaged() {
+                return Err(damaged_restore_error(&report, &to, dry_run));
             }
-            let mut lines = vec![String::from(if dry_run {
-                "The restore point is damaged. A restore would save only what is intact."
-            } else {
-                "The restore point is damaged, and only what is intact was restored. Start brokers to accept that, or \
-                 restore another point to a new URL."
-            })];
-            if report.point.damaged_objects.iter().any(|object| object.name == "private/ca.pem") {
-                lines.push("The first broker creates a new CA, which all clients have to get.".to_owned());
-            }
-            for shard in report.check.iter().flat_map(|check| &check.damaged) {
-                if let Some(error) = &shard.error {
-                    let repair =
-                        format!("lockgate cluster repair --cluster {} --direct --checksums", shell_quoted(&to));
-                    lines.push(format!("Shard {} still needs `{repair}`: {error}", shard.shard));
-                }
-            }
-            Err(CliError::Items(lines))
+            printed
         }
         BackupCommand::RestoreTopic(args) => restore_topic::run(args, connection, bucket, output).await,
     }
+}
+
+async fn verify(
+    point: PointArgs,
+    checksums: bool,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    let transfer = point.resolve(connection)?;
+    let points = with_notices(&transfer, bucket.verify_points(&transfer, checksums)).await?;
+    if points.is_empty() {
+        return Err(CliError::Text(format!("there is no restore point at {}", transfer.from)));
+    }
+
+    let hint = if checksums { "" } else { "The content of objects was not verified; --checksums does that.\n" };
+    let printed = output
+        .print(&points, || format!("{}{}{hint}", table(&points).text(output.layout()), damage::points_text(&points)));
+    let damaged = Vec::from_iter(points.into_iter().filter(RestorePointStatus::is_damaged));
+    if damaged.is_empty() {
+        return printed;
+    }
+
+    let cluster = connection.resolved().ok().and_then(|settings| settings.cluster);
+    let mut lines = vec!["Damage found.".to_owned()];
+    lines.extend(bucket.advise(&transfer.from, &damaged, cluster.as_deref()).await?);
+    Err(CliError::Items(lines))
+}
+
+/// Says what the user has to do after restoring a damaged point to the URL `to`.
+fn damaged_restore_error(report: &RestoreReport, to: &str, dry_run: bool) -> CliError {
+    let summary = if dry_run {
+        "The restore point is damaged. A restore would save only what is intact."
+    } else {
+        "The restore point is damaged, and only what is intact was restored. Start brokers to accept that, or \
+         restore another point to a new URL."
+    };
+    let mut lines = vec![summary.to_owned()];
+
+    if report.point.damaged_objects.iter().any(|object| object.name == "private/ca.pem") {
+        lines.push("The first broker creates a new CA, which all clients have to get.".to_owned());
+    }
+
+    if let Some(check) = &report.check {
+        let repair = format!("lockgate cluster repair --cluster {} --direct --checksums", shell_quoted(to));
+        for shard in &check.damaged {
+            if let Some(error) = &shard.error {
+                lines.push(format!("Shard {} still needs `{repair}`: {error}", shard.shard));
+            }
+        }
+    }
+    CliError::Items(lines)
 }
 
 /// Sends a request. The commands that a refusal advises get the cluster's URL, so that they reach the same cluster.
@@ -257,6 +280,7 @@ impl PointArgs {
     }
 }
 
+/// Runs `work`, and regularly prints the progress of the transfer meanwhile.
 async fn with_notices<T>(transfer: &Transfer, work: impl Future<Output = T>) -> T {
     let notices = async {
         let mut began = Instant::now();
@@ -283,7 +307,8 @@ fn notice(progress: TransferProgress, elapsed: Duration) -> String {
     if total_bytes == 0 {
         return "Listing the objects.".to_owned();
     }
-    let mut line = format!("So far: {}; {} of {} MiB verified", counts(copied), done_bytes >> 20, total_bytes >> 20);
+
+    let mut line = format!("So far: {}; {} of {} MiB verified", counts(copied), done_bytes / MIB, total_bytes / MIB);
     if done_bytes > 0 {
         let seconds = (elapsed.as_secs_f64() * (total_bytes - done_bytes) as f64 / done_bytes as f64) as u64;
         let _ = write!(line, ", about {}:{:02}:{:02} left", seconds / 3_600, seconds / 60 % 60, seconds % 60);
@@ -292,7 +317,7 @@ fn notice(progress: TransferProgress, elapsed: Duration) -> String {
 }
 
 fn counts(CopiedObjects { objects, bytes, skipped, mended }: CopiedObjects) -> String {
-    let mib = bytes as f64 / f64::from(1 << 20);
+    let mib = bytes as f64 / MIB as f64;
     let mut text = format!("{objects} objects with {mib:.1} MiB copied, {skipped} were there already");
     if mended > 0 {
         let _ = write!(text, ", {mended} damaged copies replaced");
@@ -320,7 +345,10 @@ fn table(points: &[RestorePointStatus]) -> Table {
 fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
     let point = &report.point;
     let mut damage = damage::points_text(slice::from_ref(point));
-    damage.extend(report.check.as_ref().map(|check| damage::text(check, true)));
+    if let Some(check) = &report.check {
+        damage += &damage::text(check, true);
+    }
+
     if report.repeated {
         return format!(
             "The restore point {} was restored to this URL before. Nothing was written, so later changes stay. The \
@@ -328,36 +356,17 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
             point.id
         );
     }
+
     let verb = if options.dry_run { "Would restore" } else { "Restored" };
     let time = format_time(point.created_ms);
     let mut text = format!("{verb} the restore point {} with {} topics, as of {time}.\n\n", point.id, report.topics);
-    let mut topics = Vec::new();
-    for topic in &report.topic_ends {
-        let ends = match topic.end_offsets.as_slice() {
-            ends if ends.len() <= LISTED_PARTITIONS => join_list(ends),
-            ends => format!("{} in all {} partitions", ends.iter().copied().map(i128::from).sum::<i128>(), ends.len()),
-        };
-        let newest = or_dash(topic.newest_record_ms.map(format_time));
-        topics.push(format!("{}: end offsets {ends}; newest record {newest}", topic.name));
-    }
-    for (heading, items) in [
-        ("Topics", &topics),
-        ("Users, with their passwords of that time", &report.users),
-        ("ACLs", &report.acls),
-        ("CA certificates", &report.authorities),
-        ("Paused mirrors", &report.paused_mirrors),
-        ("Topics that got retention.ms=-1", &report.retention_disabled),
-    ] {
-        if !items.is_empty() {
-            let _ = writeln!(text, "{heading}:");
-            for item in items.iter().take(LISTED) {
-                let _ = writeln!(text, "  {}", printable(item));
-            }
-        }
-        if items.len() > LISTED {
-            let _ = writeln!(text, "  and {} more, which --json lists", items.len() - LISTED);
-        }
-    }
+    write_list(&mut text, "Topics", &topic_lines(report));
+    write_list(&mut text, "Users, with their passwords of that time", &report.users);
+    write_list(&mut text, "ACLs", &report.acls);
+    write_list(&mut text, "CA certificates", &report.authorities);
+    write_list(&mut text, "Paused mirrors", &report.paused_mirrors);
+    write_list(&mut text, "Topics that got retention.ms=-1", &report.retention_disabled);
+
     text += "\nCredentials and ACLs that were removed since then work again. Stop the original cluster before clients use this one.\n";
     if !options.disable_retention {
         text += "The new cluster deletes records that are past their retention when it starts; --disable-retention keeps them.\n";
@@ -369,4 +378,31 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
         let _ = writeln!(text, "\n{}.", counts(report.copied));
     }
     text + &damage
+}
+
+fn topic_lines(report: &RestoreReport) -> Vec<String> {
+    let mut topics = Vec::new();
+    for topic in &report.topic_ends {
+        let ends = match topic.end_offsets.as_slice() {
+            ends if ends.len() <= LISTED_PARTITIONS => join_list(ends),
+            ends => format!("{} in all {} partitions", ends.iter().copied().map(i128::from).sum::<i128>(), ends.len()),
+        };
+        let newest = or_dash(topic.newest_record_ms.map(format_time));
+        topics.push(format!("{}: end offsets {ends}; newest record {newest}", topic.name));
+    }
+    topics
+}
+
+fn write_list(text: &mut String, heading: &str, items: &[String]) {
+    if items.is_empty() {
+        return;
+    }
+
+    let _ = writeln!(text, "{heading}:");
+    for item in items.iter().take(LISTED) {
+        let _ = writeln!(text, "  {}", printable(item));
+    }
+    if items.len() > LISTED {
+        let _ = writeln!(text, "  and {} more, which --json lists", items.len() - LISTED);
+    }
 }

@@ -82,12 +82,16 @@ impl ConnectionArgs {
     /// The settings from flags and files. Missing ones are taken from the environment.
     pub(super) fn resolved(&self) -> CliResult<Settings> {
         let settings = self.settings()?.or(Settings::from_env(|name| std::env::var(name).ok())?)?;
-        // Kafka's tools need the servers in addition to such a file, which may therefore lack them.
-        if let Some(path) = self.properties.as_ref().filter(|_| settings.is_empty()) {
+        let Some(path) = &self.properties else { return Ok(settings) };
+
+        // Kafka's tools need the servers in addition to a properties file, which may therefore lack them.
+        if settings.is_empty() {
             let missing = format!("{} has no bootstrap.servers: add it, or give --bootstrap-servers.", path.display());
             return Err(CliError::Text(missing));
         }
-        if let (Some(path), Some(sasl), None) = (&self.properties, &settings.sasl, &self.sasl.sasl_username) {
+        if let Some(sasl) = &settings.sasl
+            && self.sasl.sasl_username.is_none()
+        {
             require_login(path, sasl)?;
         }
         Ok(settings)
@@ -108,6 +112,7 @@ impl ConnectionArgs {
             }
             None => Settings::default(),
         };
+
         settings.cluster = self.cluster.clone();
         if let Some(list) = &self.bootstrap_servers {
             settings.bootstrap_servers = Some(lockgate_client::split_servers(list));
@@ -121,7 +126,7 @@ impl ConnectionArgs {
     fn ssh(&self) -> Option<SshTunnel> {
         let mut tunnel = SshTunnel { address: self.ssh.clone(), ..SshTunnel::default() };
         tunnel.settings.private_key_file = self.ssh_private_key_file.clone();
-        (tunnel != SshTunnel::default()).then_some(tunnel)
+        if tunnel == SshTunnel::default() { None } else { Some(tunnel) }
     }
 
     /// Each flag overrides the same setting of the properties file.
@@ -131,17 +136,14 @@ impl ConnectionArgs {
             || self.tls_client_cert_file.is_some()
             || self.tls_client_key_file.is_some()
             || self.tls_server_name.is_some();
-        // With --tls alone the CA may still come from the environment, as a group.
-        if !given && (tls.is_some() || !self.tls) {
+        if !given {
+            // With --tls alone, the TLS settings of the environment apply if it has a CA.
+            if self.tls && tls.is_none() && !environment_has_ca() {
+                *tls = Some(TlsSettings::default());
+            }
             return;
         }
-        if !given && ["LOCKGATE_TLS_CA_FILE", "LOCKGATE_TLS_CA_PEM"].iter().any(|name| std::env::var_os(name).is_some())
-        {
-            return;
-        }
-        if !given && std::env::var_os("LOCKGATE_TLS_SYSTEM_CA").is_some_and(|value| value == "true") {
-            return;
-        }
+
         let tls = tls.get_or_insert_default();
         if self.tls_system_ca {
             tls.system_ca = true;
@@ -166,13 +168,22 @@ impl ConnectionArgs {
     }
 }
 
+fn environment_has_ca() -> bool {
+    std::env::var_os("LOCKGATE_TLS_CA_FILE").is_some()
+        || std::env::var_os("LOCKGATE_TLS_CA_PEM").is_some()
+        || std::env::var_os("LOCKGATE_TLS_SYSTEM_CA").is_some_and(|value| value == "true")
+}
+
 /// Fails if a properties file asks for SASL, and neither it nor the environment has a user and a password.
 fn require_login(path: &Path, sasl: &SaslSettings) -> CliResult {
-    let missing = match (sasl.mechanism(), &sasl.username, &sasl.password) {
-        (LoginMechanism::Password(_), None, _) => "username",
-        (LoginMechanism::Password(_), _, None) => "password",
-        _ => return Ok(()),
-    };
+    if !matches!(sasl.mechanism(), LoginMechanism::Password(_)) {
+        return Ok(());
+    }
+    if sasl.username.is_some() && sasl.password.is_some() {
+        return Ok(());
+    }
+
+    let missing = if sasl.username.is_none() { "username" } else { "password" };
     Err(CliError::Text(format!(
         "{} has no {missing} in sasl.jaas.config (librdkafka: sasl.{missing}). Add it, or give --sasl-username and \
          --sasl-password-file. The setting needs one line, or a backslash at the end of each line but the last:\n\

@@ -65,16 +65,22 @@ impl SaslArgs {
         if *self == Self::default() {
             return Ok(());
         }
+
         let flags = self.clone();
         let mut file = settings.take().unwrap_or_default();
         // The file's password belongs to the file's user.
         if flags.sasl_username.is_some() && file.username.is_some() && flags.sasl_username != file.username {
             file.password = None;
         }
-        let password = flags.sasl_password_file.as_deref().map(read_password_file);
+
+        let password = match &flags.sasl_password_file {
+            Some(path) => Some(Secret::from(read_password_file(path)?)),
+            None => file.password,
+        };
         file.extensions.extend(flags.sasl_extension);
+
         *settings = Some(SaslSettings {
-            password: password.transpose()?.map(Secret::from).or(file.password),
+            password,
             token_command: flags.sasl_token_command.map(Secret::from).or(file.token_command),
             extensions: file.extensions,
             mechanism: flags.sasl_mechanism.or(file.mechanism),
@@ -96,6 +102,7 @@ impl SaslArgs {
 fn read_password_file(path: &Path) -> CliResult<String> {
     // Some commands resolve their settings twice.
     static WARNING: Once = Once::new();
+
     let password = text::read_secret(path).map_err(|error| unreadable(path, error))?;
     WARNING.call_once(|| {
         if password.is_empty() {

@@ -15,6 +15,8 @@ use crate::failure::CliResult;
 const POLL_TIMEOUT: Duration = Duration::from_millis(20);
 /// Offsets that the first step reads beyond the wanted number, so that a few markers need no second step.
 const SPARE_OFFSETS: i64 = 16;
+/// Each window of a search is this many times as long as the one before.
+const WINDOW_GROWTH: i64 = 4;
 
 impl LogReader {
     /// The offset in each partition from which it has `count` records, or all that it has.
@@ -33,29 +35,38 @@ impl LogReader {
             }
             starts.insert(partition, first);
         }
+
         self.pause_at(&starts).await?;
         while !searches.is_empty() {
             self.read_windows(&mut searches).await?;
-            searches.retain(|partition, search| {
-                search.finish_window().map(|start| starts.insert(partition.clone(), start)).is_none()
+            searches.retain(|partition, search| match search.finish_window() {
+                Some(start) => {
+                    starts.insert(partition.clone(), start);
+                    false
+                }
+                None => true,
             });
         }
         Ok(starts)
     }
 
+    /// Reads the current window of every search, and pauses each partition at the end of its window.
     async fn read_windows(&mut self, searches: &mut BTreeMap<TopicPartition, Search>) -> CliResult {
         let mut unread: Offsets =
             searches.iter().map(|(partition, search)| (partition.clone(), search.window.start)).collect();
         self.seek(&unread).await?;
+
         while !unread.is_empty() {
             for record in self.poll(POLL_TIMEOUT).await? {
                 if let Some(search) = searches.get_mut(&partition_of(&record)) {
                     search.add(record.offset);
                 }
             }
-            for (key @ TopicPartition { topic, partition }, search) in &*searches {
+
+            for (key, search) in &*searches {
                 if unread.contains_key(key)
-                    && self.consumer.position(topic, *partition).await >= Some(search.window.end)
+                    && let Some(position) = self.consumer.position(&key.topic, key.partition).await
+                    && position >= search.window.end
                 {
                     self.pause_at(&Offsets::from([(key.clone(), search.window.end)])).await?;
                     unread.remove(key);
@@ -70,7 +81,7 @@ impl LogReader {
 struct Search {
     first: i64,
     window: Range<i64>,
-    /// Records that the later windows did not have.
+    /// How many records are still needed after the windows that were read so far.
     missing: usize,
     /// Offsets of the window's last records, at most `missing`.
     found: VecDeque<i64>,
@@ -100,7 +111,8 @@ impl Search {
         if self.window.start == self.first {
             return Some(self.first);
         }
-        let length = (self.window.end - self.window.start).saturating_mul(4);
+
+        let length = (self.window.end - self.window.start).saturating_mul(WINDOW_GROWTH);
         self.window = (self.window.start - length).max(self.first)..self.window.start;
         self.found.clear();
         None

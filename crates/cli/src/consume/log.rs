@@ -48,6 +48,7 @@ impl LogReader {
         let consumer = consumer(args, isolation, &admin).await?;
         let mut reader =
             Self { admin, consumer, read_check, partitions, end, period, first_ends, period_ends: Offsets::new() };
+
         if args.group.is_none() {
             reader.assign().await?;
             let starts = reader.starts(args).await?;
@@ -61,6 +62,7 @@ impl LogReader {
         for TopicPartition { topic, partition } in &self.partitions {
             by_topic.entry(topic).or_default().push(*partition);
         }
+
         for (topic, partitions) in by_topic {
             let assigned = self.consumer.assign(topic, partitions).await;
             assigned.map_err(|error| self.admin.krafka_error("starting the consumer", &error))?;
@@ -77,11 +79,14 @@ impl LogReader {
                 None => self.offsets(OffsetSpec::Latest).await,
             };
         };
+
         let firsts = self.offsets(OffsetSpec::Earliest).await?;
+        // A negative offset asks for the last records of each partition.
         if offset < 0 {
             let ends = self.offsets(self.end).await?;
             return self.find_last_records(offset.saturating_neg(), &firsts, ends).await;
         }
+
         let mut starts = self.offsets(OffsetSpec::Latest).await?;
         for (partition, start) in &mut starts {
             let first = firsts.get(partition).copied().unwrap_or(0).min(*start);
@@ -108,7 +113,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// Seeking drops the records that were fetched ahead. They would stay in the buffer, and keep other partitions from being read.
+    /// Pauses the partitions at these offsets. The seek drops records that were fetched ahead, which would otherwise
+    /// stay in the buffer and keep other partitions from being read.
     pub(super) async fn pause_at(&self, offsets: &Offsets) -> CliResult {
         self.seek(offsets).await?;
         for TopicPartition { topic, partition } in offsets.keys() {
@@ -132,6 +138,7 @@ impl LogReader {
                 None => false,
             });
         };
+
         // Until the time has come, a partition without a later record may get more.
         if self.period_ends.len() < self.partitions.len() && self.period.has_ended(SystemClock.now_ms()) {
             for spec in [OffsetSpec::AtTime(until), self.end] {
@@ -139,6 +146,7 @@ impl LogReader {
                 keep_lower(&mut self.period_ends, &ends);
             }
         }
+
         let mut ends = self.first_ends.clone().unwrap_or_default();
         keep_lower(&mut ends, &self.period_ends);
         Ok(ends.len() == self.partitions.len() && at_end(&self.consumer, &ends).await)
@@ -148,10 +156,14 @@ impl LogReader {
     pub(super) async fn poll(&mut self, timeout: Duration) -> CliResult<Vec<ConsumerRecord>> {
         match self.consumer.poll(timeout).await {
             Ok(records) if records.is_empty() => {
-                self.read_check.check_after_empty_poll(&self.admin).await.map(|()| records)
+                self.read_check.check_after_empty_poll(&self.admin).await?;
+                Ok(records)
             }
             Ok(records) => Ok(records),
-            Err(KrafkaError::NoOffset { partitions }) => self.skip_deleted(partitions).await.map(|()| Vec::new()),
+            Err(KrafkaError::NoOffset { partitions }) => {
+                self.skip_deleted(partitions).await?;
+                Ok(Vec::new())
+            }
             Err(error) => Err(self.admin.krafka_error("reading", &error).into()),
         }
     }
@@ -173,16 +185,16 @@ impl RecordSource for LogReader {
         if self.is_at_end().await? {
             return Ok(None);
         }
+
         let mut records = self.poll(POLL_TIMEOUT).await?;
+
+        // A partition ends at its first record after the period.
         let period = self.period;
         let ended = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
         keep_lower(&mut self.period_ends, &ended);
         self.pause_at(&ended).await?;
-        let ends = &self.period_ends;
-        let is_before_end = |record: &ConsumerRecord| {
-            ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
-        };
-        records.retain(|record| period.has_begun(record.timestamp) && is_before_end(record));
+
+        records.retain(|record| period.has_begun(record.timestamp) && is_before_end(record, &self.period_ends));
         Ok(Some(records))
     }
 
@@ -190,6 +202,10 @@ impl RecordSource for LogReader {
     async fn settle(&self, _printed: &[ConsumerRecord], unprinted: &[ConsumerRecord]) -> CliResult {
         self.seek(&first_offsets(unprinted.iter())).await
     }
+}
+
+fn is_before_end(record: &ConsumerRecord, ends: &Offsets) -> bool {
+    ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
 }
 
 fn first_offsets<'a>(records: impl Iterator<Item = &'a ConsumerRecord>) -> Offsets {
@@ -213,12 +229,14 @@ async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) 
         IsolationLevel::ReadUncommitted => krafka::consumer::IsolationLevel::ReadUncommitted,
         IsolationLevel::ReadCommitted => krafka::consumer::IsolationLevel::ReadCommitted,
     };
+
     let kafka = admin.kafka().await?;
     let Some(group) = &args.group else {
         // Without a reset policy, krafka returns an error if the next records are deleted.
         let builder = kafka.consumer_without_group().auto_offset_reset(AutoOffsetReset::None).enable_auto_commit(false);
         return builder.isolation_level(isolation).metrics_push(false).build().await.map_err(failed);
     };
+
     let reset = if args.from_beginning { AutoOffsetReset::Earliest } else { AutoOffsetReset::Latest };
     let builder = kafka.consumer(group).auto_offset_reset(reset).enable_auto_commit(true);
     let consumer = builder.isolation_level(isolation).metrics_push(false).build().await.map_err(failed)?;

@@ -102,31 +102,41 @@ impl From<Isolation> for IsolationLevel {
 
 pub(super) async fn run(args: ConsumeArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     let period = Period::new(args.since.map(time_ms), args.until.map(time_ms))?;
-    let prepare = async {
-        let settings = connection.resolved()?;
-        // The default of Kafka's console consumer.
-        let isolation = args.isolation_level.map(IsolationLevel::from).or(settings.isolation_level);
-        let isolation = isolation.unwrap_or(IsolationLevel::ReadUncommitted);
-        let admin = Admin::open(settings).await?;
-        let partitions = partitions(&admin, &args.topics, &args.partitions).await?;
-        let read_check = ReadCheck::start(&admin, partitions.clone()).await?;
-        let printer = Printer::new(&args, &admin, output);
-        let reader = match share_group(&args, &admin).await? {
-            Some(group) => Reader::Share(ShareReader::start(&args, group, admin, read_check, &partitions).await?),
-            None => {
-                Reader::Log(Box::new(LogReader::start(&args, isolation, period, admin, read_check, partitions).await?))
-            }
-        };
-        Ok::<_, CliError>((reader, printer))
-    };
     let (reader, printer) = tokio::select! {
-        prepared = prepare => prepared?,
+        prepared = prepare(&args, period, connection, output) => prepared?,
         _ = tokio::signal::ctrl_c() => return Err(CliError::Interrupted),
     };
+
     match reader {
         Reader::Log(reader) => reader.run(printer).await,
         Reader::Share(reader) => reader.run(printer).await,
     }
+}
+
+/// Connects, checks that the topics can be read, and starts the reader that fits the group.
+async fn prepare<'a>(
+    args: &'a ConsumeArgs,
+    period: Period,
+    connection: &ConnectionArgs,
+    output: Output,
+) -> CliResult<(Reader, Printer<'a>)> {
+    let settings = connection.resolved()?;
+    let isolation = match args.isolation_level {
+        Some(level) => level.into(),
+        // The default is that of Kafka's console consumer.
+        None => settings.isolation_level.unwrap_or(IsolationLevel::ReadUncommitted),
+    };
+
+    let admin = Admin::open(settings).await?;
+    let partitions = partitions(&admin, &args.topics, &args.partitions).await?;
+    let read_check = ReadCheck::start(&admin, partitions.clone()).await?;
+
+    let printer = Printer::new(args, &admin, output);
+    let reader = match share_group(args, &admin).await? {
+        Some(group) => Reader::Share(ShareReader::start(args, group, admin, read_check, &partitions).await?),
+        None => Reader::Log(Box::new(LogReader::start(args, isolation, period, admin, read_check, partitions).await?)),
+    };
+    Ok((reader, printer))
 }
 
 impl ConsumeArgs {
@@ -183,16 +193,20 @@ impl<'a> Printer<'a> {
     async fn print_all(mut self, reader: &mut impl RecordSource) -> CliResult {
         let interrupt = tokio::signal::ctrl_c();
         tokio::pin!(interrupt);
+
         while self.left > 0 && !is_stdout_closed() {
             let records = tokio::select! {
                 records = reader.next_records() => records?,
                 _ = &mut interrupt => None,
             };
             let Some(mut records) = records else { break };
+
+            // If printing fails, all of these records count as unprinted.
             let count = self.print(&mut records).await;
             let (printed, unprinted) = records.split_at(*count.as_ref().unwrap_or(&0));
             let settled = reader.settle(printed, unprinted).await;
-            count.and(settled)?;
+            count?;
+            settled?;
         }
         Ok(())
     }
@@ -202,6 +216,7 @@ impl<'a> Printer<'a> {
         let count = usize::try_from(self.left).unwrap_or(usize::MAX).min(records.len());
         self.decoder.decode(&mut records[..count]).await?;
         self.left -= count as u64;
+
         let mut out = BufWriter::new(io::stdout().lock());
         for record in &records[..count] {
             if self.output.is_json() {

@@ -12,12 +12,16 @@ pub(super) struct Period {
 
 impl Period {
     pub(super) fn new(since: Option<i64>, until: Option<i64>) -> CliResult<Self> {
-        match since.zip(until) {
-            Some((since, until)) if until <= since => {
-                Err(CliError::Usage(format!("--until must be later than --since, which is {}", format_time(since))))
-            }
-            _ => Ok(Self { since, until }),
+        if let Some(since) = since
+            && let Some(until) = until
+            && until <= since
+        {
+            return Err(CliError::Usage(format!(
+                "--until must be later than --since, which is {}",
+                format_time(since)
+            )));
         }
+        Ok(Self { since, until })
     }
 
     pub(super) fn has_begun(self, time_ms: i64) -> bool {

@@ -59,6 +59,7 @@ impl ShareReader {
         if args.from_beginning {
             start_at_beginning(&admin, group, partitions).await?;
         }
+
         let kafka = admin.kafka().await?;
         let builder = kafka.share_consumer(group).metrics_push(false);
         let mut builder = builder.acknowledgement_mode(AcknowledgementMode::Explicit);
@@ -67,19 +68,19 @@ impl ShareReader {
             let count = u16::try_from(count).unwrap_or(u16::MAX).clamp(1, MAX_POLL_RECORDS);
             builder = builder.acquire_mode(AcquireMode::RecordLimit).max_poll_records(count.into());
         }
+
         let failed = |error| CliError::from(admin.krafka_error("joining the share group", &error));
         let consumer = builder.build().await.map_err(failed)?;
         consumer.subscribe(&args.topics).await.map_err(failed)?;
-        let acknowledgement = args.acknowledge.unwrap_or(Acknowledgement::Accept);
+
         let now = Instant::now();
-        let group = group.to_owned();
         Ok(Self {
             admin,
             consumer,
             kafka,
             read_check,
-            group,
-            acknowledgement,
+            group: group.to_owned(),
+            acknowledgement: args.acknowledge.unwrap_or(Acknowledgement::Accept),
             ends,
             next_end_check: now,
             idle_since: now,
@@ -101,15 +102,23 @@ impl ShareReader {
         if records.is_empty() {
             return Ok(());
         }
+
+        let mut errors = Vec::new();
+        for record in records {
+            let noted = match self.acknowledgement {
+                Acknowledgement::Accept => self.consumer.ack(record),
+                Acknowledgement::Release => self.consumer.release(record),
+                Acknowledgement::Reject => self.consumer.reject(record),
+            };
+            if let Err(error) = noted {
+                errors.push(error);
+            }
+        }
+
         let failed = |error: &KrafkaError| self.admin.krafka_error("acknowledging records", error);
-        let noted = records.iter().map(|record| match self.acknowledgement {
-            Acknowledgement::Accept => self.consumer.ack(record),
-            Acknowledgement::Release => self.consumer.release(record),
-            Acknowledgement::Reject => self.consumer.reject(record),
-        });
-        let mut errors: Vec<KrafkaError> = noted.filter_map(Result::err).collect();
         let committed = self.consumer.commit().await.map_err(|error| failed(&error))?;
         errors.extend(committed.into_values().filter_map(Result::err));
+
         match errors.first().map(failed) {
             Some(error) if error.is_denied() => return Err(error.into()),
             // A lock has expired or a leader has changed, which at-least-once delivery allows for.
@@ -121,8 +130,12 @@ impl ShareReader {
 
     /// Whether the group, with all its members, is done with the records before the ends.
     async fn is_at_end(&mut self) -> CliResult<bool> {
-        let Some(ends) = self.ends.as_ref().filter(|_| Instant::now() >= self.next_end_check) else { return Ok(false) };
+        let Some(ends) = &self.ends else { return Ok(false) };
+        if Instant::now() < self.next_end_check {
+            return Ok(false);
+        }
         self.next_end_check = Instant::now() + POLL_TIMEOUT;
+
         let starts = match self.admin.share_group_offsets(&self.group).await {
             Err(error) if error.is_transient() => return Ok(false),
             starts => starts?,
@@ -139,11 +152,13 @@ impl RecordSource for ShareReader {
         if self.is_at_end().await? {
             return Ok(None);
         }
+
         // The poll runs on the thread of krafka's tasks: see `ConsumeArgs::needs_one_thread`.
         let consumer = self.consumer.clone();
         let polled =
             tokio::spawn(async move { consumer.poll(POLL_TIMEOUT).await }).await.expect("a poll does not panic");
         let records = polled.map_err(|error| self.admin.krafka_error("reading", &error))?;
+
         if !records.is_empty() || self.consumer.assignment().is_empty() {
             self.idle_since = Instant::now();
         }
@@ -172,6 +187,7 @@ async fn follow_leaders(client: AdminClient, consumer: ShareConsumer) {
                 ));
             }
         }
+
         // `ReadCheck` reports a partition that cannot be read.
         _ = client.list_offsets(ends, ListOffsetsOptions::default()).await;
     }
@@ -187,13 +203,16 @@ async fn start_at_beginning(admin: &Admin, group: &str, partitions: &[TopicParti
     if new.is_empty() {
         return Ok(());
     }
+
     let firsts = offsets(admin, &new, OffsetSpec::Earliest).await?;
     match admin.set_group_offsets(group, GroupKind::Share, &firsts).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => eprintln!(
             "lockgate: warning: --from-beginning has no effect while the share group {group} has members; its config \
              share.auto.offset.reset decides where it starts"
         ),
-        results => _ = ItemErrors::all(results?)?,
+        results => {
+            ItemErrors::all(results?)?;
+        }
     }
     Ok(())
 }

@@ -68,72 +68,95 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
     let folder = OutputFolder::new(args.output, args.force, "overwrite with --force");
     // Checked before the export, which may take long.
     folder.check(&FILES)?;
+
     let settings = connection.resolved()?;
     let provider = FolderProvider::of(folder.path());
     let provider_file = provider_block::provider_file(&settings, provider.source())?;
+
     let admin = Admin::open(settings).await?;
     let registry = match &args.schema_registry_url {
         Some(url) => Registry::at_url(url, std::env::var("LOCKGATE_SCHEMA_REGISTRY_USER_INFO").ok().as_deref())?,
         None => admin.schema_registry(),
     };
-    let mut pages = vec![
-        export::export_topics(&admin).await?,
-        export::export_acls(&admin).await?,
-        export::export_users(&admin).await?,
-        export::export_quotas(&admin).await?,
-    ];
-    pages.extend(export::export_schemas(&registry).await?);
-    let is_earlier = |file| std::fs::read_to_string(folder.path().join(file)).is_ok_and(|text| text.contains(HEADING));
-    let optional = [
-        export::export_configs(&admin).await?,
-        export::export_mirrors(&admin).await?,
-        export::export_namespaces(&admin).await?,
-    ];
-    pages.extend(
-        optional
-            .into_iter()
-            .filter(|page| !page.blocks.is_empty() || !page.left_out.is_empty() || is_earlier(page.file)),
-    );
+    let pages = export_pages(&admin, &registry, &folder).await?;
+
     let mut files: Vec<_> = pages.iter().flat_map(|page| page.attachments.clone()).collect();
     files.extend(pages.iter().map(|page| (page.file.to_owned(), page.to_string())));
-    files
-        .extend([(provider_block::FILE.to_owned(), provider_file), (IMPORTS_FILE.to_owned(), export::imports(&pages))]);
-    folder.check(&files.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>())?;
-    files.iter().try_for_each(|(name, text)| folder.write(name, text))?;
+    files.push((provider_block::FILE.to_owned(), provider_file));
+    files.push((IMPORTS_FILE.to_owned(), export::imports(&pages)));
+
+    let names: Vec<_> = files.iter().map(|(name, _)| name.as_str()).collect();
+    folder.check(&names)?;
+    for (name, text) in &files {
+        folder.write(name, text)?;
+    }
     provider.install(folder.path(), args.release)?;
     print_summary(&pages, folder, output)
 }
 
+async fn export_pages(admin: &Admin, registry: &Registry, folder: &OutputFolder) -> CliResult<Vec<ExportFile>> {
+    let mut pages = vec![
+        export::export_topics(admin).await?,
+        export::export_acls(admin).await?,
+        export::export_users(admin).await?,
+        export::export_quotas(admin).await?,
+    ];
+    pages.extend(export::export_schemas(registry).await?);
+
+    // An empty one of these files is written only to replace that of an earlier export.
+    let optional = [
+        export::export_configs(admin).await?,
+        export::export_mirrors(admin).await?,
+        export::export_namespaces(admin).await?,
+    ];
+    for page in optional {
+        let has_content = !page.blocks.is_empty() || !page.left_out.is_empty();
+        if has_content || was_exported_before(folder, page.file) {
+            pages.push(page);
+        }
+    }
+    Ok(pages)
+}
+
+fn was_exported_before(folder: &OutputFolder, file: &str) -> bool {
+    std::fs::read_to_string(folder.path().join(file)).is_ok_and(|text| text.contains(HEADING))
+}
+
 fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> CliResult {
-    let notes =
-        |page: &ExportFile| page.left_out.iter().map(|note| format!("{}: {}", page.file, one_line(note))).collect();
-    let not_exported: Vec<String> = pages.iter().flat_map::<Vec<_>, _>(notes).collect();
+    let mut not_exported = Vec::new();
+    for page in pages {
+        for note in &page.left_out {
+            not_exported.push(format!("{}: {}", page.file, one_line(note)));
+        }
+    }
     for note in &not_exported {
         eprintln!("lockgate: not exported to {note}");
     }
+
     let count = |name: &str| pages.iter().find(|page| page.file.starts_with(name)).map_or(0, |page| page.blocks.len());
-    let [topics, acls, users, quotas] = ["topics", "acls", "users", "quotas"].map(count);
-    let optional = ["schemas", "configs", "mirrors", "namespaces"];
-    let [schemas, configs, mirrors, namespaces] = optional.map(count);
-    let others: String =
-        optional.iter().filter(|name| count(name) > 0).map(|name| format!(" {} {name},", count(name))).collect();
+    let summary = ExportSummary {
+        folder: folder.path().to_owned(),
+        topics: count("topics"),
+        acls: count("acls"),
+        users: count("users"),
+        quotas: count("quotas"),
+        schemas: count("schemas"),
+        configs: count("configs"),
+        mirrors: count("mirrors"),
+        namespaces: count("namespaces"),
+        not_exported,
+    };
+
+    let mut others = String::new();
+    for name in ["schemas", "configs", "mirrors", "namespaces"] {
+        if count(name) > 0 {
+            others += &format!(" {} {name},", count(name));
+        }
+    }
+    let ExportSummary { topics, acls, users, quotas, .. } = &summary;
     let line = format!(
         "Wrote {topics} topics,{others} {acls} ACL resources, {users} users and {quotas} quotas to {}.",
         folder.path().display()
     );
-    output.print_line(
-        &ExportSummary {
-            folder: folder.path().to_owned(),
-            topics,
-            acls,
-            users,
-            quotas,
-            schemas,
-            configs,
-            mirrors,
-            namespaces,
-            not_exported,
-        },
-        &line,
-    )
+    output.print_line(&summary, &line)
 }

@@ -35,12 +35,14 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     let mut comments = String::new();
     let mut attributes = Vec::new();
     let mut attribute = |name: &str, value| attributes.push((name.to_owned(), value));
+
     if let Some(url) = &settings.cluster {
         attribute("cluster", HclExpression::Text(url.clone()));
     }
     if let Some(servers) = &settings.bootstrap_servers {
         attribute("bootstrap_servers", HclExpression::Texts(servers.clone()));
     }
+
     if let Some(tls) = &settings.tls {
         match tls_object(tls)? {
             Some(object) => attribute("tls", object),
@@ -49,17 +51,27 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     }
     if let Some(sasl) = &settings.sasl {
         attribute("sasl", sasl_object(sasl)?);
-        comments.push_str(if sasl.needs_password() { PASSWORD } else { "" });
-        comments.push_str(sasl.token_command.as_ref().map_or("", |_| TOKEN_COMMAND));
+        if sasl.needs_password() {
+            comments.push_str(PASSWORD);
+        }
+        if sasl.token_command.is_some() {
+            comments.push_str(TOKEN_COMMAND);
+        }
     }
+
     if settings.aws != AwsIdentity::default() {
         attribute("aws", aws_object(&settings.aws));
     }
     if let Some(ssh) = &settings.ssh {
         attribute("ssh", ssh_object(ssh)?);
-        comments.push_str(ssh.settings.private_key.as_ref().map_or("", |_| SSH_KEY));
-        comments.push_str(ssh.settings.passphrase.as_ref().map_or("", |_| SSH_PASSPHRASE));
+        if ssh.settings.private_key.is_some() {
+            comments.push_str(SSH_KEY);
+        }
+        if ssh.settings.passphrase.is_some() {
+            comments.push_str(SSH_PASSPHRASE);
+        }
     }
+
     let block = HclBlock { head: "provider \"lockgate\"".to_owned(), attributes };
     Ok(format!("{}{comments}{block}", HEAD.replace("SOURCE", source)))
 }
@@ -70,6 +82,7 @@ fn tls_object(tls: &TlsSettings) -> CliResult<Option<HclExpression>> {
     if tls.ca_pem.is_some() || tls.client_cert_pem.is_some() || tls.client_key_pem.is_some() {
         return Ok(None);
     }
+
     let mut attributes = Vec::new();
     for (name, file) in [
         ("ca_file", &tls.ca_file),
@@ -80,9 +93,14 @@ fn tls_object(tls: &TlsSettings) -> CliResult<Option<HclExpression>> {
             attributes.push((name, absolute(file)?));
         }
     }
-    attributes.extend(tls.server_name.clone().map(|name| ("server_name", name)));
+    if let Some(name) = &tls.server_name {
+        attributes.push(("server_name", name.clone()));
+    }
+
     let mut attributes = text_attributes(attributes);
-    attributes.extend(tls.system_ca.then(|| ("system_ca".to_owned(), HclExpression::Bare("true".to_owned()))));
+    if tls.system_ca {
+        attributes.push(("system_ca".to_owned(), HclExpression::Bare("true".to_owned())));
+    }
     Ok(Some(HclExpression::Object(attributes)))
 }
 
@@ -92,6 +110,7 @@ fn sasl_object(sasl: &SaslSettings) -> CliResult<HclExpression> {
     if sasl.token_command.is_some() {
         return Ok(object([("mechanism", LoginMechanism::OauthBearer.name().to_owned())]));
     }
+
     let path = |file: &Option<PathBuf>| file.as_deref().map(absolute).transpose();
     let texts = [
         ("mechanism", sasl.mechanism.map(|mechanism| mechanism.name().to_owned())),
@@ -106,6 +125,7 @@ fn sasl_object(sasl: &SaslSettings) -> CliResult<HclExpression> {
         ("keytab_file", path(&sasl.keytab_file)?),
         ("service_name", sasl.service_name.clone()),
     ];
+
     let mut attributes = text_attributes(texts.into_iter().filter_map(|(name, text)| Some((name, text?))));
     if !sasl.extensions.is_empty() {
         let extensions = sasl.extensions.iter().map(|(name, value)| (name.as_str(), value.clone()));
@@ -125,11 +145,16 @@ fn aws_object(aws: &AwsIdentity) -> HclExpression {
     object(texts.into_iter().filter_map(|(name, text)| Some((name, text?))))
 }
 
-/// What the command line and its variables can set, without secrets.
+/// The `ssh` attribute, with what the command line and its variables can set, except for secrets.
 fn ssh_object(ssh: &SshTunnel) -> CliResult<HclExpression> {
-    let host = ssh.address.as_ref().map(|address| ("host", address.to_string()));
-    let file = ssh.settings.private_key_file.as_deref().map(absolute).transpose()?;
-    Ok(object(host.into_iter().chain(file.map(|file| ("private_key_file", file)))))
+    let mut attributes = Vec::new();
+    if let Some(address) = &ssh.address {
+        attributes.push(("host", address.to_string()));
+    }
+    if let Some(file) = &ssh.settings.private_key_file {
+        attributes.push(("private_key_file", absolute(file)?));
+    }
+    Ok(object(attributes))
 }
 
 /// Makes a path absolute, since Terraform runs in another folder.

@@ -21,15 +21,17 @@ struct SupportBundle<'a> {
     bytes: usize,
 }
 
-/// Never replaces a file, since an earlier bundle may be the only trace of a problem.
+/// Collects and writes the bundle. It never replaces a file: an earlier bundle may be the only trace of a problem.
 pub(super) async fn write(fleet: &Fleet, archive: Option<PathBuf>, output: Output) -> CliResult {
     let path = archive.unwrap_or_else(|| default_name(SystemClock.now_ms()));
     if path.exists() {
         return Err(exists(&path));
     }
+
     let bundle = fleet.support_bundle(&*watch(output, Watched::Reading)).await;
     let bundle = bundle.map_err(|error| into_cli_error(error, output))?;
     create(&path, &bundle)?;
+
     let written = SupportBundle { file: &path, bytes: bundle.len() };
     if output.is_json() {
         print_json_line(&written)
@@ -45,7 +47,7 @@ fn default_name(now_ms: i64) -> PathBuf {
 }
 
 fn create(path: &Path, content: &[u8]) -> CliResult {
-    // Logs name users, topics and addresses.
+    // Only the owner may read it, because logs name users, topics and addresses.
     let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     match opened.and_then(|mut file| file.write_all(content)) {
         Ok(()) => Ok(()),

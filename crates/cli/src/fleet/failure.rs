@@ -26,7 +26,10 @@ pub(super) fn into_cli_error(error: FleetError, output: Output) -> CliError {
     if output.is_json() {
         print_json_line(&FleetProblems { problems: &problems });
     }
-    CliError::Items(std::iter::once(heading.to_owned()).chain(problems.iter().map(HostProblem::describe)).collect())
+
+    let mut lines = vec![heading.to_owned()];
+    lines.extend(problems.iter().map(HostProblem::describe));
+    CliError::Items(lines)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::super::failure::CliResult;
 use super::super::output::Output;
 use super::failure::into_cli_error;
 
-/// Log text that may wait for standard output (bytes), before the hosts wait as well.
+/// How much log text is buffered for standard output. When the buffer is full, reading from the hosts pauses.
 const PIPE_BYTES: usize = 64 << 10;
 
 #[derive(Serialize)]
@@ -22,9 +22,10 @@ struct LogLine<'a> {
 
 pub(super) async fn print(fleet: &Fleet, options: &LogOptions, output: Output) -> CliResult {
     let (mut writer, reader) = tokio::io::duplex(PIPE_BYTES);
-    // Owns the writer, whose end is the end of the lines.
+    // This future owns the writer, so the printer reaches the end of its input when the reading is done.
     let mut reading = pin!(async move { fleet.logs(options, &mut writer).await });
     let mut printing = pin!(print_lines(BufReader::new(reader), output));
+
     let read = tokio::select! {
         read = &mut reading => {
             printing.await?;
@@ -51,21 +52,23 @@ async fn print_lines(mut reader: impl AsyncBufRead + Unpin, output: Output) -> i
     Ok(())
 }
 
-/// `line` begins with the host's name and a colon.
+/// Formats a line that begins with the host's name and a colon.
 fn format_line(line: &str, json: bool) -> io::Result<String> {
     if json {
         let (host, line) = line.split_once(": ").unwrap_or(("", line));
         return Ok(serde_json::to_string(&LogLine { host, line })?);
     }
+
     // Control characters could change the terminal's state.
-    let escape = |character: char| {
+    let mut text = String::new();
+    for character in line.chars() {
         if character.is_control() && character != '\t' {
-            character.escape_debug().to_string()
+            text.extend(character.escape_debug());
         } else {
-            character.to_string()
+            text.push(character);
         }
-    };
-    Ok(line.chars().map(escape).collect())
+    }
+    Ok(text)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use lockgate_fleet::{
     ArchiveAction, DefaultJumpHost, Fleet, FleetDefinition, FleetError, FleetPlan, FleetSecrets, HostProblem,
     LogOptions,
 };
+use serde::Serialize;
 
 use self::failure::into_cli_error;
 use self::progress::{Watched, watch};
@@ -115,6 +116,12 @@ struct ArchiveArgs {
     path: String,
 }
 
+#[derive(Serialize)]
+struct ArchiveResult<'a> {
+    host: &'a str,
+    message: &'a str,
+}
+
 impl FleetCommand {
     /// Whether another run continues an interrupted one.
     fn is_continued(&self) -> bool {
@@ -148,6 +155,7 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
             "apply asks before it changes anything, and there is no terminal: add --yes, or run `lockgate fleet plan`";
         return Err(CliError::Usage(reason.to_owned()));
     }
+
     let failed = |error| into_cli_error(error, output);
     let fleet = open(&file).map_err(failed)?;
     if matches!(command, FleetCommand::Plan { .. } | FleetCommand::Apply { .. } | FleetCommand::Upgrade)
@@ -155,13 +163,15 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
     {
         crate::warn_of_development_build();
     }
+
     match command {
         FleetCommand::Plan { detailed_exitcode } => {
             let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(failed)?;
             output.print(&plan, || plan::text(&plan))?;
             print_warnings(&plan.warnings);
-            let is_reported = detailed_exitcode && !plan.is_empty();
-            return Ok(ExitCode::from(if is_reported { EXIT_CHANGES } else { 0 }));
+            if detailed_exitcode && !plan.is_empty() {
+                return Ok(ExitCode::from(EXIT_CHANGES));
+            }
         }
         FleetCommand::Apply { yes } => apply(&fleet, yes, output).await?,
         FleetCommand::Upgrade => {
@@ -189,16 +199,7 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
             ask(format!("Replace the data of {} by {}?", archive.host, archive.path), yes).await?;
             run_archive(&fleet, ArchiveAction::Restore, &archive, output).await?;
         }
-        FleetCommand::Status { check } => {
-            status::print(&fleet.status().await.map_err(failed)?, output)?;
-            if check {
-                let checked = fleet.check().await.map_err(failed)?;
-                print_warnings(&checked.warnings);
-                if !checked.problems.is_empty() {
-                    return Err(CliError::Items(checked.problems.iter().map(HostProblem::describe).collect()));
-                }
-            }
-        }
+        FleetCommand::Status { check } => print_status(&fleet, check, output).await?,
         FleetCommand::Logs { hosts, lines, follow } => {
             logs::print(&fleet, &LogOptions { hosts, lines, follow }, output).await?;
         }
@@ -209,9 +210,12 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
 
 fn open(file: &Path) -> Result<Fleet, FleetError> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let address = variable("LOCKGATE_SSH").map(|text| text.parse()).transpose();
-    let address = address
-        .map_err(|reason: String| FleetError::Definition(vec![format!("The variable LOCKGATE_SSH: {reason}.")]))?;
+    let address = match variable("LOCKGATE_SSH").map(|text| text.parse()) {
+        Some(Ok(address)) => Some(address),
+        Some(Err(reason)) => return Err(FleetError::Definition(vec![format!("The variable LOCKGATE_SSH: {reason}.")])),
+        None => None,
+    };
+
     let secrets = FleetSecrets {
         private_key: variable("LOCKGATE_SSH_PRIVATE_KEY").map(Into::into),
         passphrase: variable("LOCKGATE_SSH_PASSPHRASE").map(Into::into),
@@ -222,9 +226,24 @@ fn open(file: &Path) -> Result<Fleet, FleetError> {
         }),
         ..FleetSecrets::default()
     };
+
     let program = std::env::current_exe()
         .map_err(|error| FleetError::Definition(vec![format!("The path of this program cannot be found: {error}.")]))?;
     Fleet::new(FleetDefinition::load(file)?, secrets, program)
+}
+
+async fn print_status(fleet: &Fleet, check: bool, output: Output) -> CliResult {
+    let failed = |error| into_cli_error(error, output);
+    status::print(&fleet.status().await.map_err(failed)?, output)?;
+
+    if check {
+        let checked = fleet.check().await.map_err(failed)?;
+        print_warnings(&checked.warnings);
+        if !checked.problems.is_empty() {
+            return Err(CliError::Items(checked.problems.iter().map(HostProblem::describe).collect()));
+        }
+    }
+    Ok(())
 }
 
 async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
@@ -237,6 +256,7 @@ async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
             ask("Make these changes?".to_owned(), false).await?;
         }
     }
+
     // The apply runs even without changes: an interrupted run may have left a broker that is not ready yet.
     let changed = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(failed)?;
     print_changed(&changed, yes, output)
@@ -255,7 +275,7 @@ async fn run_archive(fleet: &Fleet, action: ArchiveAction, archive: &ArchiveArgs
     let result = fleet.archive(&archive.host, action, &archive.path).await;
     let message = result.map_err(|error| into_cli_error(error, output))?;
     if output.is_json() {
-        progress::print_json_line(&serde_json::json!({"host": archive.host, "message": message.trim_end()}));
+        progress::print_json_line(&ArchiveResult { host: &archive.host, message: message.trim_end() });
     }
     print_sentence(message.trim_end(), output);
     Ok(())

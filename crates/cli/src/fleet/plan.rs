@@ -18,8 +18,10 @@ pub(super) fn text(plan: &FleetPlan) -> String {
 
 /// The changes, once for all hosts that have the same ones, and an empty line. Empty if there are none.
 pub(super) fn changes_text(plan: &FleetPlan) -> String {
-    let groups = group_hosts(plan).into_iter();
-    let mut text: String = groups.map(|(hosts, changes)| format!("{}: {changes}\n", hosts.join(", "))).collect();
+    let mut text = String::new();
+    for (hosts, changes) in group_hosts(plan) {
+        let _ = writeln!(text, "{}: {changes}", hosts.join(", "));
+    }
     if !text.is_empty() {
         text.push('\n');
     }
@@ -45,20 +47,29 @@ fn is_changed(host: &HostPlan) -> bool {
 
 fn host_text(host: &HostPlan) -> String {
     if host.state == HostState::New {
-        // All settings are new, too.
+        // All settings are new too, so only the version is shown.
         let version = host.changes.iter().find_map(|change| match change {
             Change::Version { to, .. } => Some(to.as_str()),
             _ => None,
         });
         return format!("install {} and start it", version.unwrap_or("the broker"));
     }
-    let action = match (host.restart, host.changes.contains(&Change::Start)) {
-        (true, _) => "restart",
-        (false, true) => "start",
-        (false, false) => "change without a restart",
+
+    let action = if host.restart {
+        "restart"
+    } else if host.changes.contains(&Change::Start) {
+        "start"
+    } else {
+        "change without a restart"
     };
-    let changes = host.changes.iter().filter(|change| **change != Change::Start);
-    changes.fold(action.to_owned(), |text, change| format!("{text}\n    {}", change_text(change)))
+
+    let mut text = action.to_owned();
+    for change in &host.changes {
+        if *change != Change::Start {
+            let _ = write!(text, "\n    {}", change_text(change));
+        }
+    }
+    text
 }
 
 fn change_text(change: &Change) -> String {
@@ -76,6 +87,7 @@ fn summary(plan: &FleetPlan) -> String {
     if changed == 0 {
         return unchanged(plan);
     }
+
     let all = count(plan.hosts.len(), "host");
     match plan.hosts.values().filter(|host| host.restart).count() {
         0 => format!("{changed} of {all} will change. No running broker will be restarted."),

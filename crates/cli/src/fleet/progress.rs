@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use super::super::output::Output;
 
-/// What the events of a fleet as a whole are called.
+/// The label of events that belong to no single host.
 const FLEET: &str = "fleet";
 const MIB: u64 = 1 << 20;
 
-/// What is watched.
+/// The kind of operation whose progress is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watched {
     /// An operation that changes nothing. Only terminals show it, until it ends.
@@ -25,11 +25,14 @@ pub(super) enum Watched {
 
 /// The progress for this output.
 pub(super) fn watch(output: Output, watched: Watched) -> Box<dyn Progress> {
-    match (output.is_json(), io::stderr().is_terminal()) {
-        (true, _) if watched == Watched::Changing => Box::new(JsonLines),
-        (false, true) => Box::new(HostBars::new(watched)),
-        (false, false) if watched == Watched::Changing => Box::new(PlainLines::default()),
-        _ => Box::new(()),
+    if !output.is_json() && io::stderr().is_terminal() {
+        return Box::new(HostBars::new(watched));
+    }
+
+    match watched {
+        Watched::Reading => Box::new(()),
+        Watched::Changing if output.is_json() => Box::new(JsonLines),
+        Watched::Changing => Box::new(PlainLines::default()),
     }
 }
 
@@ -79,9 +82,10 @@ impl StepFilter {
             Step::Uploading { .. } => "uploading".to_owned(),
             step => step_text(step),
         };
+
         let line = format!("{host}: {text}");
-        let is_new = self.last.insert(host.to_owned(), line.clone()).is_none_or(|last| last != line);
-        is_new.then_some(line)
+        let previous = self.last.insert(host.to_owned(), line.clone());
+        if previous.as_ref() == Some(&line) { None } else { Some(line) }
     }
 }
 
@@ -94,7 +98,7 @@ struct HostBars {
 
 struct HostBar {
     bar: ProgressBar,
-    /// Whether the host was more than checked.
+    /// Whether the host had any step besides connecting and checking.
     changed: bool,
 }
 
@@ -119,6 +123,7 @@ impl Progress for HostBars {
         let name = event.host.unwrap_or_else(|| FLEET.to_owned());
         let mut hosts = lock(&self.hosts);
         let host = hosts.entry(name).or_insert_with_key(|name| self.add(name));
+
         match &event.step {
             Step::Done if !host.changed => host.bar.finish_and_clear(),
             Step::Done | Step::Failed { .. } => host.bar.finish_with_message(step_text(&event.step)),

@@ -32,10 +32,13 @@ impl<'a> HostView<'a> {
     fn new(status: &'a HostStatus) -> Self {
         let reachable = status.problem.is_none();
         Self {
-            state: Some(status.state).filter(|_| reachable),
+            state: if reachable { Some(status.state) } else { None },
             version: status.version.as_deref(),
             ready: reachable && status.ready.is_ok(),
-            reason: status.ready.as_ref().err().map(String::as_str).filter(|_| reachable),
+            reason: match &status.ready {
+                Err(reason) if reachable => Some(reason),
+                _ => None,
+            },
             broker: status.broker,
             is_controller: status.is_controller,
             shards: &status.shards,
@@ -44,12 +47,17 @@ impl<'a> HostView<'a> {
     }
 }
 
-/// Fails after the output if hosts cannot be reached.
+/// Prints the status of all hosts, and then fails if any of them cannot be reached.
 pub(super) fn print(hosts: &BTreeMap<String, HostStatus>, output: Output) -> CliResult {
     let status = FleetStatus { hosts: hosts.iter().map(|(name, host)| (name.as_str(), HostView::new(host))).collect() };
     output.print(&status, || table(&status))?;
-    let problems: Vec<String> =
-        hosts.iter().filter_map(|(name, host)| Some(format!("{name}: {}", host.problem.as_ref()?))).collect();
+
+    let mut problems = Vec::new();
+    for (name, host) in hosts {
+        if let Some(problem) = &host.problem {
+            problems.push(format!("{name}: {problem}"));
+        }
+    }
     if problems.is_empty() { Ok(()) } else { Err(CliError::Items(problems)) }
 }
 
@@ -62,17 +70,20 @@ fn table(status: &FleetStatus<'_>) -> Table {
             Some(HostState::Stopped) => "stopped",
             Some(HostState::Running) => "running",
         };
-        let ready = match (host.ready, host.state) {
-            (true, _) => "yes",
-            (false, Some(HostState::Running)) => host.reason.unwrap_or("no"),
-            (false, _) => "-",
+        let ready = if host.ready {
+            "yes"
+        } else if host.state == Some(HostState::Running) {
+            host.reason.unwrap_or("no")
+        } else {
+            "-"
         };
+
         table.add_row(vec![
             (*name).to_owned(),
             state.to_owned(),
             or_dash(host.version),
             or_dash(host.broker),
-            or_dash(host.is_controller.then_some("yes")),
+            if host.is_controller { "yes" } else { "-" }.to_owned(),
             dash_if_empty(&join_list(host.shards)),
             ready.to_owned(),
         ]);

@@ -81,9 +81,11 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
             "The topic {from} is the dead letter topic; --topic names the one that the group reads."
         )));
     }
+
     let partition_count = partitions(admin, std::slice::from_ref(topic), &[]).await?.len() as i32;
     let since = args.since.map(time_ms);
     let mut letters = Letters::open(admin, &from, since).await?;
+
     let mut producer = None;
     if !args.dry_run {
         confirm(
@@ -94,6 +96,7 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
         let built = builder.buffer_memory(RECORD_BYTES).max_request_size(RECORD_BYTES).build().await;
         producer = Some(built.map_err(|error| admin.krafka_error(&format!("writing to {topic}"), &error))?);
     }
+
     let mut resend = Resend {
         admin,
         args: &args,
@@ -102,30 +105,43 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
         counts: Counts { dry_run: args.dry_run, ..Counts::default() },
     };
     let outcome = resend.send_all(&mut letters).await;
-    let Counts { sent, of_other_topics, of_other_groups, without_copy, dry_run } = resend.counts;
+    print_counts(&resend.counts, &from, topic, output)?;
+    outcome
+}
+
+fn print_counts(counts: &Counts, from: &str, topic: &str, output: Output) -> CliResult {
+    let Counts { sent, of_other_topics, of_other_groups, without_copy, dry_run } = *counts;
     let line = format!(
         "{} {sent} record{} from {from} to {topic}. Skipped {of_other_topics} dead letters of other topics, \
          {of_other_groups} of other groups, and {without_copy} without a copy of their record.",
         if dry_run { "Would send" } else { "Sent" },
         if sent == 1 { "" } else { "s" }
     );
-    output.print_line(&resend.counts, &line)?;
+    output.print_line(counts, &line)?;
+
     if sent > 0 {
         eprintln!(
             "lockgate: every group of {topic} reads them again. The dead letters stay in {from}, so another run \
              repeats them unless --since leaves them out."
         );
     }
-    outcome
+    Ok(())
 }
 
 async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
     let missing = |why: String| CliError::Text(format!("{why} Name the dead letter topic with --from."));
     let described = admin.describe_config_values(&[ConfigResource::Group(group.to_owned())]).await?.pop();
-    let entries = described.map(|(_, entries)| entries).transpose();
-    let entries = entries.map_err(|error| missing(format!("configs of group {group}: {error}")))?;
-    let topic = entries.into_iter().flatten().find(|entry| entry.name == TOPIC_CONFIG).and_then(|entry| entry.value);
-    topic.filter(|topic| !topic.is_empty()).ok_or_else(|| missing(format!("The group {group} has no {TOPIC_CONFIG}.")))
+    let entries = match described {
+        Some((_, Ok(entries))) => entries,
+        Some((_, Err(error))) => return Err(missing(format!("configs of group {group}: {error}"))),
+        None => Vec::new(),
+    };
+
+    let topic = entries.into_iter().find(|entry| entry.name == TOPIC_CONFIG).and_then(|entry| entry.value);
+    match topic {
+        Some(topic) if !topic.is_empty() => Ok(topic),
+        _ => Err(missing(format!("The group {group} has no {TOPIC_CONFIG}."))),
+    }
 }
 
 /// Reads a dead letter topic up to the ends that it had at first, so that records which fail again are not sent again.
@@ -144,6 +160,7 @@ impl<'a> Letters<'a> {
         let read_check = ReadCheck::start(admin, partitions.clone()).await?;
         let ends = offsets(admin, &partitions, OffsetSpec::Latest).await?;
         let starts = offsets(admin, &partitions, since.map_or(OffsetSpec::Earliest, OffsetSpec::AtTime)).await?;
+
         // Without a reset policy, letters that retention deletes meanwhile are an error and not a silent gap.
         let builder = admin.kafka().await?.consumer_without_group().auto_offset_reset(AutoOffsetReset::None);
         let consumer = builder.enable_auto_commit(false).metrics_push(false).build().await.map_err(failed)?;
@@ -155,19 +172,21 @@ impl<'a> Letters<'a> {
         Ok(Self { admin, consumer, read_check, since, ends })
     }
 
-    /// `None` at the end.
+    /// Returns the next letters, or `None` at the end.
     async fn next(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
         if at_end(&self.consumer, &self.ends).await {
             return Ok(None);
         }
+
         let polled = self.consumer.poll(POLL_TIMEOUT).await;
         let mut letters = polled.map_err(|error| self.admin.krafka_error("reading dead letters", &error))?;
         if letters.is_empty() {
             self.read_check.check_after_empty_poll(self.admin).await?;
         }
+
         letters.retain(|letter| {
             let end = self.ends.get(&TopicPartition::new(&letter.topic, letter.partition));
-            Some(&letter.offset) < end && self.since.is_none_or(|since| letter.timestamp >= since)
+            end.is_some_and(|end| letter.offset < *end) && self.since.is_none_or(|since| letter.timestamp >= since)
         });
         Ok(Some(letters))
     }
@@ -199,23 +218,32 @@ impl Resend<'_> {
     /// Waits for all results, so that the count is also true after a failure.
     async fn send(&mut self, letters: &[ConsumerRecord]) -> CliResult {
         let mut handles = Vec::new();
-        let mut failure = None;
         for letter in letters {
-            match (self.record_in(letter), &self.producer) {
-                (None, _) => {}
-                (Some(_), None) => self.counts.sent += 1,
-                (Some(record), Some(producer)) => handles.push((letter, producer.enqueue(record).await)),
+            let Some(record) = self.record_in(letter) else { continue };
+            match &self.producer {
+                Some(producer) => handles.push((letter, producer.enqueue(record).await)),
+                None => self.counts.sent += 1,
             }
         }
+
+        let mut failure = None;
         for (letter, handle) in handles {
-            match async { handle?.await }.await {
+            let delivered = match handle {
+                Ok(handle) => handle.await,
+                Err(error) => Err(error),
+            };
+            match delivered {
                 Ok(_) => self.counts.sent += 1,
-                Err(error) => _ = failure.get_or_insert((letter, error)),
+                Err(error) if failure.is_none() => failure = Some((letter, error)),
+                Err(_) => {}
             }
         }
+
         let Some((letter, error)) = failure else { return Ok(()) };
         let name = format!("the dead letter at offset {} of {}-{}", letter.offset, letter.topic, letter.partition);
-        let bytes = letter.key.iter().chain(&letter.value).map(|part| part.len() as u64).sum();
+        let key_bytes = letter.key.as_ref().map_or(0, |key| key.len());
+        let value_bytes = letter.value.as_ref().map_or(0, |value| value.len());
+        let bytes = (key_bytes + value_bytes) as u64;
         let reason = explain_refusal(self.admin, &self.args.topic, &name, bytes, &error).await;
         Err(CliError::Text(format!("Stopped at {name}: {reason}")))
     }
@@ -223,22 +251,25 @@ impl Resend<'_> {
     /// The record to send, or `None` after counting the letter as skipped. Anyone who may write to the dead letter topic can
     /// forge headers, so they only select letters and never choose the topic.
     fn record_in(&mut self, letter: &ConsumerRecord) -> Option<Record> {
-        let skipped = if letter.header_str("__dlq.errors.topic") != Some(&self.args.topic) {
-            &mut self.counts.of_other_topics
-        } else if letter.header_str("__dlq.errors.group") != Some(&self.args.group) {
-            &mut self.counts.of_other_groups
-        } else if letter.key.is_none() && letter.value.is_none() {
-            &mut self.counts.without_copy
-        } else {
-            let mut record = Record::new(self.args.topic.clone(), "");
-            record.key = letter.key.clone();
-            record.value = letter.value.clone();
-            // Its producer may have had another partitioner.
-            let partition = letter.header_str("__dlq.errors.partition").and_then(|index| index.parse().ok());
-            record.partition = partition.filter(|index| (0..self.partition_count).contains(index));
-            return Some(record);
-        };
-        *skipped += 1;
-        None
+        if letter.header_str("__dlq.errors.topic") != Some(&self.args.topic) {
+            self.counts.of_other_topics += 1;
+            return None;
+        }
+        if letter.header_str("__dlq.errors.group") != Some(&self.args.group) {
+            self.counts.of_other_groups += 1;
+            return None;
+        }
+        if letter.key.is_none() && letter.value.is_none() {
+            self.counts.without_copy += 1;
+            return None;
+        }
+
+        let mut record = Record::new(self.args.topic.clone(), "");
+        record.key = letter.key.clone();
+        record.value = letter.value.clone();
+        // Keep the original partition, because the record's producer may have had another partitioner.
+        let partition = letter.header_str("__dlq.errors.partition").and_then(|index| index.parse().ok());
+        record.partition = partition.filter(|index| (0..self.partition_count).contains(index));
+        Some(record)
     }
 }

@@ -7,9 +7,10 @@ mod terminal;
 
 use clap::Subcommand;
 use lockgate_client::Admin;
-use lockgate_client::admin::{Group, GroupKind, GroupMember, PartitionProgress, WaitingLetters};
+use lockgate_client::admin::{
+    Group, GroupKind, GroupListing, GroupMember, PartitionProgress, TopicPartition, WaitingLetters,
+};
 use serde::Serialize;
-use serde_json::json;
 
 use self::dead_letters::ResendArgs;
 pub(super) use self::offsets::group_kind;
@@ -53,10 +54,15 @@ struct GroupView {
     #[serde(flatten)]
     group: Group,
     offsets: Vec<PartitionProgress>,
-    /// They are not in `offsets`, where scripts expect a committed offset.
+    /// Partitions without a committed offset. They are not in `offsets`, where scripts expect one.
     uncommitted: Vec<PartitionProgress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiting_dead_letters: Vec<WaitingLetters>,
+}
+
+#[derive(Serialize)]
+struct DeletedGroups<'a> {
+    groups: &'a [String],
 }
 
 pub(super) async fn run(command: GroupCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
@@ -80,19 +86,20 @@ async fn list(admin: &Admin, output: Output) -> CliResult {
         return output.print(&(), || table);
     }
 
-    let table = || {
-        let mut table = Table::new(&["GROUP", "STATE", "TYPE", "PROTOCOL"]);
-        for group in &groups {
-            table.add_row(vec![
-                group.group.clone(),
-                or_dash(group.state.clone()),
-                group.protocol_type.clone(),
-                or_dash(group.group_type.clone()),
-            ]);
-        }
-        table
-    };
-    output.print(&groups, table)
+    output.print(&groups, || list_table(&groups))
+}
+
+fn list_table(groups: &[GroupListing]) -> Table {
+    let mut table = Table::new(&["GROUP", "STATE", "TYPE", "PROTOCOL"]);
+    for group in groups {
+        table.add_row(vec![
+            group.group.clone(),
+            or_dash(group.state.clone()),
+            group.protocol_type.clone(),
+            or_dash(group.group_type.clone()),
+        ]);
+    }
+    table
 }
 
 async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult {
@@ -106,28 +113,36 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
         if let Err(error) = admin.add_backlogs(&mut rows).await {
             eprintln!("warning: the lag in seconds is missing: {error}");
         }
+
         let (offsets, uncommitted) = rows.into_iter().partition(|row| row.committed.is_some());
         let waiting_dead_letters = dead_letters::waiting(admin, &group).await;
         views.push(GroupView { group, offsets, uncommitted, waiting_dead_letters });
     }
-    if output.is_json() {
-        output.print_line(&views, "")?;
-    } else if output.layout() != Layout::Plain {
-        let texts = Vec::from_iter(views.iter().map(|view| terminal::describe(view, output.layout())));
-        output.print(&(), || texts.join("\n"))?;
-    } else {
-        for view in &views {
-            output.print(&(), || members(view))?;
-            output.print(&(), || lags(view))?;
-            if !view.waiting_dead_letters.is_empty() {
-                output.print(&(), || dead_letters::waiting_table(&view.waiting_dead_letters))?;
-            }
-        }
-    }
+
+    print_views(&views, output)?;
     for view in &views {
         crate::client::note_rebalances(admin, &view.group.group).await;
     }
     failures.into_result()
+}
+
+fn print_views(views: &[GroupView], output: Output) -> CliResult {
+    if output.is_json() {
+        return output.print_line(&views, "");
+    }
+    if output.layout() != Layout::Plain {
+        let texts = Vec::from_iter(views.iter().map(|view| terminal::describe(view, output.layout())));
+        return output.print(&(), || texts.join("\n"));
+    }
+
+    for view in views {
+        output.print(&(), || members(view))?;
+        output.print(&(), || lags(view))?;
+        if !view.waiting_dead_letters.is_empty() {
+            output.print(&(), || dead_letters::waiting_table(&view.waiting_dead_letters))?;
+        }
+    }
+    Ok(())
 }
 
 fn members(view: &GroupView) -> Table {
@@ -142,6 +157,7 @@ fn members(view: &GroupView) -> Table {
             "-".into(),
         ]);
     }
+
     for member in &view.group.members {
         let partitions: usize = member.assignment.iter().map(|topic| topic.partitions.len()).sum();
         table.add_row(vec![
@@ -162,6 +178,7 @@ fn lags(view: &GroupView) -> Table {
         GroupKind::Consumer => &["  TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER", "LOST", "BEHIND"],
         GroupKind::Share => &["  TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS", "LOST", "BEHIND"],
     });
+
     for lag in view.offsets.iter().chain(&view.uncommitted) {
         table.add_row(vec![
             format!("  {}", lag.partition.topic),
@@ -179,17 +196,15 @@ fn lags(view: &GroupView) -> Table {
 
 /// The member that reads a partition, or the number of them in a share group.
 fn holder_cell(group: &Group, lag: &PartitionProgress) -> String {
-    let holds = |member: &&GroupMember| {
-        member
-            .assignment
-            .iter()
-            .any(|topic| topic.topic == lag.partition.topic && topic.partitions.contains(&lag.partition.partition))
-    };
-    let mut holders = group.members.iter().filter(holds);
+    let mut holders = group.members.iter().filter(|member| holds(member, &lag.partition));
     match group.kind() {
         GroupKind::Consumer => or_dash(holders.next().map(|member| &member.member_id)),
         GroupKind::Share => holders.count().to_string(),
     }
+}
+
+fn holds(member: &GroupMember, TopicPartition { topic, partition }: &TopicPartition) -> bool {
+    member.assignment.iter().any(|assigned| assigned.topic == *topic && assigned.partitions.contains(partition))
 }
 
 async fn delete(admin: &Admin, names: &[String], output: Output) -> CliResult {
@@ -197,7 +212,7 @@ async fn delete(admin: &Admin, names: &[String], output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
     let deleted = failures.succeeded("group", admin.delete_groups(&names).await?);
     if output.is_json() || !deleted.is_empty() {
-        output.print_line(&json!({"groups": deleted}), &format!("Deleted {}.", deleted.join(", ")))?;
+        output.print_line(&DeletedGroups { groups: &deleted }, &format!("Deleted {}.", deleted.join(", ")))?;
     }
     failures.into_result()
 }

@@ -80,7 +80,7 @@ struct DeletedOffsets<'a> {
     topics: &'a [&'a str],
 }
 
-/// The kind of a group, or `None` if it does not exist. `is_share` is the user's word, which an existing group must match.
+/// The kind of a group, or `None` if it does not exist. With `is_share` (`--share`), a consumer group is an error.
 pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> CliResult<Option<GroupKind>> {
     match admin.group_kind(group).await {
         Ok(Some(GroupKind::Consumer)) if is_share => Err(CliError::Text(format!(
@@ -98,10 +98,11 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
     let target = args.target.target();
     let existing = group_kind(admin, group, args.share).await?;
     let kind = existing.unwrap_or(if args.share { GroupKind::Share } else { GroupKind::Consumer });
-    let before = ItemErrors::all(match admin.group_offsets(group, kind).await {
+    let before = match admin.group_offsets(group, kind).await {
         Err(error) if error.is_not_found() => Default::default(),
-        offsets => offsets?,
-    })?;
+        offsets => ItemErrors::all(offsets?)?,
+    };
+
     let chosen = if args.topics.is_empty() {
         before.keys().cloned().collect()
     } else {
@@ -116,6 +117,7 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
         let name = if args.share { "share" } else { "consumer" };
         eprintln!("lockgate: warning: the group {group} does not exist yet; a reset creates it as a {name} group");
     }
+
     // Offsets are only changed if there is a target for every partition.
     let moves: Vec<_> = ItemErrors::all(admin.plan_offsets(&chosen, &before, target).await?)?.into_values().collect();
     for planned in &moves {
@@ -123,6 +125,7 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
             eprintln!("lockgate: {} {out_of_range}; using {}", planned.partition, planned.after);
         }
     }
+
     if !args.dry_run {
         ItemErrors::all(admin.set_group_offsets(group, kind, &new_offsets(&moves)).await?)?;
     }
@@ -137,12 +140,16 @@ pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Outpu
         )));
     };
     confirm(&format!("Delete the offsets of {group} in {}?", args.topics.join(", ")), args.yes)?;
+
     let mut failures = ItemErrors::default();
     let mut topics = Vec::new();
     for topic in &args.topics {
         let deleted = admin.delete_group_offsets(group, kind, topic).await;
-        topics.extend(failures.collect(&format!("topic {topic}"), deleted).map(|()| topic.as_str()));
+        if failures.collect(&format!("topic {topic}"), deleted).is_some() {
+            topics.push(topic.as_str());
+        }
     }
+
     if output.is_json() || !topics.is_empty() {
         let line = format!("Deleted the offsets of {group} in {}.", topics.join(", "));
         output.print_line(&DeletedOffsets { group, topics: &topics }, &line)?;

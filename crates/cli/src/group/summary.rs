@@ -43,6 +43,15 @@ enum Read {
     EmptyGroups(Vec<String>),
 }
 
+impl Read {
+    async fn run(self, admin: Admin) -> Vec<Result<(String, Summary)>> {
+        match self {
+            Self::Group(name) => vec![read_group(&admin, &name).await.map(|summary| (name, summary))],
+            Self::EmptyGroups(names) => read_empty_groups(&admin, names).await.unwrap_or_else(|error| vec![Err(error)]),
+        }
+    }
+}
+
 /// Returns the summaries by group, and prints one warning for all that are missing.
 pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> HashMap<String, Summary> {
     let deadline = Instant::now() + TIMEOUT;
@@ -53,15 +62,7 @@ pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> Ha
 
     loop {
         for read in waiting.by_ref().take(CONCURRENT_READS - running.len()) {
-            let admin = admin.clone();
-            running.spawn(async move {
-                match read {
-                    Read::Group(name) => vec![read_group(&admin, &name).await.map(|summary| (name, summary))],
-                    Read::EmptyGroups(names) => {
-                        read_empty_groups(&admin, names).await.unwrap_or_else(|error| vec![Err(error)])
-                    }
-                }
-            });
+            running.spawn(read.run(admin.clone()));
         }
 
         let Ok(next) = timeout_at(deadline, running.join_next()).await else {
@@ -116,6 +117,7 @@ async fn read_group(admin: &Admin, name: &str) -> Result<Summary> {
 
 async fn read_empty_groups(admin: &Admin, names: Vec<String>) -> Result<Vec<Result<(String, Summary)>>> {
     let mut results = Vec::new();
+    // The partitions of all groups share one list, in which each group has a range.
     let mut rows = Vec::new();
     let mut ranges = Vec::new();
     for name in names {

@@ -45,13 +45,19 @@ impl Sources<'_> {
         let package = match (self.package, self.release) {
             (Some(path), _) => BrokerPackage::read(path),
             (None, Some(folder)) => return Download::read(folder)?.package(architecture),
-            (None, None) => {
-                BrokerPackage::of_program(self.program).inspect(|_| crate::warn_of_development_build()).map_err(|reason| {
-                    format!("{reason}. Pass the files of release {VERSION} with --release, or its .deb for Linux with --package")
-                })
-            }
+            (None, None) => self.pack_program(),
         };
         package.map_err(|reason| CliError::Text(format!("{reason}.")))
+    }
+
+    fn pack_program(&self) -> Result<BrokerPackage, String> {
+        let package = BrokerPackage::of_program(self.program).map_err(|reason| {
+            format!(
+                "{reason}. Pass the files of release {VERSION} with --release, or its .deb for Linux with --package"
+            )
+        })?;
+        crate::warn_of_development_build();
+        Ok(package)
     }
 
     /// The package with the programs of the release, or with this program alone.
@@ -61,13 +67,16 @@ impl Sources<'_> {
         if let Some(folder) = self.release {
             release.programs = Download::read(folder)?.programs();
         }
+
         let mut programs = self.find_programs(&release);
         let platform = own_platform();
         if !release.programs.contains_key(&platform) {
             let content = self.read_program()?;
-            release.programs.extend([(platform.clone(), BTreeSet::from([sha256(&content)]))]);
+            release.programs.insert(platform.clone(), BTreeSet::from([sha256(&content)]));
             programs.insert(platform, content);
-        } else if let Some(folder) = self.release.filter(|_| !programs.contains_key(&platform)) {
+        } else if let Some(folder) = self.release
+            && !programs.contains_key(&platform)
+        {
             let path = folder.join(download::program_name(VERSION, &platform));
             let reason = format!("{} is missing or does not have the release's checksum", path.display());
             return Err(CliError::Text(format!("{reason}. Download it again.")));
@@ -80,22 +89,27 @@ impl Sources<'_> {
         let version = &release.version;
         let platform = own_platform();
         let programs = self.find_programs(&release);
-        let package = release.package.as_ref().and_then(|id| self.find_package(id, programs.contains_key(&platform)));
+        let has_own_program = programs.contains_key(&platform);
+        let package = release.package.as_ref().and_then(|id| self.find_package(id, has_own_program));
+
         let mut missing = Vec::new();
-        if let (Some(id), None) = (&release.package, &package) {
+        if let Some(id) = &release.package
+            && package.is_none()
+        {
             missing.push(format!("{} (SHA-256 {})", download::package_name(&id.version, &id.architecture), id.sha256));
         }
-        if !programs.contains_key(&platform) {
+        if !has_own_program {
             missing.push(download::program_name(version, &platform));
         }
         if missing.is_empty() {
             return Ok(Binaries { release, package, programs });
         }
+
         let mut advice = format!(
             "Pass a folder with that release's files with --release. If it was built from source, pass one with a copy of \
              {PACKAGE} and terraform.d/ of the person who built it."
         );
-        if !programs.contains_key(&platform) {
+        if !has_own_program {
             advice += &format!(
                 " To add this program to the release instead, it has to be version {version}: run --update with the release's \
                  package as --package, and commit the changes."
@@ -115,18 +129,25 @@ impl Sources<'_> {
 
     /// The paths at which a file may be: in the given folder under either of its names, and in the output folder.
     fn places(&self, in_release: &str, in_folder: &str) -> Vec<PathBuf> {
-        let given = self.release.into_iter().flat_map(|folder| [folder.join(in_release), folder.join(in_folder)]);
-        given.chain([self.output.join(in_folder)]).collect()
+        let mut places = Vec::new();
+        if let Some(folder) = self.release {
+            places.push(folder.join(in_release));
+            places.push(folder.join(in_folder));
+        }
+        places.push(self.output.join(in_folder));
+        places
     }
 
     /// Finds the release's programs, also those for other platforms, since Terraform may run under emulation or on another machine.
     fn find_programs(&self, release: &Release) -> BTreeMap<String, Vec<u8>> {
-        let find = |platform: &String| {
-            let content =
-                self.find_program(&release.version, platform, |content| release.has_program(platform, content))?;
-            Some((platform.clone(), content))
-        };
-        release.programs.keys().filter_map(find).collect()
+        let mut programs = BTreeMap::new();
+        for platform in release.programs.keys() {
+            let found = self.find_program(&release.version, platform, |content| release.has_program(platform, content));
+            if let Some(content) = found {
+                programs.insert(platform.clone(), content);
+            }
+        }
+        programs
     }
 
     /// Finds a program for a platform. The static one has no Kerberos, so it comes last where glibc is known to work.
@@ -137,8 +158,12 @@ impl Sources<'_> {
         accepts: impl Fn(&[u8]) -> bool,
     ) -> Option<Vec<u8>> {
         let usual = self.places(&download::program_name(version, platform), &self.address.file(version, platform));
-        let own = Vec::from_iter((platform == own_platform()).then(|| self.program.to_owned()));
-        let portable = Vec::from_iter(self.release.map(|folder| folder.join(download::static_name(version, platform))));
+        let own = if platform == own_platform() { vec![self.program.to_owned()] } else { Vec::new() };
+        let portable = match self.release {
+            Some(folder) => vec![folder.join(download::static_name(version, platform))],
+            None => Vec::new(),
+        };
+
         let places = if crate::runs_without_glibc() { [own, portable, usual] } else { [usual, own, portable] };
         places.iter().flatten().filter_map(|path| std::fs::read(path).ok()).find(|content| accepts(content))
     }
@@ -146,19 +171,37 @@ impl Sources<'_> {
     /// Finds the package with this checksum. With `may_pack`, it last tries to pack this program, which always gives the
     /// same package.
     fn find_package(&self, id: &PackageId, may_pack: bool) -> Option<BrokerPackage> {
-        let places = self.places(&download::package_name(&id.version, &id.architecture), PACKAGE);
-        let files = self.package.into_iter().chain(places.iter().map(PathBuf::as_path)).map(BrokerPackage::read);
-        let packed = may_pack.then_some(self.program).into_iter().map(BrokerPackage::of_program);
-        files.chain(packed).flatten().find(|package| sha256(&package.content) == id.sha256)
+        let mut places = self.places(&download::package_name(&id.version, &id.architecture), PACKAGE);
+        if let Some(given) = self.package {
+            places.insert(0, given.to_owned());
+        }
+
+        let has_checksum = |package: &BrokerPackage| sha256(&package.content) == id.sha256;
+        for path in &places {
+            if let Ok(package) = BrokerPackage::read(path)
+                && has_checksum(&package)
+            {
+                return Some(package);
+            }
+        }
+
+        if !may_pack {
+            return None;
+        }
+        BrokerPackage::of_program(self.program).ok().filter(has_checksum)
     }
 }
 
 impl Binaries {
     pub(super) fn into_files(self, address: ProviderAddress) -> Vec<NewFile> {
-        let version = &self.release.version;
-        let program = |(platform, content): (String, _)| NewFile::executable(address.file(version, &platform), content);
-        let package = self.package.map(|package| NewFile::new(PACKAGE, package.content.to_vec()));
-        package.into_iter().chain(self.programs.into_iter().map(program)).collect()
+        let mut files = Vec::new();
+        if let Some(package) = self.package {
+            files.push(NewFile::new(PACKAGE, package.content.to_vec()));
+        }
+        for (platform, content) in self.programs {
+            files.push(NewFile::executable(address.file(&self.release.version, &platform), content));
+        }
+        files
     }
 }
 
@@ -167,6 +210,7 @@ pub(super) fn remove(output: &Path, address: ProviderAddress) -> CliResult {
     let package = output.join(PACKAGE);
     let providers = output.join(address.folder());
     let failed = |path: &Path, error| CliError::File(format!("{} cannot be replaced", path.display()), error);
+
     if package.exists() {
         std::fs::remove_file(&package).map_err(|error| failed(&package, error))?;
     }

@@ -9,6 +9,7 @@ use super::release::{ARM, VERSION, X86, is_platform};
 use crate::failure::{CliError, CliResult};
 
 const STATIC_SUFFIX: &str = "_static";
+const SHA256_HEX_DIGITS: usize = 64;
 
 pub(super) fn program_name(version: &str, platform: &str) -> String {
     format!("lockgate_{version}_{platform}")
@@ -38,14 +39,18 @@ impl Download {
             let hint = format!("--release must be a folder with the files of {VERSION}, the version of this program");
             CliError::File(format!("{} cannot be read; {hint}", list.display()), error)
         })?;
-        let entry = |line: &str| {
-            let (checksum, name) = line.split_once(' ')?;
-            let is_checksum = checksum.len() == 64 && checksum.bytes().all(|byte| byte.is_ascii_hexdigit());
-            is_checksum.then(|| (name.trim_start_matches([' ', '*']).to_owned(), checksum.to_ascii_lowercase()))
-        };
-        let checksums = text.lines().filter(|line| !line.is_empty()).map(entry).collect::<Option<_>>();
-        let damaged = || CliError::Text(format!("{} is not a list of checksums. Download it again.", list.display()));
-        Ok(Self { folder: folder.to_owned(), checksums: checksums.ok_or_else(damaged)?, list })
+
+        let mut checksums = BTreeMap::new();
+        for line in text.lines().filter(|line| !line.is_empty()) {
+            let Some((name, checksum)) = parse_checksum_line(line) else {
+                return Err(CliError::Text(format!(
+                    "{} is not a list of checksums. Download it again.",
+                    list.display()
+                )));
+            };
+            checksums.insert(name, checksum);
+        }
+        Ok(Self { folder: folder.to_owned(), checksums, list })
     }
 
     /// The checksums of the programs, by platform.
@@ -53,8 +58,9 @@ impl Download {
         let prefix = program_name(VERSION, "");
         let mut programs = BTreeMap::<_, BTreeSet<_>>::new();
         for (name, checksum) in &self.checksums {
-            let rest = name.trim_end_matches(STATIC_SUFFIX).strip_prefix(&prefix);
-            if let Some(platform) = rest.filter(|rest| is_platform(rest)) {
+            if let Some(platform) = name.trim_end_matches(STATIC_SUFFIX).strip_prefix(&prefix)
+                && is_platform(platform)
+            {
                 programs.entry(platform.to_owned()).or_default().insert(checksum.clone());
             }
         }
@@ -64,12 +70,15 @@ impl Download {
     /// Reads the package for an architecture. The default is x86-64, unless the release has only one for ARM.
     pub(super) fn package(&self, architecture: Option<&str>) -> CliResult<BrokerPackage> {
         let has = |architecture| self.checksums.contains_key(&package_name(VERSION, architecture));
-        let name = package_name(VERSION, architecture.unwrap_or(if !has(X86) && has(ARM) { ARM } else { X86 }));
+        let default_architecture = if !has(X86) && has(ARM) { ARM } else { X86 };
+        let name = package_name(VERSION, architecture.unwrap_or(default_architecture));
+
         let path = self.folder.join(&name);
         let list = self.list.display();
         let Some(checksum) = self.checksums.get(&name) else {
             return Err(CliError::Text(format!("{list} does not list {name}. Pass a package with --package.")));
         };
+
         let package = BrokerPackage::read(&path)
             .map_err(|reason| CliError::Text(format!("{reason}. Download it, or pass a package with --package.")))?;
         if sha256(&package.content) != *checksum {
@@ -78,4 +87,13 @@ impl Download {
         }
         Ok(package)
     }
+}
+
+/// Returns the file name and the checksum in a line that `sha256sum` has printed.
+fn parse_checksum_line(line: &str) -> Option<(String, String)> {
+    let (checksum, name) = line.split_once(' ')?;
+    if checksum.len() != SHA256_HEX_DIGITS || !checksum.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    Some((name.trim_start_matches([' ', '*']).to_owned(), checksum.to_ascii_lowercase()))
 }

@@ -63,31 +63,25 @@ pub(crate) fn run(ProviderCommand::Install(args): ProviderCommand, output: Outpu
 pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
     let has_folder = args.folder.is_some() || !args.user;
     let folder = args.folder.as_deref().unwrap_or(Path::new("."));
-    for path in [Some(folder), args.release.as_deref()].into_iter().flatten() {
-        if !path.is_dir() {
-            return Err(CliError::Text(format!("{} is not a folder.", path.display())));
-        }
+    require_folder(folder)?;
+    if let Some(release) = &args.release {
+        require_folder(release)?;
     }
     if args.update && !has_folder {
         return Err(CliError::Usage("with --user, --update needs the folder of the lock file".to_owned()));
     }
+
     let address = if has_folder { FolderProvider::of(folder).0 } else { ProviderAddress::Local };
     let program = &std::env::current_exe()?;
     let sources = Sources { program, package: None, release: args.release.as_deref(), output: folder, address };
+
     let old = if has_folder { address.read_lock(folder)? } else { None };
     let named = if has_folder { Release::read(folder)? } else { None };
-    let mut lock = match (&named, &old) {
-        (Some(_), _) if args.update => {
-            let path = folder.join(RELEASE_FILE);
-            let advice = "Change it with `lockgate init --update`";
-            return Err(CliError::Text(format!("{} names the folder's release. {advice}.", path.display())));
-        }
-        (_, Some(old)) if !args.update => old.clone(),
-        (Some(release), _) => Lock::of(release),
-        (None, _) => Lock::of(&sources.binaries(None)?.release),
-    };
+    let mut lock = choose_lock(&sources, named.as_ref(), old.as_ref(), args.update)?;
     let content = find_program(&sources, &lock)?;
-    if let Some(old) = old.as_ref().filter(|old| old.version == lock.version) {
+    if let Some(old) = &old
+        && old.version == lock.version
+    {
         lock.hashes.extend(old.hashes.iter().cloned());
     }
 
@@ -97,13 +91,12 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
     if args.user {
         write_index(&mirror.join(address.as_str()), &lock.version)?;
     }
+
     let lock_changed = has_folder && old.as_ref() != Some(&lock);
     if lock_changed {
         OutputFolder::new(folder.to_owned(), true, "").write_file(&address.file_with_lock(folder, &lock)?)?;
     }
 
-    let configs = terraformrc::files(|name| std::env::var_os(name));
-    let searched = if args.user { &mirror } else { Path::new(MIRROR) };
     let mut warnings = Vec::new();
     if let Some(Ok(download)) = sources.release.map(Download::read)
         && !download.programs().values().flatten().all(|checksum| lock.has(checksum))
@@ -114,10 +107,38 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
         warnings.push(format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms."));
     }
     warn(warnings);
+
+    let configs = terraformrc::files(|name| std::env::var_os(name));
+    let searched = if args.user { &mirror } else { Path::new(MIRROR) };
     if let Some(warning) = terraformrc::mirror_warning(&configs, folder, searched, address) {
         eprintln!("lockgate: warning: {warning}");
     }
     Ok(Installed { version: lock.version, file, lock_changed })
+}
+
+fn require_folder(path: &Path) -> CliResult {
+    if !path.is_dir() {
+        return Err(CliError::Text(format!("{} is not a folder.", path.display())));
+    }
+    Ok(())
+}
+
+/// Decides which version and hashes to install: those in the lock file unless `update` is set, else those of the
+/// release that the folder names, else those of the sources.
+fn choose_lock(sources: &Sources, named: Option<&Release>, old: Option<&Lock>, update: bool) -> CliResult<Lock> {
+    if update && named.is_some() {
+        let path = sources.output.join(RELEASE_FILE);
+        let advice = "Change it with `lockgate init --update`";
+        return Err(CliError::Text(format!("{} names the folder's release. {advice}.", path.display())));
+    }
+
+    if !update && let Some(old) = old {
+        return Ok(old.clone());
+    }
+    match named {
+        Some(release) => Ok(Lock::of(release)),
+        None => Ok(Lock::of(&sources.binaries(None)?.release)),
+    }
 }
 
 fn user_mirror() -> CliResult<PathBuf> {
@@ -141,6 +162,7 @@ fn find_program(sources: &Sources, lock: &Lock) -> CliResult<Vec<u8>> {
 fn write_program(versions: &Path, file: &Path, content: Vec<u8>) -> CliResult {
     let output = OutputFolder::new(versions.to_owned(), true, "");
     output.write(".gitignore", "*\n")?;
+
     let new = NewFile::executable(format!("new-{:x}", rand::random::<u64>()), content);
     let staged = versions.join(&new.name);
     let result = output.write_file(&new).and_then(|()| check_start(&staged)).and_then(|()| {
@@ -156,8 +178,9 @@ fn write_program(versions: &Path, file: &Path, content: Vec<u8>) -> CliResult {
 /// Terragrunt's provider cache needs the lists of a network mirror. It then links to the program, and opens no archive.
 fn write_index(versions: &Path, version: &str) -> CliResult {
     let output = OutputFolder::new(versions.to_owned(), true, "");
-    output
-        .write(&format!("{version}.json"), &json!({"archives": {own_platform(): {"url": "unused.zip"}}}).to_string())?;
+    let archives = json!({"archives": {own_platform(): {"url": "unused.zip"}}});
+    output.write(&format!("{version}.json"), &archives.to_string())?;
+
     let mut index = json!({"versions": {}});
     for entry in fs::read_dir(versions)? {
         let name = entry?.file_name();
@@ -176,6 +199,7 @@ fn check_start(program: &Path) -> CliResult {
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => return Ok(()),
         Err(error) => error.to_string(),
     };
+
     Err(CliError::Text(format!(
         "The provider does not start on this machine: {reason}. Without glibc, --release needs {}, and the lock file its \
          hash, which --update adds.",
@@ -183,7 +207,7 @@ fn check_start(program: &Path) -> CliResult {
     )))
 }
 
-/// Terraform's hash covers the whole folder of the file, so a copy under another name has to go.
+/// Moves `staged` to `file`, and deletes all other files in its folder, because Terraform's hash covers the whole folder.
 fn move_alone(staged: &Path, file: &Path) -> std::io::Result<()> {
     let folder = file.parent().expect("it is in a mirror");
     // The files behind a link are not the mirror's.
@@ -191,6 +215,7 @@ fn move_alone(staged: &Path, file: &Path) -> std::io::Result<()> {
         fs::remove_file(folder)?;
     }
     fs::create_dir_all(folder)?;
+
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path != file {

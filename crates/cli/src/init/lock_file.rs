@@ -12,8 +12,10 @@ impl Lock {
     pub(super) fn find(locks: &str, address: &str) -> Option<Self> {
         let mut lines = locks.lines().map(str::trim);
         lines.find(|line| line.starts_with(&head(address)))?;
+
         let mut lock = Self::default();
         for line in lines.take_while(|line| *line != "}") {
+            // Every second part is between quotes.
             let mut quoted = line.split('"').skip(1).step_by(2).map(str::to_owned);
             if line.starts_with("version") {
                 lock.version = quoted.next().unwrap_or_default();
@@ -31,9 +33,10 @@ impl Lock {
         let block = format!("{head}\n  version = \"{}\"\n  hashes = [\n{hashes}  ]\n}}\n", self.version);
 
         let mut lines = locks.lines();
-        let line = |line| format!("{line}\n");
-        let before: String = lines.by_ref().take_while(|line| !line.trim().starts_with(&head)).map(line).collect();
-        let after: String = lines.skip_while(|line| line.trim() != "}").skip(1).map(line).collect();
+        let with_newline = |line| format!("{line}\n");
+        let before: String =
+            lines.by_ref().take_while(|line| !line.trim().starts_with(&head)).map(with_newline).collect();
+        let after: String = lines.skip_while(|line| line.trim() != "}").skip(1).map(with_newline).collect();
         let gap = if before.is_empty() || before.ends_with("\n\n") { "" } else { "\n" };
         format!("{before}{gap}{block}{after}")
     }

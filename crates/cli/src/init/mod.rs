@@ -125,10 +125,10 @@ fn parse_cluster_name(text: &str) -> Result<String, String> {
         .into())
 }
 
-/// Names and ids of clouds, which are written into the configuration.
+/// Checks a cloud's name or id, which is written into the configuration.
 fn parse_id(text: &str) -> Result<String, String> {
-    let allowed = |byte| matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b':' | b'/');
-    if !text.is_empty() && text.bytes().all(allowed) {
+    let is_allowed = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
+    if !text.is_empty() && is_allowed {
         return Ok(text.to_owned());
     }
     Err("it may contain only letters, digits and the characters - _ . : /".into())
@@ -144,6 +144,7 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
     for warning in warnings {
         eprintln!("lockgate: warning: {warning}");
     }
+
     let line = line.replace("FOLDER", &args.output.display().to_string());
     output.print_line(&InitResult { folder: args.output, files }, &line)
 }
@@ -163,6 +164,7 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
     if args.project.is_some() && args.kind != Kind::Gcp {
         return Err(CliError::Usage("--project applies only to gcp".to_owned()));
     }
+
     let is_new = !args.update && !args.restore;
     let sources = Sources {
         program,
@@ -180,16 +182,31 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
         Kind::Packer => return projects::write(Tool::Packer, args, &sources, warnings),
         Kind::Package => return projects::write_only_package(args, &sources, warnings),
     };
-    let Changes { files, records, summary } = match (is_new, args.restore) {
-        (true, _) => create(cloud, args, &sources, warnings)?,
-        (false, true) => restore(&sources)?,
-        (false, false) => update(cloud, args, &sources, warnings)?,
+    let changes = if is_new {
+        create(cloud, args, &sources, warnings)?
+    } else if args.restore {
+        restore(&sources)?
+    } else {
+        update(cloud, args, &sources, warnings)?
     };
-    let folder = |force| OutputFolder::new(args.output.clone(), force, "update it with --update");
+    write_changes(changes, &args.output)
+}
+
+fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<(Vec<String>, String)> {
+    const ALTERNATIVE: &str = "update it with --update";
+
+    let folder = OutputFolder::new(output.to_owned(), false, ALTERNATIVE);
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
-    folder(false).check(&names)?;
-    files.iter().try_for_each(|file| folder(false).write_file(file))?;
-    records.iter().try_for_each(|file| folder(true).write_file(file))?;
+    folder.check(&names)?;
+    for file in &files {
+        folder.write_file(file)?;
+    }
+
+    let overwriting = OutputFolder::new(output.to_owned(), true, ALTERNATIVE);
+    for file in &records {
+        overwriting.write_file(file)?;
+    }
+
     Ok((files.into_iter().chain(records).map(|file| file.name).collect(), summary.to_owned()))
 }
 
@@ -197,17 +214,19 @@ fn create(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
     let modules = modules::read(&args.modules, cloud)?;
     let package = match sources.package(args.architecture.as_deref()) {
         Ok(package) => Some(package),
-        // Folders without a region are older than packages: scripts set an image for them.
+        // Without --region the package is optional, because older scripts set an image instead.
         Err(error) if args.region.is_none() && !sources.is_chosen() => {
             eprintln!("Note: {error} Or set `image` when you run Terraform.");
             None
         }
         Err(error) => return Err(error),
     };
+
     let mut files = render_templates(cloud, args, package.as_ref().is_some_and(|package| package.is_arm))?;
     let binaries = sources.binaries(package)?;
     warnings.extend(other_version(&binaries.release));
     let records = vec![sources.address.lock_file(&args.output, &binaries.release)?];
+
     files.extend(modules);
     files.extend(secrets::files(&args.name)?);
     files.push(binaries.release.to_file());
@@ -216,6 +235,7 @@ fn create(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
         files.push(NewFile::new(GIT_ATTRIBUTES, text));
     }
     files.extend(binaries.into_files(sources.address));
+
     let summary = "Wrote a Terraform configuration to FOLDER. See FOLDER/README.md for the next steps.";
     Ok(Changes { files, records, summary })
 }
@@ -229,6 +249,7 @@ fn restore(sources: &Sources) -> CliResult<Changes> {
             sources.output.display()
         )));
     };
+
     let files = sources.restore(release)?.into_files(sources.address);
     binaries::remove(sources.output, sources.address)?;
     let summary = "Restored the package and the provider in FOLDER; continue with `terraform init`.";
@@ -248,14 +269,16 @@ fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
         // The oldest folders get the provider from elsewhere, and have an image.
         None => None,
     };
+
     let mut records = Vec::new();
     let mut summary =
         "Updated Lockgate's files in FOLDER. `terraform init -upgrade` and `terraform plan` show what that changes.";
-    if let Some(Binaries { release, .. }) = binaries.as_ref().filter(|_| names_release) {
+    if names_release && let Some(Binaries { release, .. }) = &binaries {
         records = vec![release.to_file(), sources.address.lock_file(&args.output, release)?];
         summary = "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
                    Commit the changes; others then need --restore.";
     }
+
     modules::remove(&args.output, cloud)?;
     if let Some(binaries) = binaries {
         warnings.extend(other_version(&binaries.release));
@@ -265,6 +288,7 @@ fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
     Ok(Changes { files, records, summary })
 }
 
+/// A warning if the package has another version than the release.
 fn other_version(release: &Release) -> Option<String> {
     let package = release.package.as_ref().filter(|package| package.version != release.version)?;
     Some(format!(
@@ -308,6 +332,7 @@ fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Ve
     context.insert("arm", &is_arm);
     context.insert("size", &args.size.map(|size| size.choice(cloud, is_arm)));
     context.insert("acknowledge", if args.size == Some(Size::Large) { "auto" } else { "journal" });
+
     // What all clouds have in common is a variable in their templates.
     for (path, template) in TEMPLATES {
         if let Some(part) = path.strip_prefix("parts/") {
@@ -315,6 +340,7 @@ fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Ve
             context.insert(part.trim_end_matches(".tf"), text.trim_end());
         }
     }
+
     let mut files = Vec::new();
     for (path, template) in TEMPLATES {
         if let Some(file) = cloud.file_of(path) {

@@ -19,19 +19,22 @@ pub(super) fn read(folder: &Path, cloud: Cloud) -> CliResult<Vec<NewFile>> {
     let mut files = Vec::new();
     for module in [cloud.folder(), USER_DATA] {
         if folder == Path::new(MODULES_FOLDER) {
-            let of_module = |(path, _): &&(&str, &str)| Path::new(path).starts_with(module);
-            let owned = |(path, text): &(&str, &str)| ((*path).to_owned(), (*text).to_owned());
-            files.extend(MODULES.iter().filter(of_module).map(owned));
+            for &(path, text) in MODULES {
+                if Path::new(path).starts_with(module) {
+                    files.push((path.to_owned(), text.to_owned()));
+                }
+            }
         } else {
             read_folder(folder, Path::new(module), &mut files)?;
         }
     }
 
-    let file = |(path, text): (String, String)| {
-        let text = text.replace("](../../../", &format!("]({SOURCES}/"));
-        NewFile::new(format!("modules/{path}"), text.replace("](../../", &format!("]({SOURCES}/terraform/")))
-    };
-    Ok(files.into_iter().map(file).collect())
+    Ok(files.iter().map(|(path, text)| NewFile::new(format!("modules/{path}"), with_absolute_links(text))).collect())
+}
+
+/// Points the Markdown links that leave the modules' folder at the repository.
+fn with_absolute_links(text: &str) -> String {
+    text.replace("](../../../", &format!("]({SOURCES}/")).replace("](../../", &format!("]({SOURCES}/terraform/"))
 }
 
 /// Removes all module files, since Terraform would also read files that newer modules no longer have.
@@ -42,10 +45,12 @@ pub(super) fn remove(output: &Path, cloud: Cloud) -> CliResult {
         let reason = format!("There is no {} to replace; without --update a new folder is written.", own.display());
         return Err(CliError::Text(reason));
     }
+
     let mut files = Vec::new();
     for module in [cloud.folder(), USER_DATA].into_iter().filter(|module| modules.join(module).is_dir()) {
         read_folder(&modules, Path::new(module), &mut files)?;
     }
+
     for (name, _) in files {
         let file = modules.join(name);
         std::fs::remove_file(&file)
@@ -61,8 +66,10 @@ fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>)
         let hint = "--modules must be the folder that contains them, terraform/modules in the sources";
         CliError::File(format!("The Terraform modules cannot be read at {}; {hint}", place.display()), error)
     };
-    let mut entries = std::fs::read_dir(&place).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(unreadable)?;
+    let listing = std::fs::read_dir(&place).map_err(unreadable)?;
+    let mut entries = listing.collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
     entries.sort_by_key(std::fs::DirEntry::file_name);
+
     for entry in entries {
         let name = entry.file_name();
         let path = entry.path();

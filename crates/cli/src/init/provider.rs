@@ -89,10 +89,9 @@ impl Lock {
 fn read_locks(folder: &Path) -> CliResult<String> {
     let path = folder.join(LOCK_FILE);
     match std::fs::read_to_string(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(CliError::File(format!("The file {} cannot be read", path.display()), error))
-        }
-        locks => Ok(locks.unwrap_or_default()),
+        Ok(locks) => Ok(locks),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(CliError::File(format!("The file {} cannot be read", path.display()), error)),
     }
 }
 
@@ -102,7 +101,7 @@ pub(crate) struct FolderProvider(pub(super) ProviderAddress);
 impl FolderProvider {
     pub(crate) fn of(folder: &Path) -> Self {
         let is_old =
-            ["lockgate/lockgate", ProviderAddress::Registry.as_str()].iter().any(|it| names_source(folder, it));
+            names_source(folder, "lockgate/lockgate") || names_source(folder, ProviderAddress::Registry.as_str());
         Self(if is_old { ProviderAddress::Registry } else { ProviderAddress::Local })
     }
 
@@ -124,26 +123,31 @@ impl FolderProvider {
                                terraform.d/\n.terraform/\n*.tfstate\n*.tfstate.*\n";
                 OutputFolder::new(folder.to_owned(), true, "").write(".gitignore", ignored)?;
             }
-            return install(&InstallArgs { folder: Some(folder.to_owned()), user: false, release, update: true })
-                .map(drop);
+            install(&InstallArgs { folder: Some(folder.to_owned()), user: false, release, update: true })?;
+            return Ok(());
         } else if release.is_some() {
             eprintln!(
                 "lockgate: warning: the folder keeps its provider; `lockgate provider install --update` changes it"
             );
         }
-        if let Some(warning) = terraformrc::warning(&terraformrc::files(|name| std::env::var_os(name)), folder, address)
-        {
+
+        let configs = terraformrc::files(|name| std::env::var_os(name));
+        if let Some(warning) = terraformrc::warning(&configs, folder, address) {
             eprintln!("lockgate: warning: {warning}");
         }
         Ok(())
     }
 }
 
+/// Whether a `.tf` file in the folder contains this provider address in quotes.
 fn names_source(folder: &Path, source: &str) -> bool {
     let quoted = format!("\"{source}\"");
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut configuration = files.filter(|path| path.extension().is_some_and(|extension| extension == "tf"));
-    configuration.any(|path| std::fs::read_to_string(path).is_ok_and(|text| text.contains(&quoted)))
+    let Ok(entries) = std::fs::read_dir(folder) else { return false };
+    entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "tf"))
+        .any(|path| std::fs::read_to_string(path).is_ok_and(|text| text.contains(&quoted)))
 }
 
 fn file_name(version: &str) -> String {

@@ -51,11 +51,12 @@ impl Release {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(CliError::File(format!("The file {} cannot be read", path.display()), error)),
         };
+
         let damaged = |reason: &dyn std::fmt::Display| {
             CliError::Text(format!("{} is damaged: {reason}. Take it from version control.", path.display()))
         };
         let release: Self = serde_json::from_slice(&content).map_err(|error| damaged(&error))?;
-        // Both become parts of paths.
+        // The version and the platforms become parts of paths.
         if Version::parse(&release.version).is_err() || !release.programs.keys().all(|name| is_platform(name)) {
             return Err(damaged(&"it has an invalid version or platform"));
         }

@@ -12,7 +12,7 @@ const PRIVATE_KEY: &str = "ssh_key";
 pub(super) const PUBLIC_KEY: &str = "ssh_key.pub";
 /// The file with secret variables, which Terraform reads without being told.
 const VARIABLES: &str = "secrets.auto.tfvars";
-/// More bits than an attacker can try, also without the broker's own key derivation.
+/// This length cannot be guessed, even without the broker's key derivation.
 const PASSWORD_LENGTH: usize = 32;
 
 pub(super) fn password() -> String {
@@ -25,6 +25,7 @@ pub(super) fn files(cluster: &str) -> CliResult<Vec<NewFile>> {
     let variables = format!("# Not for version control.\norders_password = \"{password}\"\n");
     // The binaries are added again with --restore.
     let ignored = [PRIVATE_KEY, VARIABLES, PACKAGE, "terraform.d/", ".terraform/", "*.tfstate", "*.tfstate.*"];
+
     Ok(vec![
         NewFile::secret(PRIVATE_KEY, keys.private_key.expose()),
         NewFile::new(PUBLIC_KEY, format!("{}\n", keys.public_key.trim_end())),

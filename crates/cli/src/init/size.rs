@@ -29,9 +29,9 @@ pub(super) struct SizeChoice {
 
 impl Size {
     pub(super) fn choice(self, cloud: Cloud, is_arm: bool) -> SizeChoice {
-        let (machine_type, price) = self.machines(cloud)[usize::from(is_arm)];
-        let width = self.settings().iter().map(|(name, _)| name.len() + 2).max().unwrap_or(0);
-        let line = |(name, value): &(&str, u64)| format!("{:width$} = {value}", format!("{name:?}"));
+        let [x86, arm] = self.machines(cloud);
+        let (machine_type, price) = if is_arm { arm } else { x86 };
+
         let others: &[_] = match cloud {
             Cloud::Aws => {
                 &[("disks and public addresses", 15), ("load balancer", 16), ("jump host", 12), ("key and alarms", 1)]
@@ -39,10 +39,19 @@ impl Size {
             Cloud::Azure => &[("disks", 6), ("load balancer", 18), ("jump host", 50), ("private endpoint", 8)],
             Cloud::Gcp => &[("disks", 5), ("load balancer", 18), ("jump host", 11)],
         };
-        let costs = [&[("three brokers", 3 * price)], others, &[("bucket, with its restore points", 11)]].concat();
-        let settings = self.settings().iter().map(line).collect();
+        let mut costs = vec![("three brokers", 3 * price)];
+        costs.extend_from_slice(others);
+        costs.push(("bucket, with its restore points", 11));
         let total = costs.iter().map(|(_, cost)| cost).sum();
-        SizeChoice { name: self, machine_type, settings, costs, total }
+
+        SizeChoice { name: self, machine_type, settings: self.setting_lines(), costs, total }
+    }
+
+    /// The settings as lines of HCL, with quoted names and aligned equals signs.
+    fn setting_lines(self) -> Vec<String> {
+        let quoted: Vec<_> = self.settings().iter().map(|(name, value)| (format!("{name:?}"), value)).collect();
+        let width = quoted.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        quoted.iter().map(|(name, value)| format!("{name:width$} = {value}")).collect()
     }
 
     /// Type and price, for x86-64 and for ARM.
@@ -72,7 +81,7 @@ impl Size {
                 ("limits.request_bytes", 16 << 20),
                 ("limits.in_flight_bytes", 64 << 20),
             ],
-            // Their baseline is less than one core.
+            // The baseline of burstable machines is less than one core.
             Self::Medium => &[("worker_threads", 1)],
             // In this interval, a partition with 0.5 MiB/s gets enough for a data object, which is never merged.
             Self::Large => &[("cluster.cache_bytes", 1 << 30), ("cluster.flush_interval_ms", 250)],

@@ -11,10 +11,18 @@ pub(super) fn files(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf>
     if let Some(file) = path("TF_CLI_CONFIG_FILE").or_else(|| path("TERRAFORM_CONFIG")) {
         return vec![file];
     }
+
     let Some(home) = path("HOME") else { return Vec::new() };
-    let more = std::fs::read_dir(home.join(".terraform.d")).into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_config = |path: &PathBuf| [".tfrc", ".tfrc.json"].iter().any(|end| path.to_string_lossy().ends_with(end));
-    std::iter::once(home.join(".terraformrc")).chain(more.filter(is_config)).collect()
+    let mut files = vec![home.join(".terraformrc")];
+    if let Ok(entries) = std::fs::read_dir(home.join(".terraform.d")) {
+        for entry in entries.flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.ends_with(".tfrc") || name.ends_with(".tfrc.json") {
+                files.push(entry.path());
+            }
+        }
+    }
+    files
 }
 
 /// What to do if one of the files hides the folder's provider. It quotes nothing of them, since they may contain tokens.
@@ -22,7 +30,7 @@ pub(super) fn warning(files: &[PathBuf], folder: &Path, address: ProviderAddress
     mirror_warning(files, folder, Path::new(MIRROR), address)
 }
 
-/// The same for any mirror, whose path may be relative to the folder.
+/// Like [`warning`], for the mirror at `path`, which may be relative to the folder.
 pub(super) fn mirror_warning(
     files: &[PathBuf],
     folder: &Path,
@@ -30,16 +38,9 @@ pub(super) fn mirror_warning(
     address: ProviderAddress,
 ) -> Option<String> {
     let mirror = folder.join(path).canonicalize().ok()?;
+    let file = files.iter().find(|file| hides_mirror(file, folder, &mirror))?;
+
     let hidden = if path.is_absolute() { "~/.terraform.d/" } else { "the folder's terraform.d/" };
-    // Terraform resolves a relative path in its working folder.
-    let is_mirror = |path: &str| folder.join(path).canonicalize().is_ok_and(|path| path == mirror);
-    let hides = |text: String| {
-        let is_comment = |line: &&str| ["#", "//"].iter().any(|start| line.trim_start().starts_with(start));
-        let lines: Vec<&str> = text.lines().filter(|line| !is_comment(line)).collect();
-        let mut quoted = lines.iter().flat_map(|line| line.split('"').skip(1).step_by(2));
-        lines.iter().any(|line| line.contains("provider_installation")) && !quoted.any(is_mirror)
-    };
-    let file = files.iter().find(|file| std::fs::read_to_string(file).is_ok_and(hides))?;
     let address = address.as_str();
     Some(format!(
         r#"the provider_installation block in {} hides {hidden}, so `terraform init` will not find the provider. Add this to the block:
@@ -52,6 +53,20 @@ pub(super) fn mirror_warning(
 and `exclude = ["{address}"]` to its `direct` and `network_mirror` blocks."#,
         file.display()
     ))
+}
+
+/// Whether the file has a `provider_installation` block, but no quoted path that leads to `mirror`.
+fn hides_mirror(file: &Path, folder: &Path, mirror: &Path) -> bool {
+    let Ok(text) = std::fs::read_to_string(file) else { return false };
+    let lines: Vec<&str> =
+        text.lines().map(str::trim_start).filter(|line| !line.starts_with('#') && !line.starts_with("//")).collect();
+    if !lines.iter().any(|line| line.contains("provider_installation")) {
+        return false;
+    }
+
+    let mut quoted = lines.iter().flat_map(|line| line.split('"').skip(1).step_by(2));
+    // Terraform resolves a relative path in its working folder.
+    !quoted.any(|path| folder.join(path).canonicalize().is_ok_and(|path| path == mirror))
 }
 
 #[cfg(test)]

@@ -9,7 +9,9 @@ use crate::failure::{CliError, CliResult};
 /// Chooses the binaries for a folder that names no release.
 pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Binaries> {
     let old = own_package(sources);
-    let binaries = sources.binaries(Some(sources.package(old.as_ref().map(|old| old.architecture.as_str()))?))?;
+    let package = sources.package(old.as_ref().map(|old| old.architecture.as_str()))?;
+    let binaries = sources.binaries(Some(package))?;
+
     let new = binaries.release.package.as_ref().expect("it was made with a package");
     match old {
         Some(old) => warnings.extend(doubts(&old.version, &old.architecture, new)),
@@ -35,18 +37,22 @@ pub(super) fn of_named(
     if !force && !sources.is_chosen() && old.has_program(&own_platform(), &sources.read_program()?) {
         return sources.restore(old);
     }
+
     let architecture = old.package.as_ref().map(|package| package.architecture.as_str());
     let package = match sources.package(architecture) {
         Err(_) if old.package.is_none() && !sources.is_chosen() => None,
         package => Some(package?),
     };
     let mut binaries = sources.binaries(package)?;
+
     let new = &mut binaries.release;
     if new.has_same_brokers(&old) {
         new.add_programs(&old);
         return Ok(binaries);
     }
-    if !force && old.package.is_some() && old.package != new.package && old.package != own_package(sources) {
+
+    let replaces_package = old.package.is_some() && old.package != new.package;
+    if !force && replaces_package && old.package != own_package(sources) {
         return Err(CliError::Text(format!(
             "{} names release {}, whose package is not in the folder. These files of {VERSION} have other checksums, so an \
              apply would replace every broker. To work with the running cluster, use --restore instead of --update, and pass \
@@ -55,21 +61,30 @@ pub(super) fn of_named(
             old.version,
         )));
     }
+
+    warn_of_change(&old, new, warnings);
+    Ok(binaries)
+}
+
+fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
     if let Some(package) = &new.package {
-        // A folder without a package was written with machines for x86-64.
-        let version = old.package.as_ref().map_or(&old.version, |package| &package.version);
-        warnings.extend(doubts(version, architecture.unwrap_or(X86), package));
+        warnings.extend(match &old.package {
+            Some(before) => doubts(&before.version, &before.architecture, package),
+            // A folder without a package was written with machines for x86-64.
+            None => doubts(&old.version, X86, package),
+        });
     }
+
     if is_older(VERSION, &old.version) {
         warnings.push(format!("the provider and the modules of {VERSION} replace the newer ones of {}.", old.version));
     }
+
     let lost: Vec<_> = old.programs.keys().filter(|platform| !new.programs.contains_key(*platform)).cloned().collect();
     if !lost.is_empty() {
         let lost = lost.join(", ");
         warnings
             .push(format!("the new release has no provider for {lost}. Pass a release that has one with --release."));
     }
-    Ok(binaries)
 }
 
 fn own_package(sources: &Sources) -> Option<PackageId> {

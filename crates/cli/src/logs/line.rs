@@ -1,4 +1,4 @@
-//! An entry as one line. Clients choose parts of the text, so it must neither control a terminal nor forge a line.
+//! Formats a log entry as one line. Clients choose parts of the text, so it must neither control a terminal nor forge a line.
 
 use std::fmt::Write;
 
@@ -36,6 +36,7 @@ pub(super) fn text(entry: &LogEntry) -> String {
     };
     let broker = crate::output::or_dash(entry.broker);
     let mut line = format!("{} {level:<5} {}/{broker} {}", format_time(entry.time_ms), entry.host, entry.message);
+
     for (name, value) in &entry.fields {
         let value = value.to_string();
         // Without quotes, a value could look like further fields.
@@ -54,6 +55,7 @@ pub(super) fn json(entry: &LogEntry) -> String {
         #[serde(flatten)]
         entry: &'a LogEntry,
     }
+
     let line = serde_json::to_string(&JsonEntry { time: format_time(entry.time_ms), entry });
     // JSON itself escapes only the characters below the space.
     escape(&line.expect("strings and numbers serialize to JSON"), |character| {

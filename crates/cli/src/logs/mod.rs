@@ -92,6 +92,7 @@ impl EntryFilters {
             let since = line::format_time(from.time_ms);
             return Err(CliError::Usage(format!("--until must be later than --since, which is {since}")));
         }
+
         let Self { broker, host, grep, .. } = self;
         Ok(LogQuery { stream, from, until_ms, broker, host, text: grep, ..LogQuery::default() })
     }
@@ -106,7 +107,7 @@ async fn run(query: LogQuery, connection: &ConnectionArgs, output: Output) -> Cl
     Ok(())
 }
 
-/// Holds one page at a time. Returns notices for standard error.
+/// Reads and prints one page at a time. Returns notices for standard error.
 async fn print_pages(
     mut query: LogQuery,
     read: impl AsyncFn(&LogQuery) -> Result<LogPage, Error>,
@@ -118,8 +119,11 @@ async fn print_pages(
     let mut damaged = None;
     let is_enabled = loop {
         let page = read(&query).await.map_err(explain)?;
-        page.entries.iter().try_for_each(|entry| writeln!(out, "{}", format(entry)))?;
+        for entry in &page.entries {
+            writeln!(out, "{}", format(entry))?;
+        }
         out.flush()?;
+
         has_entries |= !page.entries.is_empty();
         damaged = damaged.or(page.damaged);
         match page.next {
@@ -127,14 +131,21 @@ async fn print_pages(
             None => break page.is_enabled,
         }
     };
-    let notice = match (is_enabled, has_entries) {
-        (false, false) => return Err(CliError::Text(NOT_ENABLED.to_owned())),
-        (false, true) => Some(format!("warning: {NOT_ENABLED}")),
-        (true, false) => Some("no entries match; brokers upload theirs every 10 s".to_owned()),
-        (true, true) => None,
-    };
-    let damage = damaged.map(|url| format!("warning: entries are missing: {} is damaged", line::printable(&url)));
-    Ok(notice.into_iter().chain(damage).collect())
+    if !is_enabled && !has_entries {
+        return Err(CliError::Text(NOT_ENABLED.to_owned()));
+    }
+
+    let mut notices = Vec::new();
+    if !is_enabled {
+        notices.push(format!("warning: {NOT_ENABLED}"));
+    }
+    if !has_entries {
+        notices.push("no entries match; brokers upload theirs every 10 s".to_owned());
+    }
+    if let Some(url) = damaged {
+        notices.push(format!("warning: entries are missing: {} is damaged", line::printable(&url)));
+    }
+    Ok(notices)
 }
 
 fn explain(error: Error) -> CliError {

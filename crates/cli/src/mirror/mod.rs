@@ -18,7 +18,7 @@ use super::BucketAccess;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
-use super::output::Output;
+use super::output::{Deleted, Output};
 
 #[derive(Debug, Subcommand)]
 pub enum MirrorCommand {
@@ -184,7 +184,7 @@ pub(super) async fn run(
             confirm(&format!("Delete the mirror {name}? Its topics stay, and become writable as they are."), yes)?;
             connection.admin().await?.mirror_request(&MirrorRequest::Delete { name: name.clone() }).await?;
             let line = format!("Deleted the mirror {name}. Its topics stay.");
-            output.print_line(&serde_json::json!({"deleted": name}), &line)
+            output.print_line(&Deleted { deleted: &name }, &line)
         }
     }
 }
@@ -206,11 +206,13 @@ async fn create(
         let needed = "this command needs --from, --source-bootstrap-servers or --source-credential";
         return Err(CliError::Usage(needed.to_owned()));
     }
+
     let admin = connection.admin().await?;
     let (source, secrets) = settings.source.resolve(MirrorSource::default(), &admin, connection, bucket).await?;
     if source.sasl.is_some() && secrets.password.is_none() {
         return Err(source::missing_password_error());
     }
+
     let spec = Box::new(MirrorSpec { source, ..spec });
     let status = admin.change_mirror(&MirrorRequest::Create { name, spec, secrets, dry_run }).await?;
     let verb = if dry_run { "Would create" } else { "Created" };
@@ -227,12 +229,14 @@ async fn alter(
 ) -> CliResult {
     let admin = connection.admin().await?;
     let mut spec = Box::new(admin.mirror_status(&name).await?.spec);
+
     for setting in clear {
         setting.clear(&mut spec);
     }
     settings.options.apply(&mut spec, SystemClock.now_ms());
     let (source, secrets) = settings.source.resolve(spec.source.clone(), &admin, connection, bucket).await?;
     spec.source = source;
+
     let status = admin.change_mirror(&MirrorRequest::Update { name, spec, secrets }).await?;
     output.print(&status, || format!("Altered the mirror {}.\n{}", status.name, view::notes(&status)))
 }
@@ -241,6 +245,7 @@ async fn check_promotion(request: &MirrorRequest, connection: &ConnectionArgs, o
     let status = connection.admin().await?.change_mirror(request).await?;
     let verdict = if status.problems.is_empty() { "No problems: a promotion would be accepted.\n" } else { "" };
     let printed = output.print(&status, || view::topics(&status, output.layout()) + verdict);
+
     match status.problems.len() {
         0 => printed,
         count => Err(CliError::Text(format!(
@@ -249,6 +254,7 @@ async fn check_promotion(request: &MirrorRequest, connection: &ConnectionArgs, o
     }
 }
 
+/// Sends a promotion or a failover, waits for it, and prints where the partitions end.
 async fn end(
     args: &EndArgs,
     request: &MirrorRequest,
@@ -257,12 +263,13 @@ async fn end(
     output: Output,
 ) -> CliResult {
     let admin = connection.admin().await?;
-    // Once a topic is writable, the brokers forget where the source's ended.
+    // Read the status first: once a topic is writable, the brokers forget the source's end offsets.
     let before = admin.mirror_status(&args.name).await?;
     let begun = admin.change_mirror(request).await?;
     if args.no_wait {
         return output.print(&begun, || view::topics(&begun, output.layout()));
     }
+
     let mut status = wait::wait(&admin, &args.name, &args.topics, goal, &args.timeout).await?;
     status.topics.retain(|topic| args.topics.is_empty() || args.topics.contains(&topic.name));
     add_source_ends(&mut status, &before);

@@ -67,16 +67,18 @@ impl MirrorOptions {
         replace_list(&mut spec.groups, &self.groups);
         replace_list(&mut spec.rename, &self.rename);
         replace_list(&mut spec.topic_configs, &self.configs);
+        replace_list(&mut spec.stop_at_offsets, &self.stop_at_offset);
         if let Some(prefix) = &self.topic_prefix {
             spec.topic_prefix.clone_from(prefix);
         }
-        replace_list(&mut spec.stop_at_offsets, &self.stop_at_offset);
+
         spec.acls = self.acls.unwrap_or(spec.acls);
         spec.cluster_acls = self.cluster_acls.unwrap_or(spec.cluster_acls);
         spec.quotas = self.quotas.unwrap_or(spec.quotas);
         spec.users = self.users.unwrap_or(spec.users);
         spec.schemas = self.schemas.unwrap_or(spec.schemas);
         spec.follow_retention = self.follow_retention.unwrap_or(spec.follow_retention);
+
         spec.stop_at_ms = self.stop_at.map(|time| time.time_ms(now_ms)).or(spec.stop_at_ms);
         spec.max_bytes_per_second = self.max_bytes_per_second.or(spec.max_bytes_per_second);
         spec.deletion_protection = self.deletion_protection.unwrap_or(spec.deletion_protection);
@@ -84,9 +86,12 @@ impl MirrorOptions {
 }
 
 fn stop_offset(text: &str) -> Result<(String, i64), &'static str> {
-    let parsed =
-        text.split_once('=').and_then(|(partition, offset)| Some((partition.to_owned(), offset.parse().ok()?)));
-    parsed.ok_or("expected a topic, a partition and an offset, such as orders:0=1500")
+    if let Some((partition, offset)) = text.split_once('=')
+        && let Ok(offset) = offset.parse()
+    {
+        return Ok((partition.to_owned(), offset));
+    }
+    Err("expected a topic, a partition and an offset, such as orders:0=1500")
 }
 
 /// Replaces `list` unless no item is given.

@@ -15,25 +15,44 @@ pub(super) fn list(mirrors: &[MirrorStatus]) -> Table {
     let mut table = Table::new(&["MIRROR", "STATE", "SOURCE", "TOPICS", "LAG", "LAG TIME", "PROBLEMS"])
         .optional(&["TOPICS", "SOURCE"]);
     for mirror in mirrors {
-        let count = |state| mirror.topics.iter().filter(|topic| topic.state == state).count();
-        let problems = [MirrorState::Stopped, MirrorState::Skipped].into_iter().filter(|state| count(*state) > 0);
-        let problems = problems.map(|state| format!("{} {}", count(state), state.name()));
-        let others = mirror.problems.iter().map(|problem| problem.reason.clone());
-        let others =
-            others.filter(|it| ![MirrorProblem::STOPPED_TOPIC, MirrorProblem::SKIPPED_TOPIC].contains(&it.as_str()));
-        let problems: Vec<_> = problems.chain(BTreeSet::from_iter(others)).chain(mirror.error.clone()).collect();
+        let problems = problem_summaries(mirror);
         let (records, seconds) = mirror_lag(mirror);
         table.add_row(vec![
             mirror.name.clone(),
             mirror.state.name().to_owned(),
             mirror_source_name(&mirror.spec.source),
-            (mirror.topics.len() - count(MirrorState::Skipped)).to_string(),
+            (mirror.topics.len() - count_topics(mirror, MirrorState::Skipped)).to_string(),
             or_dash(records),
             or_dash(seconds.map(duration)),
-            or_dash((!problems.is_empty()).then(|| problems.join(", "))),
+            if problems.is_empty() { "-".to_owned() } else { problems.join(", ") },
         ]);
     }
     table
+}
+
+fn count_topics(mirror: &MirrorStatus, state: MirrorState) -> usize {
+    mirror.topics.iter().filter(|topic| topic.state == state).count()
+}
+
+/// The numbers of stopped and skipped topics, each other kind of problem once, and the mirror's error.
+fn problem_summaries(mirror: &MirrorStatus) -> Vec<String> {
+    let mut summaries = Vec::new();
+    for state in [MirrorState::Stopped, MirrorState::Skipped] {
+        let count = count_topics(mirror, state);
+        if count > 0 {
+            summaries.push(format!("{count} {}", state.name()));
+        }
+    }
+
+    let mut reasons: BTreeSet<_> = mirror.problems.iter().map(|problem| problem.reason.clone()).collect();
+    reasons.remove(MirrorProblem::STOPPED_TOPIC);
+    reasons.remove(MirrorProblem::SKIPPED_TOPIC);
+    summaries.extend(reasons);
+
+    if let Some(error) = &mirror.error {
+        summaries.push(error.clone());
+    }
+    summaries
 }
 
 pub(super) fn status(mirror: &MirrorStatus, with_partitions: bool, layout: Layout) -> String {
@@ -58,7 +77,7 @@ pub(super) fn topics(mirror: &MirrorStatus, layout: Layout) -> String {
     format!("{}{}", table.text(layout), notes(mirror))
 }
 
-/// A new mirror. With a stop, it has the end of each partition.
+/// Describes a new mirror. If it is to stop at a time or at offsets, this includes the end of each partition.
 pub(super) fn created(mirror: &MirrorStatus, layout: Layout) -> String {
     if mirror.topics.iter().any(|topic| !topic.partitions.is_empty()) {
         format!("{}\n{}", partitions(mirror).text(layout), topics(mirror, layout))
@@ -69,9 +88,8 @@ pub(super) fn created(mirror: &MirrorStatus, layout: Layout) -> String {
 
 /// The result of a promotion or failover.
 pub(super) fn ends(mirror: &MirrorStatus, layout: Layout) -> String {
-    let count = |state| mirror.topics.iter().filter(|topic| topic.state == state).count();
-    let promoted = count(MirrorState::Promoted);
-    let failed_over = count(MirrorState::FailedOver);
+    let promoted = count_topics(mirror, MirrorState::Promoted);
+    let failed_over = count_topics(mirror, MirrorState::FailedOver);
     let mut text =
         format!("{}{}Writable topics: {}.\n", partitions(mirror).text(layout), notes(mirror), promoted + failed_over);
     if failed_over > 0 {
@@ -83,42 +101,65 @@ pub(super) fn ends(mirror: &MirrorStatus, layout: Layout) -> String {
 
 /// Errors, warnings, the reasons of topics and problems, a line each.
 pub(super) fn notes(mirror: &MirrorStatus) -> String {
-    let error = mirror.error.iter().map(|error| format!("Error: {error}"));
     let of_topics = Vec::from_iter(mirror.topics.iter().flat_map(topic_notes));
     let problems = BTreeSet::from_iter(mirror.problems.iter().map(|problem| &problem.message));
     let noted = BTreeSet::from_iter(&of_topics);
-    let warnings = mirror.warnings.iter().filter(|warning| !problems.contains(warning) && !noted.contains(warning));
-    let lines = error
-        .chain(warnings.map(|warning| format!("Warning: {warning}")))
-        .chain(of_topics.iter().filter(|note| !problems.contains(note)).cloned())
-        .chain(mirror.problems.iter().map(|problem| format!("Problem: {}", problem.message)));
-    lines.map(|line| printable(&line) + "\n").collect()
+
+    // A text that is in several of these lists is shown only in the last one.
+    let mut lines = Vec::new();
+    if let Some(error) = &mirror.error {
+        lines.push(format!("Error: {error}"));
+    }
+    for warning in &mirror.warnings {
+        if !problems.contains(warning) && !noted.contains(warning) {
+            lines.push(format!("Warning: {warning}"));
+        }
+    }
+    lines.extend(of_topics.iter().filter(|note| !problems.contains(note)).cloned());
+    lines.extend(mirror.problems.iter().map(|problem| format!("Problem: {}", problem.message)));
+
+    lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
 fn topic_notes(topic: &MirrorTopicStatus) -> Vec<String> {
-    let reason = topic.reason.iter().map(|reason| format!("{} is {}: {reason}", topic.name, topic.state.name()));
-    // One failure usually concerns all partitions.
-    let failing = topic.partitions.iter().find_map(|partition| {
-        Some(format!("{}, partition {}: {}", topic.name, partition.partition, partition.error.as_ref()?))
-    });
-    reason.chain(failing).chain(topic.diverged.iter().flat_map(|diverged| diverged_notes(topic, diverged))).collect()
+    let mut notes = Vec::new();
+    if let Some(reason) = &topic.reason {
+        notes.push(format!("{} is {}: {reason}", topic.name, topic.state.name()));
+    }
+
+    // One failure usually concerns all partitions, so only the first is shown.
+    for partition in &topic.partitions {
+        if let Some(error) = &partition.error {
+            notes.push(format!("{}, partition {}: {error}", topic.name, partition.partition));
+            break;
+        }
+    }
+
+    if let Some(diverged) = &topic.diverged {
+        notes.extend(diverged_notes(topic, diverged));
+    }
+    notes
 }
 
 fn diverged_notes(topic: &MirrorTopicStatus, diverged: &DivergedTopic) -> Vec<String> {
     let first = format!("{} has diverged from the source's topic, which is copied to {}.", diverged.name, topic.name);
-    let ranges = diverged.only_here.iter().map(|range| {
+    let mut notes = vec![first];
+    for range in &diverged.only_here {
         let partition = range.partition;
         let last = range.end.saturating_sub(1);
-        format!("  Only in {}: partition {partition}, offsets {} to {last}", diverged.name, range.start)
-    });
-    [first].into_iter().chain(ranges).collect()
+        notes.push(format!("  Only in {}: partition {partition}, offsets {} to {last}", diverged.name, range.start));
+    }
+    notes
 }
 
 fn partitions(mirror: &MirrorStatus) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "END", "SOURCE END", "BEHIND"]);
     for topic in &mirror.topics {
         for partition in &topic.partitions {
-            let behind = partition.source_end.zip(partition.end).map(|(source, end)| source.saturating_sub(end).max(0));
+            let behind = match (partition.source_end, partition.end) {
+                (Some(source_end), Some(end)) => Some(source_end.saturating_sub(end).max(0)),
+                _ => None,
+            };
             table.add_row(vec![
                 topic.name.clone(),
                 partition.partition.to_string(),
@@ -134,15 +175,13 @@ fn partitions(mirror: &MirrorStatus) -> Table {
 /// The settings that are set, a line each.
 fn settings(mirror: &MirrorStatus) -> String {
     let spec = &mirror.spec;
-    let pairs = |map: &BTreeMap<String, String>| {
-        map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
-    };
     let yes = |is_set: bool| if is_set { "yes".to_owned() } else { String::new() };
     let groups = if spec.groups.is_empty() {
         String::new()
     } else {
         format!("{} ({} copied)", spec.groups.join(", "), mirror.groups)
     };
+
     let lines = [
         ("Mirror", mirror.name.clone()),
         ("State", mirror.state.name().to_owned()),
@@ -162,26 +201,36 @@ fn settings(mirror: &MirrorStatus) -> String {
         ("Follows retention", yes(spec.follow_retention)),
         ("Topic configs", pairs(&spec.topic_configs)),
         ("Stops at", spec.stop_at_ms.map(format_time).unwrap_or_default()),
-        (
-            "Stops at offsets",
-            pairs(&spec.stop_at_offsets.iter().map(|(key, at)| (key.clone(), at.to_string())).collect()),
-        ),
+        ("Stops at offsets", pairs(&spec.stop_at_offsets)),
         ("Bytes per second", spec.max_bytes_per_second.map(|limit| format!("at most {limit}")).unwrap_or_default()),
         ("Deletion protection", yes(spec.deletion_protection)),
     ];
-    let set = lines.into_iter().filter(|(_, value)| !value.is_empty());
-    set.map(|(name, value)| format!("{name:<21}") + &printable(&value) + "\n").collect()
+
+    lines
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| format!("{name:<21}") + &printable(&value) + "\n")
+        .collect()
+}
+
+fn pairs(map: &BTreeMap<String, impl std::fmt::Display>) -> String {
+    map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
 }
 
 fn security(source: &MirrorSource) -> String {
+    if source.credential.is_some() {
+        return String::new();
+    }
+
     let transport = match &source.tls {
-        _ if source.credential.is_some() => return String::new(),
         None => "plaintext",
         Some(tls) if tls.client_certificate.is_some() => "TLS with a client certificate",
         Some(_) => "TLS",
     };
-    let login = source.sasl.as_ref().map(|sasl| format!(", {} as {}", sasl.mechanism, sasl.username));
-    format!("{transport}{}", login.unwrap_or_default())
+    match &source.sasl {
+        Some(sasl) => format!("{transport}, {} as {}", sasl.mechanism, sasl.username),
+        None => transport.to_owned(),
+    }
 }
 
 #[cfg(test)]

@@ -59,6 +59,7 @@ pub(super) async fn wait(
     let mut last_notice = start;
     let mut first_ends = FirstEnds::new();
     let mut has_failed = false;
+
     loop {
         let failed_before = std::mem::take(&mut has_failed);
         let reason = match admin.mirror_status(name).await {
@@ -66,7 +67,7 @@ pub(super) async fn wait(
                 Progress::Reached => return Ok(status),
                 Progress::Waiting(reason) => printable(&reason),
                 Progress::Failed(reason) if failed_before => return Err(CliError::Text(printable(&reason))),
-                // The broker's catalog may be a moment behind the controller's report.
+                // A failure counts only if it repeats: the broker's catalog may be a moment behind the controller's report.
                 Progress::Failed(reason) => {
                     has_failed = true;
                     printable(&reason)
@@ -75,6 +76,7 @@ pub(super) async fn wait(
             Err(error) if error.is_transient() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
+
         let elapsed = start.elapsed().as_secs();
         let reason = reason.trim_end_matches('.');
         if elapsed >= timeout {
@@ -84,6 +86,7 @@ pub(super) async fn wait(
             };
             return Err(CliError::Text(format!("Timed out after {timeout} s: {reason}. {advice}")));
         }
+
         if last_notice.elapsed() >= NOTICE_INTERVAL {
             eprintln!("Waiting ({elapsed} s elapsed): {reason}");
             last_notice = Instant::now();
@@ -93,70 +96,99 @@ pub(super) async fn wait(
 }
 
 fn progress(mirror: &MirrorStatus, names: &[String], goal: Goal, first_ends: &mut FirstEnds) -> Progress {
+    let topics: Vec<_> = mirror
+        .topics
+        .iter()
+        .filter(|topic| topic.state != MirrorState::Skipped)
+        .filter(|topic| names.is_empty() || names.contains(&topic.name))
+        .collect();
+    if let Some(reason) = obstacle(mirror, &topics, names.is_empty(), goal) {
+        return Progress::Failed(reason);
+    }
+
+    let mut pending = Vec::new();
+    for topic in &topics {
+        let is_done = topic.state.is_final() || (goal == Goal::CaughtUp && is_caught_up(topic, first_ends));
+        if !is_done {
+            pending.push(topic);
+        }
+    }
+
+    // A failover does not need the source, so the mirror's error does not explain its wait.
+    let error = if goal == Goal::FailedOver { None } else { mirror.error.clone() };
+    if let Some(topic) = pending.first() {
+        let behind = topic.lag_records.map(|records| format!("{records} records behind"));
+        let reason = error.or(topic.reason.clone()).or(behind).unwrap_or_else(|| topic.state.name().to_owned());
+        return Progress::Waiting(format!(
+            "{} of {} topics, such as {}: {reason}",
+            pending.len(),
+            topics.len(),
+            topic.name
+        ));
+    }
+
+    let topics_suffice = if goal == Goal::CaughtUp { mirror.error.is_none() } else { !names.is_empty() };
+    if mirror.state.is_final() || (topics_suffice && !topics.is_empty()) {
+        return Progress::Reached;
+    }
+    Progress::Waiting(
+        error.unwrap_or_else(|| format!("the mirror is {}, with {} topics", mirror.state.name(), topics.len())),
+    )
+}
+
+/// Why waiting cannot reach the goal, if so. `is_whole` says that the wait is for the whole mirror.
+fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], is_whole: bool, goal: Goal) -> Option<String> {
     let name = &mirror.name;
-    let is_wanted = |topic: &&MirrorTopicStatus| {
-        topic.state != MirrorState::Skipped && (names.is_empty() || names.contains(&topic.name))
-    };
-    let topics: Vec<_> = mirror.topics.iter().filter(is_wanted).collect();
     let with_state = |state| topics.iter().find(|topic| topic.state == state);
-    let is_whole = |state| names.is_empty() && mirror.state == state;
-    if goal == Goal::Promoted
-        && (is_whole(MirrorState::FailedOver) || !names.is_empty() && with_state(MirrorState::FailedOver).is_some())
-    {
-        return Progress::Failed(format!(
+    let is_in_state = |state| if is_whole { mirror.state == state } else { with_state(state).is_some() };
+
+    if goal == Goal::Promoted && is_in_state(MirrorState::FailedOver) {
+        return Some(format!(
             "Not promoted but failed over: records may be missing. See `lockgate mirror status {name}`."
         ));
     }
+
     if goal != Goal::FailedOver && mirror.state != MirrorState::FailingOver {
         if let Some(topic) = with_state(MirrorState::Stopped) {
             let reason = topic.reason.as_deref().unwrap_or_default().trim_end_matches('.');
-            return Progress::Failed(format!(
+            return Some(format!(
                 "{0} is stopped: {reason}. `lockgate mirror failover {name} --topic {0}` makes it writable as it is.",
                 topic.name
             ));
         }
-        if is_whole(MirrorState::Paused) || with_state(MirrorState::Paused).is_some() {
-            return Progress::Failed(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
+        if is_in_state(MirrorState::Paused) || with_state(MirrorState::Paused).is_some() {
+            return Some(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
         }
     }
-    if goal == Goal::Promoted
-        && (is_whole(MirrorState::Mirroring) || !names.is_empty() && with_state(MirrorState::Mirroring).is_some())
-    {
+
+    if goal == Goal::Promoted && is_in_state(MirrorState::Mirroring) {
         let problem = mirror.problems.first().map(|problem| format!(": {}", problem.message)).unwrap_or_default();
-        return Progress::Failed(format!("The promotion was cancelled{problem}. See `lockgate mirror status {name}`."));
+        return Some(format!("The promotion was cancelled{problem}. See `lockgate mirror status {name}`."));
     }
-    if let Some(skipped) = mirror.topics.first().filter(|_| goal == Goal::CaughtUp && topics.is_empty()) {
+
+    if goal == Goal::CaughtUp
+        && topics.is_empty()
+        && let Some(skipped) = mirror.topics.first()
+    {
         let reason = skipped.reason.as_deref().unwrap_or_default();
-        return Progress::Failed(format!("All topics are skipped, such as {}: {reason}.", skipped.name));
+        return Some(format!("All topics are skipped, such as {}: {reason}.", skipped.name));
     }
-    let mut is_done =
-        |topic: &MirrorTopicStatus| topic.state.is_final() || goal == Goal::CaughtUp && is_caught_up(topic, first_ends);
-    let pending: Vec<_> = topics.iter().filter(|topic| !is_done(topic)).collect();
-    let is_complete = match goal {
-        _ if mirror.state.is_final() => true,
-        Goal::CaughtUp => !topics.is_empty() && mirror.error.is_none(),
-        _ => !names.is_empty() && !topics.is_empty(),
-    };
-    let error = mirror.error.clone().filter(|_| goal != Goal::FailedOver);
-    match pending.first() {
-        None if is_complete => Progress::Reached,
-        None => Progress::Waiting(
-            error.unwrap_or_else(|| format!("the mirror is {}, with {} topics", mirror.state.name(), topics.len())),
-        ),
-        Some(topic) => {
-            let behind = topic.lag_records.map(|records| format!("{records} records behind"));
-            let reason = error.or(topic.reason.clone()).or(behind).unwrap_or_else(|| topic.state.name().to_owned());
-            Progress::Waiting(format!("{} of {} topics, such as {}: {reason}", pending.len(), topics.len(), topic.name))
-        }
-    }
+    None
 }
 
 fn is_caught_up(topic: &MirrorTopicStatus, first_ends: &mut FirstEnds) -> bool {
     let mut is_reached = !topic.partitions.is_empty();
+    // The loop visits all partitions, so that each gets its entry in `first_ends`.
     for partition in &topic.partitions {
+        let Some(source_end) = partition.source_end else {
+            is_reached = false;
+            continue;
+        };
         let key = (topic.name.clone(), partition.partition);
-        let wanted = partition.source_end.map(|end| *first_ends.entry(key).or_insert(end));
-        is_reached &= wanted.is_some() && partition.end >= wanted;
+        let wanted = *first_ends.entry(key).or_insert(source_end);
+        if partition.end.is_none_or(|end| end < wanted) {
+            is_reached = false;
+        }
     }
     is_reached && topic.lag_seconds.is_some_and(|seconds| seconds <= MAX_CAUGHT_UP_SECONDS)
 }

@@ -92,8 +92,10 @@ impl SourceArgs {
         bucket: &dyn BucketAccess,
     ) -> CliResult<Source> {
         if let Some(name) = &self.source_credential {
-            return Ok((MirrorSource { credential: Some(name.clone()), ..<_>::default() }, MirrorSecrets::default()));
+            let source = MirrorSource { credential: Some(name.clone()), ..MirrorSource::default() };
+            return Ok((source, MirrorSecrets::default()));
         }
+
         let (mut source, mut secrets) = match self.from.as_deref() {
             None if self.flags == SourceFlags::default() && current.credential.is_some() => {
                 return Ok((current, MirrorSecrets::default()));
@@ -106,12 +108,18 @@ impl SourceArgs {
         let variable = std::env::var(PASSWORD_VARIABLE).ok();
         self.flags.apply(&mut source, &mut secrets, variable.as_deref())?;
 
-        if let Some(url) = self.from.as_deref().filter(|from| from.contains("://")) {
+        if let Some(url) = &self.from
+            && url.contains("://")
+        {
             own_brokers::check(url, &source.bootstrap_servers, target, connection, bucket).await?;
         }
 
-        let user = source.sasl.as_ref().map(|sasl| sasl.username.as_str()).filter(|_| secrets.password.is_some());
-        if let Some(user) = user.filter(|user| self.from.is_some() && FIRST_USERS.contains(user)) {
+        if self.from.is_some()
+            && secrets.password.is_some()
+            && let Some(sasl) = &source.sasl
+            && FIRST_USERS.contains(&sasl.username.as_str())
+        {
+            let user = &sasl.username;
             eprintln!(
                 "Note: the mirror logs in as {user}, and fails once that password is replaced. Give a mirror that stays \
                  a user of its own: --source-sasl-username."
@@ -125,11 +133,12 @@ impl SourceArgs {
             let settings = Settings { cluster: Some(url.to_owned()), ..Settings::default() };
             return Ok(lockgate_client::Profile::from_settings(settings).await?.as_mirror_source(0));
         }
+
         // With a login of its own, the right to the public files is enough.
         let url: ClusterUrl = url.parse().map_err(lockgate_client::Error::from)?;
         let tls = MirrorTls { ca_certificate: Some(discovery::authorities(&url).await?), client_certificate: None };
         let bootstrap_servers = discovery::bootstrap_servers(&url).await?;
-        Ok((MirrorSource { bootstrap_servers, tls: Some(tls), ..<_>::default() }, MirrorSecrets::default()))
+        Ok((MirrorSource { bootstrap_servers, tls: Some(tls), ..MirrorSource::default() }, MirrorSecrets::default()))
     }
 }
 
@@ -139,6 +148,7 @@ impl SourceFlags {
         if let Some(list) = &self.source_bootstrap_servers {
             source.bootstrap_servers = split_servers(list);
         }
+
         let tls = TlsSettings {
             ca_file: self.source_tls_ca_file.clone(),
             client_cert_file: self.source_tls_client_cert_file.clone(),
@@ -148,6 +158,7 @@ impl SourceFlags {
         if self.source_tls || tls != TlsSettings::default() {
             apply_tls(&tls, source.tls.get_or_insert_default(), secrets)?;
         }
+
         if self.source_sasl_username.is_some() {
             source.sasl.get_or_insert_default();
         }
@@ -158,15 +169,21 @@ impl SourceFlags {
                 || self.source_token_endpoint_ca_file.is_some()
                 || self.source_scope.is_some()
                 || !self.source_sasl_extension.is_empty();
-            let missing = "a login at the source needs --source-sasl-username";
-            return if needs_user { Err(CliError::Usage(missing.to_owned())) } else { Ok(()) };
+            if needs_user {
+                return Err(CliError::Usage("a login at the source needs --source-sasl-username".to_owned()));
+            }
+            return Ok(());
         };
+
         // The password of --from belongs to its user.
-        if let Some(username) = self.source_sasl_username.as_ref().filter(|name| **name != sasl.username) {
+        if let Some(username) = &self.source_sasl_username
+            && *username != sasl.username
+        {
             sasl.username = username.clone();
             secrets.password = None;
         }
         self.apply_mechanism(sasl)?;
+
         if self.source_sasl_password_file.is_some() {
             secrets.password = Some(read_password(&sasl.username, self.source_sasl_password_file.as_ref())?);
         } else if secrets.password.is_none() {
@@ -177,17 +194,27 @@ impl SourceFlags {
     }
 
     fn apply_mechanism(&self, sasl: &mut MirrorSasl) -> CliResult {
-        let implied = self.source_token_endpoint.as_ref().map(|_| OAUTH);
-        let default = sasl.mechanism.is_empty().then_some(SaslMechanism::ScramSha512.name());
-        if let Some(mechanism) = self.source_sasl_mechanism.as_deref().or(implied).or(default) {
-            sasl.mechanism = mechanism.to_owned();
+        if let Some(mechanism) = &self.source_sasl_mechanism {
+            sasl.mechanism = mechanism.clone();
+        } else if self.source_token_endpoint.is_some() {
+            sasl.mechanism = OAUTH.to_owned();
+        } else if sasl.mechanism.is_empty() {
+            sasl.mechanism = SaslMechanism::ScramSha512.name().to_owned();
         }
+
+        // Another mechanism drops the earlier OAuth settings.
         if sasl.mechanism != OAUTH {
-            *sasl = MirrorSasl { mechanism: sasl.mechanism.clone(), username: sasl.username.clone(), ..<_>::default() };
+            *sasl = MirrorSasl {
+                mechanism: sasl.mechanism.clone(),
+                username: sasl.username.clone(),
+                ..MirrorSasl::default()
+            };
         }
+
         sasl.token_endpoint = self.source_token_endpoint.clone().or(sasl.token_endpoint.take());
         sasl.scope = self.source_scope.clone().or(sasl.scope.take());
         replace_list(&mut sasl.extensions, &self.source_sasl_extension);
+
         let ca_file = self.source_token_endpoint_ca_file.as_deref();
         let ca = read_pem("token endpoint's CA", None, ca_file, pem::certificate_bundle)?;
         sasl.token_endpoint_ca_certificate = ca.or(sasl.token_endpoint_ca_certificate.take());
@@ -199,7 +226,8 @@ pub(super) fn missing_password_error() -> CliError {
     CliError::Usage(format!("the login at the source needs --source-sasl-password-file or {PASSWORD_VARIABLE}"))
 }
 
-/// Without a CA in the file, the brokers trust those of their own machines, not those of this one.
+/// Reads the source from a client's config file. Without a CA in the file, the brokers trust the authorities of their
+/// own machines, not those of this one.
 fn read_properties(path: &Path) -> CliResult<Source> {
     let text = text::read_java(path).map_err(|error| {
         let what = format!("--from {} is not a cluster URL or self, and cannot be read as a file", path.display());
@@ -207,12 +235,14 @@ fn read_properties(path: &Path) -> CliResult<Source> {
     })?;
     let unusable = |reason| CliError::Text(format!("The properties file {} cannot be used: {reason}.", path.display()));
     let settings = properties::parse(&text).map_err(unusable)?.settings;
+
     let bootstrap_servers = settings.bootstrap_servers.unwrap_or_default();
-    let mut source = MirrorSource { bootstrap_servers, ..<_>::default() };
+    let mut source = MirrorSource { bootstrap_servers, ..MirrorSource::default() };
     let mut secrets = MirrorSecrets::default();
     if let Some(tls) = &settings.tls {
         apply_tls(tls, source.tls.get_or_insert_default(), &mut secrets)?;
     }
+
     if let Some(sasl) = settings.sasl {
         let mechanism = sasl.mechanism().name().to_owned();
         if !sasl.needs_password() {
@@ -225,7 +255,7 @@ fn read_properties(path: &Path) -> CliResult<Source> {
             token_endpoint: sasl.token_endpoint,
             scope: sasl.scope,
             extensions: sasl.extensions,
-            ..<_>::default()
+            ..MirrorSasl::default()
         });
         secrets.password = sasl.password;
     }
@@ -235,19 +265,22 @@ fn read_properties(path: &Path) -> CliResult<Source> {
 /// Replaces what the settings have. Certificates and key are separated, since one file may hold both.
 fn apply_tls(settings: &TlsSettings, tls: &mut MirrorTls, secrets: &mut MirrorSecrets) -> CliResult {
     let ca = read_pem("source's CA", settings.ca_pem.as_deref(), settings.ca_file.as_deref(), pem::certificate_bundle)?;
+
     let text = settings.client_cert_pem.as_deref();
     let file = settings.client_cert_file.as_deref();
     let certificate = read_pem("client certificate", text, file, pem::certificate_bundle)?;
+
     let text = settings.client_key_pem.as_ref().map(Secret::expose);
     let file = settings.client_key_file.as_deref();
     let key = read_pem("client key", text, file, |text| pem::private_key(text).map(|key| pem::private_key_text(&key)))?;
+
     tls.ca_certificate = ca.or(tls.ca_certificate.take());
     tls.client_certificate = certificate.or(tls.client_certificate.take());
     secrets.client_key = key.map(Secret::from).or(secrets.client_key.take());
     Ok(())
 }
 
-/// The part that `parse` takes of a text or a file, if there is one.
+/// Applies `parse` to the content of `file`, or else to `inline`. Returns `None` if neither is given.
 fn read_pem(
     what: &str,
     inline: Option<&str>,
@@ -255,10 +288,14 @@ fn read_pem(
     parse: fn(&str) -> Result<String, PemError>,
 ) -> CliResult<Option<String>> {
     // The path is not named: it may be the PEM text itself, given by mistake.
-    let unreadable = |error| CliError::File(format!("The file of the {what} cannot be read"), error);
-    let text = file.map(text::read).transpose().map_err(unreadable)?;
-    let parsed = text.as_deref().or(inline).map(parse).transpose();
-    parsed.map_err(|error| CliError::Text(format!("The {what} cannot be used: {error}.")))
+    let from_file = file
+        .map(text::read)
+        .transpose()
+        .map_err(|error| CliError::File(format!("The file of the {what} cannot be read"), error))?;
+    let Some(text) = from_file.as_deref().or(inline) else { return Ok(None) };
+
+    let parsed = parse(text).map_err(|error| CliError::Text(format!("The {what} cannot be used: {error}.")))?;
+    Ok(Some(parsed))
 }
 
 #[cfg(test)]

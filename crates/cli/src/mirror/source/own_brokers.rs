@@ -59,6 +59,7 @@ pub(super) async fn check(
         let has_same_brokers = source.describe_cluster().await?.brokers == cluster.brokers;
         Ok::<_, Error>(has_same_brokers || bucket_in_use(&source, &fingerprint).await == BucketInUse::Another)
     });
+
     let servers = servers.join(",");
     match is_original.await {
         Ok(Ok(true)) => return Err(refusal(url, &servers)),

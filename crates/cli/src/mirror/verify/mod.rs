@@ -6,7 +6,7 @@ mod records;
 use std::path::Path;
 
 use clap::Args;
-use lockgate_client::admin::{ConfigResource, MirrorState, MirrorTopicStatus, TopicPartition};
+use lockgate_client::admin::{ConfigResource, MirrorProblem, MirrorState, MirrorTopicStatus, TopicPartition};
 use lockgate_client::{Admin, Settings};
 use serde::Serialize;
 
@@ -60,8 +60,11 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
         }
         path => Admin::open(lockgate_client::properties::load(Path::new(path))?.settings).await?,
     };
+
     let found = source.describe_cluster().await?.cluster_id;
-    if let Some(expected) = status.source_cluster_id.as_ref().filter(|id| **id != found) {
+    if let Some(expected) = &status.source_cluster_id
+        && *expected != found
+    {
         return Err(CliError::Text(format!(
             "--from is the cluster {found:?}, and the mirror's source is {expected:?}."
         )));
@@ -69,15 +72,19 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
     if let Some(name) = args.topics.iter().find(|name| !status.topics.iter().any(|topic| topic.name == **name)) {
         return Err(CliError::Text(format!("The mirror {} has no topic {name}.", args.name)));
     }
+
     let is_wanted = |name: &String| args.topics.is_empty() || args.topics.contains(name);
     let mut topics = status.topics.clone();
     topics.retain(|topic| is_wanted(&topic.name) && topic.state != MirrorState::Skipped);
-    // The comparison itself shows whether tombstones are missing.
-    let problems = status.problems.iter().filter(|problem| problem.topic.as_ref().is_none_or(is_wanted));
-    let problems =
-        problems.filter(|problem| problem.reason != lockgate_client::admin::MirrorProblem::MISSED_TOMBSTONES);
-    let mut report =
-        Report { differences: problems.map(|problem| problem.message.clone()).collect(), ..Report::default() };
+
+    let mut report = Report::default();
+    for problem in &status.problems {
+        // The comparison itself shows whether tombstones are missing.
+        if problem.topic.as_ref().is_none_or(is_wanted) && problem.reason != MirrorProblem::MISSED_TOMBSTONES {
+            report.differences.push(problem.message.clone());
+        }
+    }
+
     for topic in &topics {
         let mut counts = TopicReport { name: topic.name.clone(), ..TopicReport::default() };
         if let Err(error) = compare_topic(&copy, &source, topic, &mut counts, &mut report.differences).await {
@@ -85,8 +92,10 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
         }
         report.topics.push(counts);
     }
+
     topics.retain(|topic| !topic.state.is_final());
     report.groups = groups::compare(&copy, &source, &status.spec.groups, &topics, &mut report.differences).await?;
+
     let printed = output.print(&report, || text(&report, output.layout()));
     match report.differences.len() {
         0 => printed,
@@ -101,33 +110,26 @@ async fn compare_topic(
     counts: &mut TopicReport,
     differences: &mut Vec<String>,
 ) -> CliResult {
-    let described = copy.describe_config_values(&[ConfigResource::Topic(topic.name.clone())]).await?.pop();
-    let mut entries = described
-        .map(|(_, entries)| entries)
-        .transpose()
-        .map_err(|error| CliError::Text(error.to_string()))?
-        .into_iter()
-        .flatten();
-    let policy = entries.find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value).unwrap_or_default();
-    let compaction = match (policy.contains("compact"), policy.contains("delete")) {
-        (false, _) => Compaction::Never,
-        (true, true) => Compaction::WithRetention,
-        (true, false) => Compaction::Only,
-    };
+    let compaction = read_compaction(copy, &topic.name).await?;
     for at_source in partitions(source, std::slice::from_ref(&topic.source_name), &[]).await? {
         let index = at_source.partition;
         if index >= topic.partition_count {
             differences.push(format!("{}: partition {index} is missing", topic.name));
             continue;
         }
-        // Later records are this cluster's own.
-        let ended =
-            topic.partitions.iter().find(|it| it.partition == index && topic.state.is_final()).and_then(|it| it.end);
+
+        // After a promotion or failover, later records are this cluster's own.
+        let ended = if topic.state.is_final() {
+            topic.partitions.iter().find(|status| status.partition == index).and_then(|status| status.end)
+        } else {
+            None
+        };
         let here = TopicPartition::new(&topic.name, index);
         let sides = [Side::open(copy, here.clone()).await?, Side::open(source, at_source).await?];
         let comparison = Comparison::new(sides, compaction, ended);
         counts.lag += comparison.lag();
         counts.before_start += comparison.before_start();
+
         let outcome = comparison.run().await?;
         counts.equal_records += outcome.equal;
         counts.differences += outcome.differences;
@@ -138,11 +140,33 @@ async fn compare_topic(
     Ok(())
 }
 
+async fn read_compaction(admin: &Admin, topic: &str) -> CliResult<Compaction> {
+    let entries = match admin.describe_config_values(&[ConfigResource::Topic(topic.to_owned())]).await?.pop() {
+        Some((_, entries)) => entries.map_err(|error| CliError::Text(error.to_string()))?,
+        None => Vec::new(),
+    };
+    let entry = entries.into_iter().find(|entry| entry.name == "cleanup.policy");
+    let policy = entry.and_then(|entry| entry.value).unwrap_or_default();
+
+    if !policy.contains("compact") {
+        Ok(Compaction::Never)
+    } else if policy.contains("delete") {
+        Ok(Compaction::WithRetention)
+    } else {
+        Ok(Compaction::Only)
+    }
+}
+
 fn text(report: &Report, layout: Layout) -> String {
     let mut table = Table::new(&["TOPIC", "EQUAL RECORDS", "DIFFERENCES", "LAG", "BEFORE START"]);
     for TopicReport { name, equal_records, lag, before_start, differences } in &report.topics {
-        let counts = [equal_records.to_string(), differences.to_string(), lag.to_string(), before_start.to_string()];
-        table.add_row([name.clone()].into_iter().chain(counts).collect());
+        table.add_row(vec![
+            name.clone(),
+            equal_records.to_string(),
+            differences.to_string(),
+            lag.to_string(),
+            before_start.to_string(),
+        ]);
     }
 
     let table = table.text(layout);

@@ -1,8 +1,8 @@
 //! Compares a partition with its copy, offset by offset.
 //!
-//! Both sides compact at their own pace, so there a record on one side only makes its key a suspect, until both have a later
-//! record of it. A second pass compares the last values of the suspects. If there are too many, each half of the keys gets its own
-//! passes.
+//! Both sides compact at their own pace. In a compacted topic, a record that only one side has is therefore no difference
+//! yet: its key is a *suspect*, until both sides have a later record of it. A second pass compares the last values of the
+//! suspects. If there are too many, each half of the keys gets its own passes.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -20,6 +20,10 @@ use crate::unreadable::ReadCheck;
 
 /// The most keys that are kept in memory, with about 100 bytes each.
 const MAX_SUSPECTS: usize = 400_000;
+
+// The indexes of the two sides in pairs of logs and of records.
+const COPY: usize = 0;
+const SOURCE: usize = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Compaction {
@@ -63,6 +67,29 @@ impl Outcome {
         self.differences += 1;
         self.first_difference.get_or_insert_with(describe);
     }
+
+    fn add(&mut self, other: Self) {
+        self.equal += other.equal;
+        self.differences += other.differences;
+        if self.first_difference.is_none() {
+            self.first_difference = other.first_difference;
+        }
+    }
+
+    /// Compares the last records of a key. A tombstone is as good as no record.
+    fn compare_last_values(&mut self, last: [Option<Fingerprint>; 2]) {
+        let here = last[COPY].filter(|record| !record.is_tombstone);
+        let there = last[SOURCE].filter(|record| !record.is_tombstone);
+        if here == there {
+            return;
+        }
+
+        if let Some(there) = there {
+            self.differs(|| format!("the last value of the key at offset {} is missing", there.offset));
+        } else if let Some(here) = here {
+            self.differs(|| format!("the key at offset {} is deleted at the source", here.offset));
+        }
+    }
 }
 
 /// The keys whose hashes end with these bits.
@@ -70,6 +97,21 @@ impl Outcome {
 struct KeyShare {
     mask: u128,
     bits: u128,
+}
+
+impl KeyShare {
+    const ALL: Self = Self { mask: 0, bits: 0 };
+
+    fn contains(self, key: u128) -> bool {
+        key & self.mask == self.bits
+    }
+
+    /// Splits the keys by the next bit of their hashes.
+    fn halves(self) -> [Self; 2] {
+        let next_bit = self.mask + 1;
+        let mask = self.mask | next_bit;
+        [Self { mask, bits: self.bits }, Self { mask, bits: self.bits | next_bit }]
+    }
 }
 
 /// The last record of each suspect in the copy and at the source.
@@ -85,100 +127,104 @@ pub(super) struct Comparison<L> {
 
 impl<L: Log> Comparison<L> {
     pub(super) fn new(logs: [L; 2], compaction: Compaction, ended: Option<i64>) -> Self {
-        let end = ended.unwrap_or(logs[0].bounds().end);
+        let end = ended.unwrap_or(logs[COPY].bounds().end);
         Self { logs, compaction, end, max_suspects: MAX_SUSPECTS }
     }
 
     pub(super) fn lag(&self) -> i64 {
-        (self.logs[1].bounds().end - self.end).max(0)
+        (self.logs[SOURCE].bounds().end - self.end).max(0)
     }
 
+    /// The number of the source's offsets below the start of the comparison.
     pub(super) fn before_start(&self) -> i64 {
-        self.start(1) - self.logs[1].bounds().start.min(self.start(1))
+        let start = self.start(SOURCE);
+        start - self.logs[SOURCE].bounds().start.min(start)
     }
 
-    /// What retention has deleted on one side is not compared. A key that only compaction removes may be anywhere.
+    /// The first offset to read on one side. What retention has deleted on either side is not compared. Without
+    /// retention, each side is read from its own start, because a key may be anywhere.
     fn start(&self, side: usize) -> i64 {
         let starts = self.logs.each_ref().map(|log| log.bounds().start);
-        if self.compaction == Compaction::Only { starts[side] } else { starts[0].max(starts[1]) }
+        if self.compaction == Compaction::Only { starts[side] } else { starts[COPY].max(starts[SOURCE]) }
     }
 
     pub(super) async fn run(&self) -> CliResult<Outcome> {
         let mut outcome = Outcome::default();
-        let mut shares = vec![KeyShare { mask: 0, bits: 0 }];
+        let mut shares = vec![KeyShare::ALL];
         while let Some(share) = shares.pop() {
             let Some((found, mut suspects)) = self.compare_offsets(share).await? else {
-                let mask = share.mask << 1 | 1;
-                shares.extend([share.bits, share.bits | (share.mask + 1)].map(|bits| KeyShare { mask, bits }));
+                shares.extend(share.halves());
                 continue;
             };
-            outcome = Outcome {
-                equal: outcome.equal + found.equal,
-                differences: outcome.differences + found.differences,
-                first_difference: outcome.first_difference.or(found.first_difference),
-            };
+            outcome.add(found);
+
             self.find_last_records(&mut suspects).await?;
             for last in suspects.into_values() {
-                match last.map(|record| record.filter(|record| !record.is_tombstone)) {
-                    [here, there] if here == there => {}
-                    [Some(here), None] => {
-                        outcome.differs(|| format!("the key at offset {} is deleted at the source", here.offset))
-                    }
-                    [_, there] => outcome.differs(|| {
-                        format!("the last value of the key at offset {} is missing", there.map_or(0, |it| it.offset))
-                    }),
-                }
+                outcome.compare_last_values(last);
             }
         }
         Ok(outcome)
     }
 
-    /// `None` if there are too many suspects.
+    /// The first pass, which compares the records at each offset. Returns `None` if there are too many suspects.
     async fn compare_offsets(&self, share: KeyShare) -> CliResult<Option<(Outcome, Suspects)>> {
         let mut outcome = Outcome::default();
         let mut suspects = Suspects::new();
-        let mut copy = self.logs[0].read(self.start(0), Some(self.end)).await?;
-        let mut source = self.logs[1].read(self.start(1), Some(self.end.min(self.logs[1].bounds().end))).await?;
+
+        let source_end = self.end.min(self.logs[SOURCE].bounds().end);
+        let mut copy = self.logs[COPY].read(self.start(COPY), Some(self.end)).await?;
+        let mut source = self.logs[SOURCE].read(self.start(SOURCE), Some(source_end)).await?;
         let mut here = copy.next().await?;
         let mut there = source.next().await?;
-        while let Some(first) = here.into_iter().chain(there).min_by_key(|record| record.offset) {
-            let pair = [here, there].map(|record| record.filter(|record| record.offset == first.offset));
+
+        // Each round takes the lowest offset that either side has next.
+        while let Some(first) = [here, there].into_iter().flatten().min_by_key(|record| record.offset) {
             let offset = first.offset;
-            match pair {
-                _ if first.key & share.mask != share.bits => {}
-                [Some(one), Some(other)] if one == other => {
+            let is_here = here.is_some_and(|record| record.offset == offset);
+            let is_there = there.is_some_and(|record| record.offset == offset);
+
+            if share.contains(first.key) {
+                if here == there {
                     outcome.equal += 1;
                     suspects.remove(&first.key);
+                } else if is_here && is_there {
+                    outcome.differs(|| format!("offset {offset} has another record"));
+                } else if self.compaction != Compaction::Never {
+                    suspects.insert(first.key, [None; 2]);
+                } else if is_there {
+                    outcome.differs(|| format!("offset {offset} is missing"));
+                } else {
+                    outcome.differs(|| format!("offset {offset} is not at the source"));
                 }
-                [Some(_), Some(_)] => outcome.differs(|| format!("offset {offset} has another record")),
-                _ if self.compaction != Compaction::Never => _ = suspects.insert(first.key, [None; 2]),
-                [None, _] => outcome.differs(|| format!("offset {offset} is missing")),
-                [_, None] => outcome.differs(|| format!("offset {offset} is not at the source")),
             }
             if suspects.len() > self.max_suspects {
                 return Ok(None);
             }
-            if pair[0].is_some() {
+
+            if is_here {
                 here = copy.next().await?;
             }
-            if pair[1].is_some() {
+            if is_there {
                 there = source.next().await?;
             }
         }
         Ok(Some((outcome, suspects)))
     }
 
-    /// Forgets the keys that have a record behind the end, which compaction may have applied on one side.
+    /// The second pass, which finds the suspects' last records. It forgets the keys that have a record beyond the end,
+    /// which compaction may have applied on one side.
     async fn find_last_records(&self, suspects: &mut Suspects) -> CliResult {
         for (side, log) in self.logs.iter().enumerate() {
             if suspects.is_empty() {
                 break;
             }
+
             let mut records = log.read(self.start(side), None).await?;
             while let Some(record) = records.next().await? {
-                match suspects.get_mut(&record.key) {
-                    Some(last) if record.offset < self.end => last[side] = Some(record),
-                    _ => _ = suspects.remove(&record.key),
+                if record.offset >= self.end {
+                    suspects.remove(&record.key);
+                } else if let Some(last) = suspects.get_mut(&record.key) {
+                    last[side] = Some(record);
                 }
             }
         }
@@ -218,8 +264,10 @@ impl<'a> Log for Side<'a> {
             Some(until) => until,
             None => offset(admin, &partition, OffsetSpec::LastStable).await?,
         };
+
         let failed = |error: KrafkaError| admin.krafka_error(&format!("reading {partition}"), &error);
         let read_check = ReadCheck::start(admin, vec![partition.clone()]).await?;
+
         // Without a reset policy, records that retention deletes meanwhile are an error and not a difference.
         let builder = admin.kafka().await?.consumer_without_group().auto_offset_reset(AutoOffsetReset::None);
         let builder = builder.isolation_level(IsolationLevel::ReadCommitted).enable_auto_commit(false);
@@ -249,6 +297,7 @@ impl Records for Reader<'_> {
             if records.is_empty() {
                 self.read_check.check_after_empty_poll(self.admin).await?;
             }
+
             self.polled.extend(records.iter().filter(|record| self.offsets.contains(&record.offset)).map(fingerprint));
             let position = self.consumer.position(&self.partition.topic, self.partition.partition).await;
             self.offsets.start = position.unwrap_or(self.offsets.start);
@@ -262,7 +311,10 @@ impl Records for Reader<'_> {
 
 fn fingerprint(record: &ConsumerRecord) -> Fingerprint {
     static HASHER: std::sync::LazyLock<RandomState> = std::sync::LazyLock::new(RandomState::new);
-    let [high, low] = [0, 1].map(|half| u128::from(HASHER.hash_one((half, &record.key))));
+
+    // Two hashes of 64 bits make the key's hash of 128 bits.
+    let high = u128::from(HASHER.hash_one((0, &record.key)));
+    let low = u128::from(HASHER.hash_one((1, &record.key)));
     let content = HASHER.hash_one((record.timestamp, &record.value, Vec::from_iter(record.headers.iter())));
     Fingerprint { offset: record.offset, key: high << 64 | low, content, is_tombstone: record.value.is_none() }
 }

@@ -1,0 +1,250 @@
+//! `lockgate cluster`.
+
+mod status;
+
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args, Subcommand};
+use lockgate_client::admin::ClusterStatus;
+use lockgate_client::rollout::{StartFailureReader, Target};
+use lockgate_client::{Admin, discovery};
+use lockgate_common::clock::{Clock, SystemClock};
+use serde::Serialize;
+use tokio::time::{Instant, sleep, timeout_at};
+
+pub(super) use self::status::duration;
+use super::connection::ConnectionArgs;
+use super::damage::{self, BucketAccess};
+use super::failure::{CliError, CliResult};
+use super::logs::line::format_time;
+use super::output::Output;
+use super::{rebalance, rollout, rotate};
+
+/// Interval between checks of the cluster's status.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a waiting command prints why the cluster cannot be reached.
+const NOTICE_DELAY: Duration = Duration::from_secs(3);
+/// Interval at which a waiting command reads the brokers' failed starts from the bucket.
+const FAILURE_INTERVAL: Duration = Duration::from_secs(10);
+/// Failed starts stay in the bucket. While the cluster answers, only those younger than this are reported.
+const RECENT_FAILURE_MS: i64 = 600_000;
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show brokers and shards, and whether the shards are balanced
+    ///
+    /// Any broker reports the status of all. With --wait-balanced, use it between the steps of a rolling restart: the
+    /// exit status is 0 when all brokers send heartbeats, every shard is served, and no shard is about to move.
+    /// With --wait-version or --wait-revision, use it after an upgrade that a cloud or another tool carries out.
+    Status(StatusArgs),
+    /// Move partitions so that zones and brokers have equal shares
+    ///
+    /// The controller does this by itself for a load that lasts, unless cluster.balance is false. This command does it
+    /// at once, and also spreads idle partitions by their number. No records are copied. It ends when the moves have
+    /// finished.
+    Rebalance(rebalance::RebalanceArgs),
+    /// Find missing and corrupt objects in the bucket, and print the offsets that cannot be read
+    ///
+    /// It only reads. The exit status is 1 if there is damage. A broker does the work, which needs Alter on the cluster.
+    /// With --cluster it also works on a copy of the bucket or while no broker runs, with the brokers' rights on the
+    /// bucket.
+    Check(damage::CheckArgs),
+    /// Accept the loss of damaged records, so that the others can be read again
+    ///
+    /// Lost offsets become gaps that consumers skip, and damaged objects are copied to set-aside/ in the bucket. Try to
+    /// restore the objects first: afterwards that no longer helps. Needs a super user, or --cluster and the brokers'
+    /// rights on the bucket.
+    Repair(damage::RepairArgs),
+    /// Allow the features that the setting hold_features holds back after an upgrade
+    ///
+    /// Afterwards the cluster may activate them at any time, and then the previous release can no longer join it. All
+    /// brokers have to run the new release. Needs Alter on the cluster.
+    Finalize,
+    /// Print the certificate authorities that clients have to trust, as PEM
+    Ca,
+    /// Print the token that other machines need to read the brokers' metrics
+    ///
+    /// The token is stored under the cluster's URL. It is not used by brokers with http.token_file.
+    MetricsToken,
+    /// Replace the certificate authority in three steps
+    ///
+    /// Clients keep working if they get the new public/ca.pem (under the cluster's URL, or in the data folder) after
+    /// each step. An interrupted step can be repeated.
+    #[command(subcommand)]
+    RotateCa(rotate::RotateCaCommand),
+    /// Replace the password of admin or terraform, which is stored under the cluster's URL
+    ///
+    /// Commands that read it there keep working. An interrupted command can be repeated.
+    RotatePassword(rotate::PasswordArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("wait").multiple(true))]
+pub struct StatusArgs {
+    /// Wait until the shards are balanced; exit status 1 on timeout
+    #[arg(long, group = "wait")]
+    wait_balanced: bool,
+    /// Wait until all brokers run this version and the shards are balanced; exit status 1 on timeout, or when a new broker
+    /// does not start
+    #[arg(long, value_name = "VERSION", group = "wait", value_parser = NonEmptyStringValueParser::new())]
+    wait_version: Option<String>,
+    /// The same for the setting `revision`, which the Terraform modules change with the package and the settings
+    #[arg(long, value_name = "REVISION", group = "wait", value_parser = NonEmptyStringValueParser::new())]
+    wait_revision: Option<String>,
+    /// Also wait until at least this number of brokers accept shards
+    #[arg(long, value_name = "COUNT", requires = "wait")]
+    brokers: Option<usize>,
+    /// Maximum time to wait
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    timeout: u64,
+}
+
+#[derive(Serialize)]
+struct FinalizedUpgrade {
+    features: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct CaBundle<'a> {
+    ca_pem: &'a str,
+}
+
+#[derive(Serialize)]
+struct MetricsToken<'a> {
+    token: &'a str,
+}
+
+async fn finalize(connection: &ConnectionArgs, output: Output) -> CliResult {
+    let features = connection.admin().await?.finalize_upgrade().await?;
+    let line = if features.is_empty() {
+        "The upgrade is finalized. No feature was held back.".to_owned()
+    } else {
+        format!("The upgrade is finalized. These features are allowed now: {}.", features.join(", "))
+    };
+    output.print_line(&FinalizedUpgrade { features }, &line)
+}
+
+/// Prints the CA bundle. With a cluster's URL, only the CA file there has to be readable.
+async fn print_authorities(connection: &ConnectionArgs, output: Output) -> CliResult {
+    if let Some(url) = connection.resolved()?.cluster {
+        let ca_pem = discovery::authorities(&url.parse().map_err(lockgate_client::Error::from)?).await?;
+        return output.print_line(&CaBundle { ca_pem: &ca_pem }, ca_pem.trim_end());
+    }
+
+    let profile = connection.profile().await?;
+    let Some(ca_pem) = profile.ca_pem() else {
+        return Err(CliError::Usage("no CA is configured for this connection; use --cluster".to_owned()));
+    };
+    output.print_line(&CaBundle { ca_pem }, ca_pem.trim_end())
+}
+
+async fn print_metrics_token(connection: &ConnectionArgs, output: Output) -> CliResult {
+    let Some(url) = connection.resolved()?.cluster else {
+        return Err(CliError::Usage(
+            "this command needs --cluster: the token is stored under the cluster URL".to_owned(),
+        ));
+    };
+    let token = discovery::metrics_token(&url.parse().map_err(lockgate_client::Error::from)?).await?;
+    output.print_line(&MetricsToken { token: token.expose() }, token.expose())
+}
+
+pub(super) async fn run(
+    command: ClusterCommand,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    match command {
+        ClusterCommand::Status(args) => print_status(args, connection, output).await,
+        ClusterCommand::Rebalance(args) => rebalance::run(args, connection, output).await,
+        ClusterCommand::Check(args) => damage::check(args, connection, bucket, output).await,
+        ClusterCommand::Repair(args) => damage::repair(args, connection, bucket, output).await,
+        ClusterCommand::Finalize => finalize(connection, output).await,
+        ClusterCommand::Ca => print_authorities(connection, output).await,
+        ClusterCommand::MetricsToken => print_metrics_token(connection, output).await,
+        ClusterCommand::RotateCa(step) => rotate::rotate_authority(step, connection, output).await,
+        ClusterCommand::RotatePassword(args) => rotate::rotate_password(args, connection, output).await,
+    }
+}
+
+async fn print_status(args: StatusArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let timeout = Duration::from_secs(args.timeout);
+    let target = Target {
+        version: args.wait_version,
+        revision: args.wait_revision,
+        brokers: args.brokers.unwrap_or(1),
+        ..Target::default()
+    };
+
+    let status = if target.version.is_some() || target.revision.is_some() {
+        rollout::wait(connection, &target, timeout).await?
+    } else if args.wait_balanced {
+        wait_for_status(connection, timeout, |status| target.missing(status)).await?
+    } else {
+        connection.admin().await?.cluster_status().await?
+    };
+    output.print(&status, || status::text(&status, output.layout()))
+}
+
+/// Waits until `missing` returns `None`, also after transient errors.
+pub(super) async fn wait_for_status(
+    connection: &ConnectionArgs,
+    timeout: Duration,
+    missing: impl Fn(&ClusterStatus) -> Option<String>,
+) -> CliResult<ClusterStatus> {
+    let began = Instant::now();
+    let mut admin = None;
+    let mut is_printed = false;
+    let failures = StartFailureReader::new(&connection.resolved()?);
+    let mut next_read = began + NOTICE_DELAY;
+    let mut last_failure = String::new();
+
+    loop {
+        let reason = match fetch_status(connection, &mut admin).await {
+            Ok(status) => match missing(&status) {
+                None => return Ok(status),
+                Some(reason) => reason,
+            },
+            Err(CliError::Client(error)) if error.is_transient() => {
+                // The addresses may be outdated, so they are read again from the cluster's URL.
+                admin = None;
+                if !is_printed && began.elapsed() >= NOTICE_DELAY {
+                    is_printed = true;
+                    eprintln!("Waiting for the cluster, up to {} s: {error}", timeout.as_secs());
+                }
+                error.to_string()
+            }
+            Err(error) => return Err(error),
+        };
+
+        // A broker that failed to start may explain the wait.
+        if Instant::now() >= next_read {
+            next_read = Instant::now() + FAILURE_INTERVAL;
+            let newest = timeout_at(began + timeout, failures.read()).await.unwrap_or_default().into_iter().next();
+            if let Some(failure) = newest
+                && (admin.is_none() || failure.time_ms > SystemClock.now_ms() - RECENT_FAILURE_MS)
+            {
+                let text = format!("\nLast failed start of a broker, at {}: {failure}", format_time(failure.time_ms));
+                if text != last_failure {
+                    eprintln!("{}", text.trim_start());
+                }
+                last_failure = text;
+            }
+        }
+
+        if began.elapsed() + POLL_INTERVAL > timeout {
+            // `lockgate fleet` shows what follows the colon.
+            return Err(CliError::Text(format!("Timed out after {} s: {reason}{last_failure}", timeout.as_secs())));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn fetch_status(connection: &ConnectionArgs, admin: &mut Option<Admin>) -> CliResult<ClusterStatus> {
+    let admin = match admin {
+        Some(admin) => admin,
+        None => admin.insert(connection.admin_unconnected().await?),
+    };
+    Ok(admin.cluster_status().await?)
+}

@@ -1,0 +1,272 @@
+//! The tables that `lockgate cluster status` prints.
+
+use std::fmt::Write;
+
+use lockgate_client::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
+
+use crate::output::{Layout, Table, dash_if_empty, join_list, or_dash};
+use crate::{damage, rebalance};
+
+/// Tables of the cluster, its brokers, and its shards if there are any.
+pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {
+    let mut text = summary(status).text(layout);
+    let _ = write!(text, "\n{}", brokers(status).text(layout));
+    for broker in &status.brokers {
+        for problem in &broker.problems {
+            let _ = writeln!(text, "(!) broker {}: {}", broker.id, problem.message);
+        }
+    }
+
+    if !status.shards.is_empty() {
+        let _ = write!(text, "\n{}", shards(status).text(layout));
+    }
+    if let Some(balancer) = &status.balancer {
+        let _ = write!(text, "\n{}", rebalance::status_text(balancer, layout));
+    }
+
+    if status.shards.iter().any(|shard| !shard.waits_for.is_empty()) {
+        let _ = write!(text, "\n{}", journal_waits(status).text(layout));
+    }
+    if status.waits_for_running_member() {
+        let _ = writeln!(text, "\n{}", JournalMemberStatus::WAY_OUT);
+    }
+
+    if !status.differing_settings.is_empty() {
+        let mut table = Table::new(&["DIFFERING SETTING", "VALUE", "BROKERS"]);
+        for row in &status.differing_settings {
+            table.add_row(vec![row.setting.clone(), row.value.clone(), row.brokers.join(", ")]);
+        }
+        let _ = write!(text, "\n{}", table.text(layout));
+    }
+    for default in &status.remembered_defaults {
+        let _ = writeln!(text, "\nRemembered topic default: {default}");
+    }
+    if !status.held_features.is_empty() {
+        let held = status.held_features.join(", ");
+        let _ = writeln!(text, "\nFeatures that wait for `lockgate cluster finalize`: {held}");
+    }
+
+    if !status.damage.is_empty() {
+        let _ = write!(text, "\n{}", damage::status_text(&status.damage));
+    }
+    text
+}
+
+fn summary(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&["CLUSTER", "CONTROLLER", "BALANCED", "CATALOG", "PROTOCOL", "CATALOG FORMAT"])
+        .optional(&["CATALOG", "PROTOCOL", "CATALOG FORMAT"]);
+    table.add_row(vec![
+        status.cluster_id.clone(),
+        or_dash(status.controller),
+        if status.balanced { "yes" } else { "no" }.to_owned(),
+        status.catalog_version.to_string(),
+        or_dash(status.active_versions.map(|versions| versions.protocol)),
+        or_dash(status.active_versions.map(|versions| versions.catalog)),
+    ]);
+    table
+}
+
+fn brokers(status: &ClusterStatus) -> Table {
+    let has_revisions = status.brokers.iter().any(|broker| broker.revision.is_some());
+    let mut columns =
+        vec!["BROKER", "STATE", "SHARDS", "ZONE", "RELEASE", "ADDRESS", "UP", "CATALOG", "CLOCK", "INCARNATION"];
+    if has_revisions {
+        columns.push("REVISION");
+    }
+    let mut table = Table::new(&columns).optional(&["RELEASE", "UP", "CATALOG", "CLOCK", "REVISION", "INCARNATION"]);
+
+    for broker in &status.brokers {
+        let shards = status.shards_of(broker.id);
+        let mut row = vec![
+            broker.id.to_string(),
+            state(broker, &shards).to_owned() + if broker.problems.is_empty() { "" } else { "(!)" },
+            dash_if_empty(&join_list(&shards)),
+            dash_if_empty(&broker.zone),
+            broker.release.clone(),
+            or_dash(broker.address.as_ref()),
+            duration(broker.up_seconds),
+            behind(status.catalog_version, broker.catalog_version),
+            format!("{:+} ms", broker.clock_ahead_ms),
+            or_dash(broker.incarnation.as_ref()),
+        ];
+        if has_revisions {
+            row.push(or_dash(broker.revision.as_ref()));
+        }
+        table.add_row(row);
+    }
+    table
+}
+
+fn state(broker: &BrokerStatus, shards: &[u32]) -> &'static str {
+    if !broker.draining {
+        "serving"
+    } else if shards.is_empty() {
+        "drained"
+    } else {
+        "draining"
+    }
+}
+
+fn behind(newest: u64, applied: u64) -> String {
+    match newest.saturating_sub(applied) {
+        0 => "current".to_owned(),
+        missing => format!("{missing} behind"),
+    }
+}
+
+fn shards(status: &ClusterStatus) -> Table {
+    let has_journals = status.shards.iter().any(|shard| shard.journal_copies.is_some());
+    let mut columns = vec!["SHARD", "OWNER", "EPOCH", "PARTITIONS", "OLDEST WRITE"];
+    if has_journals {
+        columns.push("JOURNAL COPIES");
+    }
+    let mut table = Table::new(&columns);
+
+    for shard in &status.shards {
+        let mut row = vec![
+            shard.shard.to_string(),
+            or_dash(shard.owner),
+            or_dash(shard.epoch),
+            shard.partitions.to_string(),
+            if shard.oldest_write_ms > 0 { format!("{} ms", shard.oldest_write_ms) } else { "-".to_owned() },
+        ];
+        if has_journals {
+            row.push(or_dash(shard.journal_copies.map(|copies| format!("{} of {}", copies.kept, copies.wanted))));
+        }
+        table.add_row(row);
+    }
+    table
+}
+
+fn journal_waits(status: &ClusterStatus) -> Table {
+    let mut table = Table::new(&["SHARD", "WAITS FOR JOURNAL MEMBER", "STATE", "WAITED", "COUNTS AS LOST"]);
+    for shard in &status.shards {
+        for member in &shard.waits_for {
+            let lost = match member.lost_in_ms {
+                Some(left_ms) => format!("in {}", duration(left_ms.div_ceil(1_000))),
+                None if member.state == "running" => "never while it runs".to_owned(),
+                None => format!("after `lockgate broker forget {}`", member.address),
+            };
+            let waited = duration(member.waited_ms / 1_000);
+            table.add_row(vec![shard.shard.to_string(), member.address.clone(), member.state.clone(), waited, lost]);
+        }
+    }
+    table
+}
+
+/// A duration in its two largest units: `3d 4h`.
+pub(crate) fn duration(seconds: u64) -> String {
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds}s"),
+        (0, 0, minutes) => format!("{minutes}m {}s", seconds % 60),
+        (0, hours, minutes) => format!("{hours}h {minutes}m"),
+        (days, hours, _) => format!("{days}d {hours}h"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::admin::{ActiveVersions, BalancerStatus, ShardStatus};
+    use lockgate_common::extensions::JournalCopies;
+
+    use super::*;
+
+    fn status() -> ClusterStatus {
+        let broker = |id: i32, zone: &str, up_seconds, clock_ahead_ms| BrokerStatus {
+            id,
+            zone: format!("eu-central-1{zone}"),
+            release: "0.3.0".to_owned(),
+            revision: None,
+            address: Some(format!("10.0.{id}.12:9094")),
+            incarnation: Some(format!("{id}f0c3a52-6b1e-4d0e-9a51-3c1f2d7e8b90")),
+            up_seconds,
+            draining: false,
+            catalog_version: 118,
+            clock_ahead_ms,
+            problems: Vec::new(),
+        };
+        let shard = |shard, owner, epoch, partitions| ShardStatus {
+            shard,
+            owner: Some(owner),
+            epoch: Some(epoch),
+            partitions,
+            oldest_write_ms: 0,
+            waits_for: Vec::new(),
+            journal_copies: (shard > 0).then_some(JournalCopies { kept: 3, wanted: 3 }),
+        };
+        ClusterStatus {
+            damage: Vec::new(),
+            differing_settings: Vec::new(),
+            held_features: Vec::new(),
+            remembered_defaults: Vec::new(),
+            cluster_id: "y5mPfUQvTAm0mMxkqzrmJg".to_owned(),
+            controller: Some(1),
+            balanced: true,
+            catalog_version: 118,
+            active_versions: Some(ActiveVersions { protocol: 1, catalog: 1 }),
+            brokers: vec![broker(0, "a", 273_840, -2), broker(1, "b", 273_815, 0), broker(2, "c", 95, 14)],
+            shards: vec![
+                shard(0, 1, 3, 1),
+                shard(1, 0, 5, 31),
+                ShardStatus { oldest_write_ms: 74, ..shard(2, 1, 4, 31) },
+                shard(3, 2, 9, 30),
+                shard(4, 2, 8, 30),
+            ],
+            balancer: Some(BalancerStatus { state: "nothing to move".to_owned(), ..BalancerStatus::default() }),
+        }
+    }
+
+    #[test]
+    fn example_in_docs_is_up_to_date() {
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cluster-operations.md");
+        let page = std::fs::read_to_string(page).expect("the page");
+        let shown = format!("```text\n$ lockgate cluster status\n{}```\n", text(&status(), Layout::Plain));
+        assert!(page.contains(&shown), "docs/cluster-operations.md lacks this:\n{shown}");
+    }
+
+    #[test]
+    fn example_of_a_wait_in_docs_is_up_to_date() {
+        let member = |host: u8, state: &str, lost_in_ms| JournalMemberStatus {
+            address: format!("10.0.{host}.12:9094"),
+            incarnation: String::new(),
+            state: state.to_owned(),
+            waited_ms: 45_200,
+            lost_in_ms,
+        };
+        let mut status = status();
+        status.shards[1].waits_for = vec![member(1, "silent", Some(74_800)), member(2, "silent", Some(74_800))];
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/durability.md");
+        let page = std::fs::read_to_string(page).expect("the page");
+        let table = journal_waits(&status).to_string();
+        assert!(
+            text(&status, Layout::Plain).ends_with(&table) && page.contains(&table),
+            "docs/durability.md lacks this:\n{table}"
+        );
+        status.shards[1].waits_for = vec![member(1, "restarted", None)];
+        assert!(text(&status, Layout::Plain).contains("after `lockgate broker forget 10.0.1.12:9094`"));
+        assert!(!text(&status, Layout::Plain).contains(JournalMemberStatus::WAY_OUT));
+        status.shards[1].waits_for = vec![member(1, "running", None)];
+        assert!(
+            text(&status, Layout::Plain).contains(JournalMemberStatus::WAY_OUT)
+                && !text(&status, Layout::Plain).contains("forget")
+        );
+    }
+
+    #[test]
+    fn revision_is_the_last_column_if_a_broker_has_one() {
+        let mut status = status();
+        status.brokers[1].revision = Some("4f1c09be77d2".to_owned());
+        let table = brokers(&status).to_string();
+        let last: Vec<_> = table.lines().filter_map(|line| line.split_whitespace().last()).collect();
+        assert_eq!(last, ["REVISION", "-", "4f1c09be77d2", "-"]);
+    }
+
+    #[test]
+    fn duration_has_two_units() {
+        let is_printed = [59, 95, 3_600, 90_000].map(duration);
+        assert_eq!(is_printed, ["59s", "1m 35s", "1h 0m", "1d 1h"]);
+    }
+}
