@@ -8,6 +8,8 @@ use super::render;
 /// The `viewBox` of the template.
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 100.0;
+/// The share of the chart's height that the peak reaches.
+const PEAK_HEIGHT: f64 = 0.9;
 
 #[derive(Template)]
 #[template(path = "charts.html")]
@@ -20,7 +22,7 @@ impl HtmlSafe for Charts {}
 pub(crate) struct Chart {
     title: &'static str,
     now: String,
-    /// What the values consist of. May be empty.
+    /// Says what the values consist of. It may be empty.
     pub(crate) causes: String,
     line: Option<Line>,
 }
@@ -39,20 +41,31 @@ pub(super) fn chart(title: &'static str, points: &[(i64, f64)], format: impl Fn(
     let (Some(&(first, _)), Some(&(last, now))) = (points.first(), points.last()) else {
         return Chart { title, now: "–".to_owned(), causes: String::new(), line: None };
     };
+
     let peak = points.iter().map(|(_, value)| *value).fold(0.0, f64::max);
-    let y = |value: f64| HEIGHT * (1.0 - 0.9 * value / peak.max(f64::MIN_POSITIVE));
-    let place = |(at, value): &(i64, f64)| {
-        format!("{:.1},{:.1} ", WIDTH * (at - first) as f64 / (last - first).max(1) as f64, y(*value))
-    };
-    let clock = |at: i64| render::time(at).get(11..19).unwrap_or_default().to_owned();
-    let readings: Vec<_> = points.iter().map(|&(at, value)| format!("{} {}", clock(at), format(value))).collect();
-    // A single value is a level line.
-    let points = points.iter().map(place).collect::<String>() + &format!("{WIDTH},{:.1}", y(now));
-    let [from, to] = [first, last].map(clock);
-    Chart {
-        title,
-        now: format(now),
-        causes: String::new(),
-        line: Some(Line { points, readings: readings.join("|"), peak: format(peak), from, to }),
+    let x = |at: i64| WIDTH * (at - first) as f64 / (last - first).max(1) as f64;
+    let y = |value: f64| HEIGHT * (1.0 - PEAK_HEIGHT * value / peak.max(f64::MIN_POSITIVE));
+
+    let mut coordinates = Vec::new();
+    let mut readings = Vec::new();
+    for &(at, value) in points {
+        coordinates.push(format!("{:.1},{:.1}", x(at), y(value)));
+        readings.push(format!("{} {}", time_of_day(at), format(value)));
     }
+    // The line always ends at the right edge, so that a single value is a level line.
+    coordinates.push(format!("{WIDTH},{:.1}", y(now)));
+
+    let line = Line {
+        points: coordinates.join(" "),
+        readings: readings.join("|"),
+        peak: format(peak),
+        from: time_of_day(first),
+        to: time_of_day(last),
+    };
+    Chart { title, now: format(now), causes: String::new(), line: Some(line) }
+}
+
+/// Cuts `HH:MM:SS` out of the date and time.
+fn time_of_day(at: i64) -> String {
+    render::time(at).get(11..19).unwrap_or_default().to_owned()
 }

@@ -12,14 +12,16 @@ use lockgate_connection as connection;
 use lockgate_connection::{ConnectionInfo, MemoryBudget};
 use lockgate_services::Services;
 use serde::de::DeserializeOwned;
+use tokio::io::DuplexStream;
 
 use super::queries::{self, Query, QueryError};
 use super::view::{Paging, Search};
 use super::{Console, PageError, PageRequest, render};
 
 const ROWS_PER_PAGE: usize = 100;
-/// Buffer of the connection in memory, and the size of requests on it (bytes).
+/// The buffer of the in-memory connection to this broker.
 const BUFFER_BYTES: usize = 64 << 10;
+/// The largest request on that connection.
 const REQUEST_BYTES: usize = 8 << 20;
 
 pub(super) struct PageContext {
@@ -40,30 +42,8 @@ impl PageContext {
     ) -> Self {
         let access = services.access(&session);
         let broker = services.clone();
-        let connect = move || {
-            let (client, server) = tokio::io::duplex(BUFFER_BYTES);
-            // The connection counts as one of the first listener, because Metadata lists brokers by the listener of the connection.
-            let listener =
-                broker.config.listeners.first().map_or_else(Arc::default, |listener| listener.name.as_str().into());
-            let info = ConnectionInfo {
-                host: session.host,
-                listener,
-                advertised: Default::default(),
-                sasl: None,
-                principal: session.principal.clone(),
-                is_revoked: None,
-                slot: None,
-            };
-            tokio::spawn(connection::serve(
-                server,
-                info,
-                broker.clone(),
-                MemoryBudget::new(2 * REQUEST_BYTES, REQUEST_BYTES),
-                broker.stopping.clone(),
-            ));
-            client
-        };
-        Self { console, services, access, admin: Admin::new(Profile::in_process(connect)), request }
+        let admin = Admin::new(Profile::in_process(move || connect_in_memory(&broker, &session)));
+        Self { console, services, access, admin, request }
     }
 
     pub(super) fn may_on_cluster(&self, operation: Operation) -> bool {
@@ -94,12 +74,14 @@ impl PageContext {
         queries::ask(&self.console, &self.services, &self.access, broker, query).await
     }
 
-    /// The answers with the brokers' ids, and a sentence for each broker without one.
+    /// Asks all brokers. Returns the answers with the brokers' ids, and a note for each broker that gave none.
     pub(super) async fn ask_all<T: DeserializeOwned>(&self, query: &Query) -> (Vec<(i32, T)>, Vec<String>) {
         let ids = self.services.cluster.membership.ids();
+        let results = join_all(ids.iter().map(|id| self.ask(*id, query))).await;
+
         let mut answers = Vec::new();
         let mut notes = Vec::new();
-        for (id, answer) in ids.iter().zip(join_all(ids.iter().map(|id| self.ask(*id, query))).await) {
+        for (id, answer) in ids.iter().zip(results) {
             match answer.map_err(PageError::from) {
                 Ok(answer) => answers.push((*id, answer)),
                 Err(error) => notes.push(format!("The metrics of broker {id} are missing: {}", error.message)),
@@ -135,6 +117,7 @@ impl PageContext {
     pub(super) fn page_of<'a, T>(&self, items: &'a [T]) -> Result<(&'a [T], Paging), PageError> {
         let pages = items.len().div_ceil(ROWS_PER_PAGE).max(1);
         let page = self.request.number("page")?.unwrap_or(1).clamp(1, pages);
+
         let link = |page: usize| (1..=pages).contains(&page).then(|| self.link_with("page", &page.to_string()));
         let previous = link(page - 1);
         let next = link(page + 1);
@@ -142,6 +125,26 @@ impl PageContext {
         let paging = Paging { page, pages, total: items.len(), previous, next, is_search };
         Ok((items.chunks(ROWS_PER_PAGE).nth(page - 1).unwrap_or_default(), paging))
     }
+}
+
+/// Opens a connection to this broker on which the session's user is already logged in.
+fn connect_in_memory(broker: &Arc<Services>, session: &Session) -> DuplexStream {
+    // The connection counts as one of the first listener, because Metadata lists brokers by the listener of the connection.
+    let listener = broker.config.listeners.first().map_or_else(Arc::default, |listener| listener.name.as_str().into());
+    let info = ConnectionInfo {
+        host: session.host,
+        listener,
+        advertised: Default::default(),
+        sasl: None,
+        principal: session.principal.clone(),
+        is_revoked: None,
+        slot: None,
+    };
+
+    let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+    let budget = MemoryBudget::new(2 * REQUEST_BYTES, REQUEST_BYTES);
+    tokio::spawn(connection::serve(server, info, broker.clone(), budget, broker.stopping.clone()));
+    client
 }
 
 /// The results of a request about several items, if all have succeeded.

@@ -15,6 +15,7 @@ impl Destination {
         if request.is_post || !pages::exists(&request.path) {
             return Self::default();
         }
+
         let fields = request.fields.iter().filter(|(name, _)| *name != "done");
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let text = if query.is_empty() { request.path.clone() } else { format!("{}?{query}", request.path) };

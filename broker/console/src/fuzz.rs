@@ -20,11 +20,13 @@ pub fn request_text(text: &str) {
     let mut headers = HeaderMap::new();
     headers.insert(HOST, value.clone());
     headers.insert("x-forwarded-for", value);
+
     let proxy = [10, 0, 0, 1].into();
     let client = [192, 0, 2, 1].into();
     let trusted = ["10.0.0.0/8".parse().expect("a subnet")];
     _ = client_address(proxy, &headers, &trusted);
     assert_eq!(client_address(client, &headers, &trusted).ok(), Some(client));
+
     if let Ok(address) = (Site::Own { tls: false, hosts: Vec::new() }).address(&headers) {
         assert_eq!(address.root, ROOT);
     }

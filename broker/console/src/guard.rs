@@ -58,39 +58,48 @@ pub(super) fn random_secret() -> String {
 /// Random secrets, each of which stands for a user until its lifetime ends.
 struct Secrets<U> {
     lifetime: Duration,
-    entries: Mutex<VecDeque<(String, Instant, U)>>,
+    entries: Mutex<VecDeque<IssuedSecret<U>>>,
+}
+
+struct IssuedSecret<U> {
+    secret: String,
+    issued: Instant,
+    user: U,
 }
 
 impl<U: Clone + PartialEq> Secrets<U> {
     fn issue(&self, user: U) -> String {
         let mut entries = self.entries.lock();
-        entries.retain(|(_, issued, _)| issued.elapsed() < self.lifetime);
-        let own: Vec<_> = (0..entries.len()).filter(|index| entries[*index].2 == user).collect();
+        entries.retain(|entry| entry.issued.elapsed() < self.lifetime);
+
+        let own: Vec<_> = (0..entries.len()).filter(|index| entries[*index].user == user).collect();
         if own.len() >= MAX_SECRETS_PER_USER {
             entries.remove(own[0]);
         } else if entries.len() >= MAX_SECRETS {
             entries.pop_front();
         }
+
         let secret = random_secret();
-        entries.push_back((secret.clone(), Instant::now(), user));
+        entries.push_back(IssuedSecret { secret: secret.clone(), issued: Instant::now(), user });
         secret
     }
 
-    fn position(&self, entries: &VecDeque<(String, Instant, U)>, secret: &str) -> Option<usize> {
-        entries.iter().position(|(own, issued, _)| {
-            bool::from(own.as_bytes().ct_eq(secret.as_bytes())) && issued.elapsed() < self.lifetime
+    fn position(&self, entries: &VecDeque<IssuedSecret<U>>, secret: &str) -> Option<usize> {
+        entries.iter().position(|entry| {
+            let matches = bool::from(entry.secret.as_bytes().ct_eq(secret.as_bytes()));
+            matches && entry.issued.elapsed() < self.lifetime
         })
     }
 
     fn get(&self, secret: &str) -> Option<U> {
         let entries = self.entries.lock();
-        self.position(&entries, secret).map(|index| entries[index].2.clone())
+        self.position(&entries, secret).map(|index| entries[index].user.clone())
     }
 
     fn take(&self, secret: &str) -> Option<U> {
         let mut entries = self.entries.lock();
         let index = self.position(&entries, secret)?;
-        entries.remove(index).map(|(_, _, user)| user)
+        entries.remove(index).map(|entry| entry.user)
     }
 }
 
@@ -105,7 +114,8 @@ pub struct BrowserRequest {
 impl BrowserRequest {
     /// The name of a cookie includes the port, because all ports of a host share their cookies.
     fn cookie_name(&self, purpose: &str) -> String {
-        format!("{}lockgate-{purpose}-{}", if self.address.is_secure { "__Secure-" } else { "" }, self.address.port)
+        let prefix = if self.address.is_secure { "__Secure-" } else { "" };
+        format!("{prefix}lockgate-{purpose}-{}", self.address.port)
     }
 
     pub(super) fn cookie(&self, purpose: &str) -> &str {
@@ -137,7 +147,7 @@ impl BrowserRequest {
         self.session_path().apply(page).into()
     }
 
-    /// A page of the login.
+    /// Renders one of the login's pages, which have no user yet.
     pub(super) fn show(&self, status: u16, view: &View) -> HttpResponse {
         self.response(Frame { cluster: &self.cluster, ..Frame::default() }.page(status, view))
     }
@@ -190,6 +200,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
     pub(super) fn log_in(&self, request: &BrowserRequest, user: U, destination: &Destination) -> HttpResponse {
         self.sessions.take(request.cookie(SESSION_COOKIE));
         let secret = self.sessions.issue(user);
+
         let path = SessionPath::of(&request.address.root, &secret);
         let location = match destination.as_str() {
             "" => path.as_str().to_owned(),
@@ -220,30 +231,35 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
             // Another site could read this page, so it does not name the cluster.
             Err(error) => return Frame::default().error(&error).into(),
         };
+
         let path = session_path::page_of(&address.root, head.uri.path()).to_owned();
         let page = PageRequest { is_post: head.method == Method::POST, path, fields: Default::default() };
         let mut request = BrowserRequest { page, address, cluster: self.cluster.clone(), headers: head.headers };
         let session_path = request.session_path();
+
         let answer = async {
             let form = read_form(&request, head.method, head.uri, body).await?;
             request.page.fields = url::form_urlencoded::parse(&form).into_owned().collect();
             if let Some((media_type, content)) = assets::find(&request.page.path) {
                 return Ok(response(200, media_type, content));
             }
-            match (request.page.is_post, request.page.path.as_str()) {
+
+            let is_post = request.page.is_post;
+            match request.page.path.as_str() {
                 // Programs that only preview the link must not use it up.
-                (false, "link") => Ok(request.repost()),
-                (true, "link") if request.page.field(LINK_MAKER_FIELD).is_empty() => {
+                "link" if !is_post => Ok(request.repost()),
+                "link" if request.page.field(LINK_MAKER_FIELD).is_empty() => {
                     let user = self.take_link(request.page.field("secret")).ok_or_else(invalid_link)?;
                     Ok(self.log_in(&request, user, &Destination::default()))
                 }
-                (true, "logout") => Ok(self.log_out(&request)),
+                "logout" if is_post => Ok(self.log_out(&request)),
                 _ => {
                     let user = self.sessions.get(request.cookie(SESSION_COOKIE));
                     pages(request, user).await
                 }
             }
         };
+
         let frame = Frame { cluster: &self.cluster, ..Frame::default() };
         answer.await.unwrap_or_else(|error| session_path.apply(frame.error(&error)).into())
     }
@@ -261,9 +277,10 @@ async fn read_form(request: &BrowserRequest, method: Method, uri: Uri, body: Inc
     match method {
         Method::GET | Method::HEAD => Ok(Bytes::from(uri.query().unwrap_or_default().to_owned())),
         Method::POST if request.headers.get(ORIGIN).is_some_and(|origin| *origin == request.address.origin) => {
-            let body = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await;
-            let body = body.ok().and_then(Result::ok);
-            Ok(body.ok_or_else(|| PageError::new(413, "The form is too large or incomplete."))?.to_bytes())
+            match tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, MAX_FORM_BYTES).collect()).await {
+                Ok(Ok(body)) => Ok(body.to_bytes()),
+                _ => Err(PageError::new(413, "The form is too large or incomplete.")),
+            }
         }
         Method::POST => Err(PageError::new(
             403,
@@ -293,10 +310,9 @@ impl From<PageResponse> for HttpResponse {
         match page {
             PageResponse::Html { status, body } => response(status, "text/html; charset=utf-8", body),
             PageResponse::Redirect(location) => {
+                let location = HeaderValue::try_from(location).unwrap_or(HeaderValue::from_static(ROOT));
                 let mut response = response(303, "text/plain", "");
-                response
-                    .headers_mut()
-                    .insert(LOCATION, HeaderValue::try_from(location).unwrap_or(HeaderValue::from_static(ROOT)));
+                response.headers_mut().insert(LOCATION, location);
                 response
             }
             PageResponse::File { name, base64 } => {
@@ -305,6 +321,7 @@ impl From<PageResponse> for HttpResponse {
                 let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter), "_");
                 let disposition =
                     HeaderValue::try_from(format!("attachment; filename=\"{name}\"")).expect("the name is ASCII");
+
                 response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
                 response
             }

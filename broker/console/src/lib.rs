@@ -116,8 +116,11 @@ impl PageRequest {
     }
 
     fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, PageError> {
-        let text = Some(self.field(name).trim()).filter(|text| !text.is_empty());
-        text.map(str::parse).transpose().map_err(|_| PageError::invalid(format!("The field {name} must be a number.")))
+        let text = self.field(name).trim();
+        if text.is_empty() {
+            return Ok(None);
+        }
+        text.parse().map(Some).map_err(|_| PageError::invalid(format!("The field {name} must be a number.")))
     }
 }
 
@@ -169,6 +172,16 @@ pub enum ProxyRequest {
     LoginLink,
 }
 
+impl ProxyRequest {
+    /// Returns `None` if the request is too large or not understood.
+    fn parse(json: &[u8]) -> Option<Self> {
+        if json.len() > 2 * MAX_FORM_BYTES {
+            return None;
+        }
+        serde_json::from_slice(json).ok()
+    }
+}
+
 impl ConsoleService for Console {
     fn respond_to_field<'a>(
         self: Arc<Self>,
@@ -177,10 +190,7 @@ impl ConsoleService for Console {
         field: &'a [u8],
     ) -> BoxFuture<'a, Bytes> {
         Box::pin(async move {
-            let response = match Some(field)
-                .filter(|field| field.len() <= 2 * MAX_FORM_BYTES)
-                .and_then(|field| serde_json::from_slice(field).ok())
-            {
+            let response = match ProxyRequest::parse(field) {
                 Some(ProxyRequest::Page(request)) => match login::check(services, &session.principal) {
                     Ok(()) => Ok(pages::respond(&self, services, session.clone(), request).await),
                     Err(ended) => Err(ended),

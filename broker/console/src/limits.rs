@@ -4,10 +4,13 @@ use std::time::Duration;
 
 /// Records on a page.
 pub(crate) const RECORDS_PER_PAGE: usize = 50;
-/// What one page reads, of all its partitions together (bytes, also after decompression). Each scan gets at least one step.
+/// The most that a page reads from all its partitions together, also after decompression.
+/// Each scan still gets at least one step.
 pub(crate) const PAGE_BYTES: usize = 32 << 20;
+/// The time after which a page stops scanning.
 pub(crate) const PAGE_TIME: Duration = Duration::from_secs(2);
-/// The start of a key or value in the line of a record (bytes).
+
+/// How much of a key or value the list of records shows.
 pub(crate) const LINE_BYTES: usize = 240;
 /// What an opened record shows of a key or value: as a tree or text, and in hex (bytes).
 pub(crate) const SHOWN_TEXT_BYTES: usize = 64 << 10;
@@ -18,6 +21,7 @@ pub(crate) const SHOWN_HEADERS: usize = 100;
 pub(crate) const SHOWN_HEADER_BYTES: usize = 8 << 10;
 /// Keys and values that are larger than this are not decoded (bytes).
 pub(crate) const MAX_DECODED_BYTES: usize = 1 << 20;
+
 /// What a page shows and compares of a schema, after JSON is indented.
 pub(crate) const SHOWN_SCHEMA_BYTES: usize = 512 << 10;
 pub(crate) const SHOWN_SCHEMA_LINES: usize = 10_000;
@@ -28,6 +32,7 @@ pub(crate) const LISTED_VERSIONS: usize = 1_000;
 /// Maximum number of subjects of a list that are read at the same time.
 /// The registry decides on few requests at once, and clients need it too.
 pub(crate) const CONCURRENT_SUBJECTS: usize = 2;
+
 /// Largest record for downloads (bytes). It is in memory several times on its way to the browser.
 pub(crate) const WHOLE_RECORD_BYTES: usize = 16 << 20;
 /// The download of a search: its size (bytes), and the time after which no further scan begins, so that the page does not time out.

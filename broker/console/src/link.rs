@@ -21,7 +21,7 @@ pub(super) struct LinkUser {
     credential: Credential,
 }
 
-/// A [`Proof`] without keys: clients can send queries to brokers, too.
+/// A [`Proof`] without its keys. They are left out because clients can send queries to brokers, too.
 #[derive(Serialize, Deserialize)]
 enum Credential {
     Password { salts: Vec<Vec<u8>> },
@@ -48,7 +48,11 @@ impl LinkUser {
     fn into_principal(self, current: Option<&Arc<UserCredentials>>) -> Option<Principal> {
         let proof = match self.credential {
             Credential::Password { salts: made } => {
-                Proof::Password(current.filter(|current| salts(current) == made)?.clone())
+                let current = current?;
+                if salts(current) != made {
+                    return None;
+                }
+                Proof::Password(current.clone())
             }
             Credential::Token { ends_ms } => Proof::Token { ends_ms },
             Credential::Certificate { ends_ms } => Proof::Certificate { ends_ms, is_revoked: None },
@@ -60,7 +64,8 @@ impl LinkUser {
 /// Uses up a link of this broker. `None` if there is none, or its credential has ended.
 pub(super) fn take(console: &Console, services: &Services, secret: &str) -> Option<LinkUser> {
     let login = console.listener.get()?.guard.take_link(secret)?;
-    login::check(services, login.user()).ok().and_then(|()| LinkUser::of(login.user()))
+    login::check(services, login.user()).ok()?;
+    LinkUser::of(login.user())
 }
 
 /// Takes the link from the broker that the request names.
@@ -73,11 +78,12 @@ pub(super) async fn redeem(
     let maker = request.number(LINK_MAKER_FIELD)?.ok_or_else(invalid_link)?;
     let query = Query::TakeLink { secret: request.field("secret").to_owned() };
     let answer = queries::ask(console, services, &services.access(&Arc::new(peer.clone())), maker, &query).await;
-    // The reason can name addresses of brokers, and this user has not logged in.
+    // The error is not shown: it can name addresses of brokers, and this user has not logged in.
     let user: Option<LinkUser> = answer.map_err(|_| {
         PageError::unavailable("The broker that made this link does not answer. lockgate console prints a new one.")
     })?;
     let user = user.ok_or_else(invalid_link)?;
+
     let image = services.cluster.catalog.image();
     let current = image.users.get(user.name.as_str());
     Ok(Login::new(user.into_principal(current).ok_or_else(invalid_link)?, None))

@@ -21,9 +21,13 @@ use super::site::{Address, Site, client_address};
 use super::view::View;
 use super::{Console, PageError, ROOT, cluster_name, link, login, oauth, pages};
 
-/// Maximum number of failed logins within [`FAILURE_WINDOW`]: for one name from one address, from one address, and in total.
-const MAX_FAILURES: [usize; 3] = [5, 30, 1_000];
+// The limits of failed logins within `FAILURE_WINDOW`.
+const MAX_FAILURES_PER_NAME_AND_ADDRESS: usize = 5;
+const MAX_FAILURES_PER_ADDRESS: usize = 30;
+const MAX_FAILURES: usize = 1_000;
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);
+/// How much of a name is kept to count its failures.
+const KEPT_NAME_CHARS: usize = 64;
 
 const NEEDS_CERTIFICATE: &str = "This broker needs a client certificate besides a token. Use `lockgate console`.";
 const UNKNOWN_SESSION: &str = "This broker does not know your session: it has ended, or it is at another broker.";
@@ -37,10 +41,10 @@ fn asks_no_more(config: &Config, listener: &ListenerSettings) -> bool {
 /// Whether people may log in with a password. They may not if clients can only use tokens, tickets or certificates.
 fn takes_passwords(config: &Config) -> bool {
     let has_sasl = config.listeners.iter().any(|listener| listener.protocol.sasl());
-    let has_password = |listener: &ListenerSettings| {
-        listener.protocol.sasl() && listener.mechanisms.iter().any(|it| it.has_password())
-    };
-    config.listeners.iter().any(|listener| asks_no_more(config, listener) && (!has_sasl || has_password(listener)))
+    config.listeners.iter().any(|listener| {
+        let has_password = listener.protocol.sasl() && listener.mechanisms.iter().any(|it| it.has_password());
+        asks_no_more(config, listener) && (!has_sasl || has_password)
+    })
 }
 
 fn takes_tokens(config: &Config) -> bool {
@@ -50,12 +54,16 @@ fn takes_tokens(config: &Config) -> bool {
 }
 
 pub(super) fn login_link(console: &Console, services: &Services, principal: &Principal) -> Result<String, PageError> {
-    let off = || PageError::invalid("The broker does not serve the console itself (`http.console`); leave out --link.");
-    let listener = console.listener.get().ok_or_else(off)?;
+    let Some(listener) = console.listener.get() else {
+        return Err(PageError::invalid(
+            "The broker does not serve the console itself (`http.console`); leave out --link.",
+        ));
+    };
     if principal.proof().is_none() {
         return Err(PageError::invalid("Anonymous clients get no login link; leave out --link."));
     }
     login::check(services, principal)?;
+
     let link = format!("{}{}", listener.url, listener.guard.login_path(Login::new(principal.clone(), None)));
     let is_behind_proxy = services.config.console.public_url.is_some();
     Ok(if is_behind_proxy { format!("{link}&{LINK_MAKER_FIELD}={}", services.cluster.membership.id()) } else { link })
@@ -66,7 +74,14 @@ pub struct ConsoleListener {
     pub url: String,
     pub(super) guard: BrowserGuard<Login>,
     /// Logins that have failed or are being checked, oldest first.
-    attempts: Mutex<VecDeque<(Instant, IpAddr, String)>>,
+    attempts: Mutex<VecDeque<LoginAttempt>>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct LoginAttempt {
+    at: Instant,
+    host: IpAddr,
+    name: String,
 }
 
 impl ConsoleListener {
@@ -90,54 +105,77 @@ impl ConsoleListener {
         request: Request<Incoming>,
         host: IpAddr,
     ) -> HttpResponse {
-        let pages = |request: BrowserRequest, login: Option<Login>| async move {
-            let host = client_address(host, &request.headers, &services.config.console.trusted_proxies)?;
-            let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
-            let is_unknown = login.is_none() && request.has_session_cookie();
-            let user = match login {
-                Some(login) => login.principal(services.clone(), peer.clone()).await?,
-                None => None,
-            };
-            match (request.page.is_post, request.page.path.as_str(), user) {
-                (true, "link", _) => {
-                    let login = link::redeem(console, services, &request.page, &peer).await?;
-                    Ok(self.guard.log_in(&request, login, &Destination::default()))
-                }
-                (true, "oauth-start", _) => oauth::start(&services.config.single_sign_on(), &request),
-                // The request from the issuer's site has no cookies, so a page of the console repeats it.
-                (false, "oauth", _) => Ok(request.repost()),
-                (true, path @ ("login" | "oauth"), _) => {
-                    let next = if path == "oauth" {
-                        oauth::started(&request).1
-                    } else {
-                        Destination::parse(request.page.field("next"))
-                    };
-                    Ok(match self.log_in(services, &request, &peer).await {
-                        Ok(login) => request.with_cookie(
-                            self.guard.log_in(&request, login, &next),
-                            oauth::COOKIE,
-                            "",
-                            request.root().as_str(),
-                        ),
-                        Err(error) => login_page(services, &request, &next, &error),
-                    })
-                }
-                (_, _, Some(principal)) => {
+        self.guard.serve(request, |request, login| self.route(console, services, request, login, host)).await
+    }
+
+    /// Answers a request that has passed the guard, with a step of a login or with a page.
+    async fn route(
+        &self,
+        console: &Arc<Console>,
+        services: &Arc<Services>,
+        request: BrowserRequest,
+        login: Option<Login>,
+        host: IpAddr,
+    ) -> Result<HttpResponse, PageError> {
+        let host = client_address(host, &request.headers, &services.config.console.trusted_proxies)?;
+        let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
+        let is_unknown = login.is_none() && request.has_session_cookie();
+        let user = match login {
+            Some(login) => login.principal(services.clone(), peer.clone()).await?,
+            None => None,
+        };
+
+        let is_post = request.page.is_post;
+        match request.page.path.as_str() {
+            "link" if is_post => {
+                let login = link::redeem(console, services, &request.page, &peer).await?;
+                Ok(self.guard.log_in(&request, login, &Destination::default()))
+            }
+            "login" if is_post => {
+                let next = Destination::parse(request.page.field("next"));
+                Ok(self.finish_login(services, &request, &peer, &next).await)
+            }
+            "oauth-start" if is_post => oauth::start(&services.config.single_sign_on(), &request),
+            "oauth" if is_post => {
+                let (_, next) = oauth::started(&request);
+                Ok(self.finish_login(services, &request, &peer, &next).await)
+            }
+            // The request from the issuer's site has no cookies, so a page of the console repeats it.
+            "oauth" => Ok(request.repost()),
+            _ => match user {
+                Some(principal) => {
                     let session = Arc::new(Session { principal, ..peer });
                     Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
                 }
-                (_, _, None) => {
+                None => {
                     let error = PageError::new(401, if is_unknown { UNKNOWN_SESSION } else { "" });
                     Ok(login_page(services, &request, &Destination::of(&request.page), &error))
                 }
+            },
+        }
+    }
+
+    /// Starts a session and redirects to `next`, or shows the login form again with the error.
+    async fn finish_login(
+        &self,
+        services: &Services,
+        request: &BrowserRequest,
+        peer: &Session,
+        next: &Destination,
+    ) -> HttpResponse {
+        match self.log_in(services, request, peer).await {
+            Ok(login) => {
+                let redirect = self.guard.log_in(request, login, next);
+                request.with_cookie(redirect, oauth::COOKIE, "", request.root().as_str())
             }
-        };
-        self.guard.serve(request, pages).await
+            Err(error) => login_page(services, request, next, &error),
+        }
     }
 
     async fn log_in(&self, services: &Services, request: &BrowserRequest, peer: &Session) -> Result<Login, PageError> {
         let name = request.page.field("user");
         let attempt = self.admit(peer.host, name)?;
+
         let mut refresh_token = None;
         let (credentials, refusal) = match request.page.path.as_str() {
             "oauth" if !takes_tokens(&services.config) => return Err(PageError::new(401, NEEDS_CERTIFICATE)),
@@ -155,22 +193,30 @@ impl ConsoleListener {
             }
             _ => return Err(PageError::new(401, "This broker does not accept passwords.")),
         };
+
         let verified = credentials.verify(&services.clients.authenticator, services.audit(), peer).await;
         let (principal, _) = verified.ok_or_else(|| PageError::new(401, refusal))?;
+
+        // The attempt has succeeded, so it no longer counts towards the limits.
         self.attempts.lock().retain(|other| *other != attempt);
         Ok(Login::new(principal, refresh_token))
     }
 
     /// Admits an attempt to log in. It counts before its result is known, so that parallel attempts are limited too.
-    fn admit(&self, host: IpAddr, name: &str) -> Result<(Instant, IpAddr, String), PageError> {
-        let attempt = (Instant::now(), host, name.chars().take(64).collect::<String>());
+    fn admit(&self, host: IpAddr, name: &str) -> Result<LoginAttempt, PageError> {
+        let attempt = LoginAttempt { at: Instant::now(), host, name: name.chars().take(KEPT_NAME_CHARS).collect() };
         let mut attempts = self.attempts.lock();
-        attempts.retain(|(at, ..)| at.elapsed() < FAILURE_WINDOW);
-        let of_host = attempts.iter().filter(|other| other.1 == host);
-        let counts = [of_host.clone().filter(|other| other.2 == attempt.2).count(), of_host.count(), attempts.len()];
-        if counts.into_iter().zip(MAX_FAILURES).any(|(count, limit)| count >= limit) {
+        attempts.retain(|other| other.at.elapsed() < FAILURE_WINDOW);
+
+        let of_host = attempts.iter().filter(|other| other.host == host).count();
+        let of_name = attempts.iter().filter(|other| other.host == host && other.name == attempt.name).count();
+        if of_name >= MAX_FAILURES_PER_NAME_AND_ADDRESS
+            || of_host >= MAX_FAILURES_PER_ADDRESS
+            || attempts.len() >= MAX_FAILURES
+        {
             return Err(PageError::new(429, "Too many logins have failed. Try again in a minute."));
         }
+
         attempts.push_back(attempt.clone());
         Ok(attempt)
     }
@@ -192,7 +238,7 @@ fn login_page(services: &Services, request: &BrowserRequest, next: &Destination,
         next: next.as_str(),
         has_several_brokers: services.cluster.membership.ids().len() > 1,
     };
-    let problem = Some(error.message.clone()).filter(|message| !message.is_empty());
+    let problem = if error.message.is_empty() { None } else { Some(error.message.clone()) };
     request.show(error.status, &View::new("Log in", &form).problem(problem))
 }
 

@@ -50,6 +50,7 @@ impl Login {
         let Some(renewal) = self.renewal else {
             return Ok(check(&services, &self.user).is_ok().then_some(self.user));
         };
+
         // The task runs to its end, so that a new refresh token is kept even if the browser leaves.
         let renewed = tokio::spawn(async move {
             let mut renewal = renewal.lock().await;
@@ -64,20 +65,25 @@ impl Renewal {
         if check(services, &self.principal).is_ok() {
             return Ok(Some(self.principal.clone()));
         }
+
         let Some(used) = self.refresh_token.take() else { return Ok(None) };
         let tokens = match oauth::refresh(&services.config.single_sign_on(), &used).await {
             Ok(tokens) => tokens,
             Err(error) if error.status == 401 => return Ok(None),
             Err(error) => {
+                // The issuer has not refused the token, so the next request tries it again.
                 self.refresh_token = Some(used);
                 return Err(error);
             }
         };
+
         let credentials = HttpCredentials::Token(tokens.access);
         let verified = credentials.verify(&services.clients.authenticator, services.audit(), peer).await;
-        let Some((principal, _)) = verified.filter(|(principal, _)| *principal == self.principal) else {
+        let Some((principal, _)) = verified else { return Ok(None) };
+        if principal != self.principal {
             return Ok(None);
-        };
+        }
+
         *self = Self { principal: principal.clone(), refresh_token: tokens.refresh.or(Some(used)) };
         Ok(Some(principal))
     }

@@ -34,15 +34,20 @@ fn state_of(verifier: &str) -> String {
 
 /// The URL of an endpoint, and the client's id.
 fn endpoint(url: &Option<String>, settings: &OauthBearerSettings) -> Result<(Url, String), PageError> {
-    let configured = url.as_deref().and_then(|url| Url::parse(url).ok()).zip(settings.console_client_id.clone());
-    configured.ok_or_else(|| PageError::new(404, "Single sign-on is not configured."))
+    if let Some(url) = url
+        && let Ok(url) = Url::parse(url)
+        && let Some(client_id) = &settings.console_client_id
+    {
+        return Ok((url, client_id.clone()));
+    }
+    Err(PageError::new(404, "Single sign-on is not configured."))
 }
 
 fn redirect_uri(request: &BrowserRequest) -> String {
     format!("{}{}/oauth", request.address.origin, request.address.root)
 }
 
-/// The verifier, and the page that the login was started from.
+/// Reads the cookie that [`start`] has set: the verifier, and the page that the login was started from.
 pub(super) fn started(request: &BrowserRequest) -> (&str, Destination) {
     let cookie = request.cookie(COOKIE);
     let (verifier, destination) = cookie.split_once('.').unwrap_or((cookie, ""));
@@ -61,6 +66,7 @@ pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) ->
     if !settings.scopes.is_empty() && !url.query_pairs().any(|(name, _)| name == "scope") {
         url.query_pairs_mut().append_pair("scope", &settings.scopes.join(" "));
     }
+
     let verifier = random_secret();
     let parameters = [
         ("client_id", client_id.as_str()),
@@ -71,6 +77,7 @@ pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) ->
         ("code_challenge_method", "S256"),
     ];
     url.query_pairs_mut().extend_pairs(parameters);
+
     let page = request.show(200, &View::new("Log in", &Continue { link: url.as_str() }));
     let cookie = format!("{verifier}.{}", Destination::parse(request.page.field("next")).as_str());
     Ok(request.with_cookie(page, COOKIE, &cookie, request.root().as_str()))
@@ -90,6 +97,7 @@ pub(super) async fn redeem_code(settings: &OauthBearerSettings, request: &Browse
     if code.is_empty() {
         return Err(refusal(request.page.field("error")));
     }
+
     let redirect_uri = redirect_uri(request);
     let grant = [
         ("grant_type", "authorization_code"),
@@ -110,21 +118,24 @@ async fn fetch_tokens(settings: &OauthBearerSettings, grant: &[(&str, &str)]) ->
     let (url, client_id) = endpoint(&settings.console_token_url, settings)?;
     let mut form = grant.to_vec();
     form.push(("client_id", client_id.as_str()));
+
     let unreachable = |error: reqwest::Error| {
         PageError::unavailable(format!("The issuer cannot be reached: {}", error.without_url()))
     };
     let http = issuer_client(&url, settings.ca_file.as_deref()).map_err(PageError::unavailable)?;
     let mut response = http.post(url).form(&form).send().await.map_err(unreachable)?;
-    let mut body = Vec::new();
     let status = response.status();
     if status.is_server_error() || status.as_u16() == 429 {
         return Err(PageError::unavailable(format!("The issuer is not available: {status}. Try again.")));
     }
+
+    let mut body = Vec::new();
     while body.len() < MAX_RESPONSE_BYTES
         && let Some(chunk) = response.chunk().await.map_err(unreachable)?
     {
         body.extend(chunk);
     }
+
     let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
     let text = |name: &str| answer[name].as_str().map(str::to_owned);
     let access = text("access_token").ok_or_else(|| refusal(answer["error"].as_str().unwrap_or("it sent no token")))?;

@@ -11,6 +11,7 @@ pub(super) fn link<'a>(path: &str, fields: impl IntoIterator<Item = (&'a str, &'
     format!("{ROOT}/{path}?{}", url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish())
 }
 
+/// Formats a time in the largest unit of which it has at least two.
 pub(super) fn duration(seconds: u64) -> String {
     let (size, unit) = [(86_400, "d"), (3_600, "h"), (60, "min")]
         .into_iter()
@@ -23,6 +24,7 @@ pub(super) fn ago(event: &ClientEvent) -> String {
     format!("{} ago", duration(event.seconds_ago))
 }
 
+/// Formats a number with commas between its thousands.
 pub(super) fn count(value: i64) -> String {
     if value.unsigned_abs() < 1_000 {
         value.to_string()

@@ -33,37 +33,37 @@ impl SessionPath {
     /// earlier release. Users' text cannot match, because its quotes are escaped.
     pub(super) fn apply(&self, page: PageResponse) -> PageResponse {
         match page {
-            PageResponse::Html { status, body } => {
-                // A link to the root of a host needs a slash, because an empty link would mean the current page.
-                let body = if self.0.is_empty() {
-                    body.replace(&format!("\"{ROOT}\""), &format!("\"{ROOT}/\""))
-                } else {
-                    body
-                };
-                let moved = |body: String, attribute: &str| {
-                    body.replace(&format!(" {attribute}=\"{ROOT}"), &format!(" {attribute}=\"{}", self.0))
-                };
-                PageResponse::Html {
-                    status,
-                    body: ["href", "action", "formaction", "src"].into_iter().fold(body, moved),
-                }
-            }
-            PageResponse::Redirect(location) => PageResponse::Redirect(if location == ROOT {
-                self.as_str().to_owned()
-            } else {
-                location.replacen(ROOT, &self.0, 1)
-            }),
+            PageResponse::Html { status, body } => PageResponse::Html { status, body: self.move_links(body) },
+            PageResponse::Redirect(location) if location == ROOT => PageResponse::Redirect(self.as_str().to_owned()),
+            PageResponse::Redirect(location) => PageResponse::Redirect(location.replacen(ROOT, &self.0, 1)),
             file @ PageResponse::File { .. } => file,
         }
+    }
+
+    fn move_links(&self, mut body: String) -> String {
+        // A link to the root of a host needs a slash, because an empty link would mean the current page.
+        if self.0.is_empty() {
+            body = body.replace(&format!("\"{ROOT}\""), &format!("\"{ROOT}/\""));
+        }
+
+        for attribute in ["href", "action", "formaction", "src"] {
+            body = body.replace(&format!(" {attribute}=\"{ROOT}"), &format!(" {attribute}=\"{}", self.0));
+        }
+        body
     }
 }
 
 /// The page that a URL's path names, with or without a session's path before it.
 /// A proxy may keep its `root`, replace it with [`ROOT`], or remove it.
 pub(super) fn page_of<'a>(root: &str, path: &'a str) -> &'a str {
-    let below = [root, ROOT].into_iter().filter_map(|root| path.strip_prefix(root));
-    let below = below.filter(|rest| rest.is_empty() || rest.starts_with('/')).min_by_key(|rest| rest.len());
+    // If both roots match, the longer one counts.
+    let below = [root, ROOT]
+        .into_iter()
+        .filter_map(|root| path.strip_prefix(root))
+        .filter(|rest| rest.is_empty() || rest.starts_with('/'))
+        .min_by_key(|rest| rest.len());
     let path = below.unwrap_or(path).trim_matches('/');
+
     if path.starts_with(MARK) { path.split_once('/').map_or("", |(_, page)| page) } else { path }
 }
 

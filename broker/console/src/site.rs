@@ -47,17 +47,13 @@ impl Site {
         let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
         match self {
             Self::Own { tls, hosts } => {
-                let is_own = |host: &str| {
-                    let mut names = hosts.iter().map(String::as_str).chain(["localhost"]);
-                    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-                        || names.any(|name| name.eq_ignore_ascii_case(host))
-                };
-                let authority = authority.filter(|authority| is_own(authority.host())).ok_or_else(|| {
-                    PageError::new(
+                let Some(authority) = authority.filter(|authority| is_own_host(authority.host(), hosts)) else {
+                    return Err(PageError::new(
                         421,
                         "Open the console by an IP address, or by a host that the broker advertises. Behind a reverse proxy, set console.public_url.",
-                    )
-                })?;
+                    ));
+                };
+
                 Ok(Address {
                     origin: format!("{}://{authority}", if *tls { "https" } else { "http" }),
                     root: ROOT.to_owned(),
@@ -71,21 +67,31 @@ impl Site {
                     authority.host().eq_ignore_ascii_case(url.host_str().unwrap_or_default())
                         && authority.port_u16().is_none_or(|port| Some(port) == url.port_or_known_default())
                 });
-                is_public.then(|| Address::of(url)).ok_or_else(|| {
-                    PageError::new(
+                if !is_public {
+                    return Err(PageError::new(
                         421,
                         format!("Open the console at {url}. A reverse proxy has to pass the browser's Host header on."),
-                    )
-                })
+                    ));
+                }
+
+                Ok(Address::of(url))
             }
         }
     }
 }
 
+fn is_own_host(host: &str, hosts: &[String]) -> bool {
+    let is_ip_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    is_ip_address || host.eq_ignore_ascii_case("localhost") || hosts.iter().any(|name| name.eq_ignore_ascii_case(host))
+}
+
 /// The last address of `X-Forwarded-For` if the peer is a trusted proxy. The client can have written all earlier ones.
 pub(super) fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &[Subnet]) -> Result<IpAddr, PageError> {
-    let last = headers.get_all("x-forwarded-for").iter().next_back();
-    let Some(last) = last.filter(|_| trusted.iter().any(|subnet| subnet.contains(peer))) else { return Ok(peer) };
+    if !trusted.iter().any(|subnet| subnet.contains(peer)) {
+        return Ok(peer);
+    }
+    let Some(last) = headers.get_all("x-forwarded-for").iter().next_back() else { return Ok(peer) };
+
     let last = String::from_utf8_lossy(last.as_bytes());
     let last = last.rsplit(',').next().unwrap_or_default().trim();
     // Some load balancers add the client's port.

@@ -88,7 +88,9 @@ impl View {
     }
 
     pub(crate) fn action_if(mut self, is_allowed: bool, action: Action) -> Self {
-        self.actions.extend(is_allowed.then_some(action));
+        if is_allowed {
+            self.actions.push(action);
+        }
         self
     }
 }

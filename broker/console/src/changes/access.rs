@@ -10,7 +10,7 @@ use lockgate_client::admin::{
 use lockgate_client::{FIRST_USERS, Secret};
 use lockgate_common::hcl::HclExpression;
 
-use super::{Apply, ChangeKind, Details, Plan, bare, command, required, resource, text};
+use super::{Apply, ChangeKind, Details, FormField, Plan, bare, command, required, resource, text};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -18,31 +18,31 @@ use crate::render::link;
 /// The name of the default user, client id or address, as in Kafka and the provider.
 const DEFAULT_ENTITY: &str = "<default>";
 const ENTITY_FIELDS: [&str; 3] = ["user", "client_id", "ip"];
-const ACL_FIELDS: &[(&str, &str, &str)] = &[
-    ("principal", "Principal, such as User:billing or Group:people:ops", ""),
-    ("permission", "Permission", "Allow Deny"),
-    (
+const ACL_FIELDS: &[FormField] = &[
+    FormField::text("principal", "Principal, such as User:billing or Group:people:ops"),
+    FormField::choice("permission", "Permission", "Allow Deny"),
+    FormField::choice(
         "operation",
         "Operation",
         "Read Write Describe Create Delete Alter DescribeConfigs AlterConfigs IdempotentWrite ClusterAction All",
     ),
-    ("type", "Resource type", "Topic Group TransactionalId Subject Cluster"),
-    ("name", "Resource name, or *", ""),
-    ("pattern", "Pattern", "Literal Prefixed"),
-    ("host", "Client's address (empty: all)", ""),
+    FormField::choice("type", "Resource type", "Topic Group TransactionalId Subject Cluster"),
+    FormField::text("name", "Resource name, or *"),
+    FormField::choice("pattern", "Pattern", "Literal Prefixed"),
+    FormField::text("host", "Client's address (empty: all)"),
 ];
 
 pub(super) const KINDS: &[ChangeKind] = &[
     ChangeKind {
         name: "set-password",
         title: "Create a user, or set a password",
-        fields: &[("user", "Name", "")],
+        fields: &[FormField::text("user", "Name")],
         plan: |context| set_password(context).boxed(),
     },
     ChangeKind {
         name: "delete-user",
         title: "Delete a user",
-        fields: &[("user", "Name", "")],
+        fields: &[FormField::text("user", "Name")],
         plan: |context| delete_user(context).boxed(),
     },
     ChangeKind {
@@ -61,15 +61,15 @@ pub(super) const KINDS: &[ChangeKind] = &[
         name: "set-quota",
         title: "Set a quota",
         fields: &[
-            ("user", "User, or <default>", ""),
-            ("client_id", "Client id, or <default>", ""),
-            ("ip", "Address, or <default>", ""),
-            (
+            FormField::text("user", "User, or <default>"),
+            FormField::text("client_id", "Client id, or <default>"),
+            FormField::text("ip", "Address, or <default>"),
+            FormField::choice(
                 "key",
                 "Quota",
                 "producer_byte_rate consumer_byte_rate request_percentage controller_mutation_rate connection_creation_rate",
             ),
-            ("value", "Value (empty: remove it)", ""),
+            FormField::text("value", "Value (empty: remove it)"),
         ],
         plan: |context| set_quota(context).boxed(),
     },
@@ -83,6 +83,7 @@ async fn changed_user(context: &PageContext) -> Result<(&str, Vec<ScramMechanism
             "The cluster keeps the password of {user}. Change it with lockgate cluster rotate-password."
         )));
     }
+
     let credentials = context.admin.describe_users(Some(&[user])).await?.into_values().flatten().flatten();
     Ok((user, credentials.map(|credential| credential.mechanism).collect()))
 }
@@ -98,17 +99,21 @@ fn user_resource(user: &str) -> String {
 async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let (user, known) = changed_user(context).await?;
     let is_new = known.is_empty();
-    if !is_new && !context.request.field("is_new").is_empty() {
+    let was_new_in_preview = !context.request.field("is_new").is_empty();
+    if was_new_in_preview && !is_new {
         return Err(PageError::new(
             409,
             format!("The user {user} was created after the preview, and keeps its password."),
         ));
     }
+
     let summary =
         if is_new { format!("Create the user {user}.") } else { format!("Replace the password of the user {user}.") };
     let mechanisms = if is_new { vec![ScramMechanism::Sha512] } else { known };
     let mut command = command("user create", &[], user);
+    // The options go between `user create` and the name.
     command.splice(2..2, mechanisms.iter().map(|mechanism| format!("--mechanism={mechanism}")));
+
     let apply = async move {
         let password = Secret::new(required(context, "password")?);
         // A request may name a user only once.
@@ -119,14 +124,16 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
                 iterations: DEFAULT_ITERATIONS,
                 password: password.clone(),
             };
-            all(if is_new {
+            let results = if is_new {
                 context.admin.create_users(vec![upsert]).await?
             } else {
                 context.admin.alter_users(vec![upsert], &[]).await?
-            })?;
+            };
+            all(results)?;
         }
         Ok(())
     };
+
     let next = link("users", [("search", user)]);
     Ok(Plan {
         summary,
@@ -134,7 +141,7 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: user_resource(user),
         details: Details {
             needs_password: true,
-            hidden: Vec::from_iter(is_new.then(|| ("is_new", "1".to_owned()))),
+            hidden: if is_new { vec![("is_new", "1".to_owned())] } else { Vec::new() },
             ..Details::default()
         },
         next,
@@ -147,12 +154,14 @@ async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
     if known.is_empty() {
         return Err(PageError::new(404, format!("There is no user {user}.")));
     }
+
     let apply = async move {
         for mechanism in known {
             all(context.admin.alter_users(Vec::new(), &[(user, mechanism)]).await?)?;
         }
         Ok(())
     };
+
     Ok(Plan {
         summary: format!("Delete the user {user}. Its ACLs and quotas stay."),
         command: command("user delete", &[], user),
@@ -173,10 +182,8 @@ pub(crate) fn acl_removal_link(acl: &Acl) -> String {
         acl.pattern_type.name(),
         &acl.host,
     ];
-    link(
-        "change",
-        ACL_FIELDS.iter().map(|(name, ..)| *name).zip(values).chain([("kind", "delete-acl"), ("preview", "1")]),
-    )
+    let fields = ACL_FIELDS.iter().map(|field| field.name).zip(values);
+    link("change", fields.chain([("kind", "delete-acl"), ("preview", "1")]))
 }
 
 fn acl_of(context: &PageContext) -> Result<Acl, PageError> {
@@ -197,8 +204,15 @@ fn acl_of(context: &PageContext) -> Result<Acl, PageError> {
     })
 }
 
-/// The ACL in words, the command that begins with `words`, and the resource.
-fn describe_acl(acl: &Acl, words: &str) -> Result<(String, Vec<String>, String), PageError> {
+/// The three forms in which a preview shows an ACL.
+struct AclDescription {
+    words: String,
+    command: Vec<String>,
+    terraform: String,
+}
+
+/// Describes an ACL. The command begins with `words`.
+fn describe_acl(acl: &Acl, words: &str) -> Result<AclDescription, PageError> {
     let Acl { resource_type, resource_name: name, pattern_type, principal, host, operation, permission } = acl;
     let mut command = command(words, &[("principal", principal), ("operation", operation.name()), ("host", host)], "");
     command.push(match resource_type {
@@ -209,6 +223,7 @@ fn describe_acl(acl: &Acl, words: &str) -> Result<(String, Vec<String>, String),
         }
         other => return Err(PageError::invalid(format!("Change ACLs of the type {other} with Terraform."))),
     });
+
     let attributes = vec![
         ("principal", text(principal)),
         ("host", text(host)),
@@ -218,16 +233,23 @@ fn describe_acl(acl: &Acl, words: &str) -> Result<(String, Vec<String>, String),
         ("pattern_type", text(pattern_type)),
         ("operations", HclExpression::Texts(vec![operation.to_string()])),
     ];
+
     let words =
         format!("{permission} {operation} on {resource_type} {name} ({pattern_type}) for {principal} from {host}");
-    Ok((words, command, resource("lockgate_acl", &format!("{principal}_{name}"), attributes)))
+    let terraform = resource("lockgate_acl", &format!("{principal}_{name}"), attributes);
+    Ok(AclDescription { words, command, terraform })
 }
 
 async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let acl = acl_of(context)?;
-    let (words, mut command, terraform) = describe_acl(&acl, "acl create")?;
-    command.extend((acl.pattern_type == AclPatternType::Prefixed).then(|| "--prefixed".to_owned()));
-    command.extend((acl.permission == AclPermission::Deny).then(|| "--deny".to_owned()));
+    let AclDescription { words, mut command, terraform } = describe_acl(&acl, "acl create")?;
+    if acl.pattern_type == AclPatternType::Prefixed {
+        command.push("--prefixed".to_owned());
+    }
+    if acl.permission == AclPermission::Deny {
+        command.push("--deny".to_owned());
+    }
+
     let next = link("acls", [("search", acl.principal.as_str())]);
     let details =
         Details { warnings: LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect(), ..Details::default() };
@@ -244,7 +266,7 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
 async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let acl = acl_of(context)?;
-    let (words, command, terraform) =
+    let AclDescription { words, command, terraform } =
         describe_acl(&acl, &format!("acl delete --pattern-type={} --permission={}", acl.pattern_type, acl.permission))?;
     Ok(Plan {
         summary: format!("Delete the ACL: {words}."),
@@ -270,43 +292,56 @@ pub(crate) fn quota_link(entity: &QuotaEntity, key: &str, value: &str) -> String
     link("change", ENTITY_FIELDS.into_iter().zip(names).chain([("kind", "set-quota"), ("key", key), ("value", value)]))
 }
 
+/// Reads one of the [`ENTITY_FIELDS`]. An empty field is not part of the entity.
+fn quota_name(field: &str) -> Option<QuotaName> {
+    match field {
+        "" => None,
+        DEFAULT_ENTITY => Some(QuotaName::Default),
+        name => Some(QuotaName::Named(name.to_owned())),
+    }
+}
+
 async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let key = required(context, "key")?;
     let value = context.request.number::<f64>("value")?;
-    let named =
-        ENTITY_FIELDS.map(|field| Some((field, context.request.field(field))).filter(|(_, name)| !name.is_empty()));
-    let [user, client_id, ip] = named.map(|named| {
-        named.map(
-            |(_, name)| if name == DEFAULT_ENTITY { QuotaName::Default } else { QuotaName::Named(name.to_owned()) },
-        )
-    });
+    let [user, client_id, ip] = ENTITY_FIELDS.map(|field| quota_name(context.request.field(field)));
     let entity = QuotaEntity { user, client_id, ip };
     let alteration = [QuotaAlteration { entity: entity.clone(), changes: [(key.to_owned(), value)].into() }];
     all(context.admin.alter_quotas(&alteration, true).await?)?;
+
+    // The Terraform resource lists all quotas that the entity has after the change.
     let mut values =
         context.admin.list_quotas(&entity, true).await?.pop().map(|quota| quota.values).unwrap_or_default();
-    values.remove(key);
-    values.extend(value.map(|value| (key.to_owned(), value)));
+    match value {
+        Some(value) => values.insert(key.to_owned(), value),
+        None => values.remove(key),
+    };
+
     let (summary, mut command) = match value {
         Some(value) => {
             (format!("Set {key} of {entity} to {value}."), command("quota set", &[], &format!("{key}={value}")))
         }
         None => (format!("Remove {key} of {entity}."), command("quota remove", &[], key)),
     };
-    let options = named.into_iter().flatten().map(|(field, name)| (field.replace('_', "-"), name));
-    command.extend(options.map(|(option, name)| {
-        if name == DEFAULT_ENTITY { format!("--default-{option}") } else { format!("--{option}={name}") }
-    }));
-    let attributes = named
-        .into_iter()
-        .flatten()
-        .map(|(field, name)| (field, text(name)))
-        .chain(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
+
+    let mut attributes = Vec::new();
+    for field in ENTITY_FIELDS {
+        let name = context.request.field(field);
+        let option = field.replace('_', "-");
+        match name {
+            "" => continue,
+            DEFAULT_ENTITY => command.push(format!("--default-{option}")),
+            _ => command.push(format!("--{option}={name}")),
+        }
+        attributes.push((field, text(name)));
+    }
+    attributes.extend(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
     let terraform = if values.is_empty() {
         "# Remove the resource lockgate_quota of this entity.".to_owned()
     } else {
-        resource("lockgate_quota", &entity.to_string(), attributes.collect())
+        resource("lockgate_quota", &entity.to_string(), attributes)
     };
+
     Ok(Plan {
         summary,
         command,

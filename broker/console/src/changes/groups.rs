@@ -8,7 +8,7 @@ use lockgate_client::admin::{GroupKind, OffsetTarget, TopicPartition};
 use lockgate_client::time_argument::RecordTime;
 
 use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
-use super::{Apply, ChangeKind, Details, Plan, command, required};
+use super::{Apply, ChangeKind, Details, FormField, Plan, command, required};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::queries::require;
@@ -22,18 +22,18 @@ pub(super) const KINDS: &[ChangeKind] = &[
         name: "reset-offsets",
         title: "Reset offsets",
         fields: &[
-            ("group", "Group", ""),
-            ("topic", "Topic (empty: all with offsets)", ""),
-            ("partition", "Partition (empty: all)", ""),
-            ("to", "Reset to", "earliest latest offset time shift"),
-            ("at", "Offset, time in UTC, age such as 15m, or shift such as 1 or -10", ""),
+            FormField::text("group", "Group"),
+            FormField::text("topic", "Topic (empty: all with offsets)"),
+            FormField::text("partition", "Partition (empty: all)"),
+            FormField::choice("to", "Reset to", "earliest latest offset time shift"),
+            FormField::text("at", "Offset, time in UTC, age such as 15m, or shift such as 1 or -10"),
         ],
         plan: |context| reset(context).boxed(),
     },
     ChangeKind {
         name: "delete-group",
         title: "Delete a group",
-        fields: &[("group", "Group", "")],
+        fields: &[FormField::text("group", "Group")],
         plan: |context| delete(context).boxed(),
     },
 ];
@@ -42,11 +42,14 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let group = required(context, "group")?;
     let topic = context.request.field("topic");
     require(&context.access, Operation::Read, ResourceType::Group, group)?;
-    // A group that reads a topic which the user may not see is not described. The broker refuses a reset of the wrong kind.
+
+    // A group that reads a topic which the user may not see is not described, and is taken for a consumer group.
+    // If that is wrong, the broker refuses the reset.
     let described = context.admin.describe_groups(&[group]).await?.remove(group).and_then(Result::ok);
     if described.as_ref().is_some_and(|group| !group.members.is_empty()) {
         return Err(PageError::invalid("The group has members. Stop its consumers first."));
     }
+
     let kind = described.as_ref().map_or(GroupKind::Consumer, |group| group.kind());
     let before = BTreeMap::from_iter(all(context.admin.group_offsets(group, kind).await?)?);
     let index = context.request.number::<i32>("partition")?;
@@ -55,7 +58,10 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let planned = all(context.admin.plan_offsets(&partitions, &before, target).await?)?;
     let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
 
-    let mut warnings = Vec::from_iter(warning.map(|warning| format!("Warning: {warning}.")));
+    let mut warnings = Vec::new();
+    if let Some(warning) = warning {
+        warnings.push(format!("Warning: {warning}."));
+    }
     if described.is_none() && before.is_empty() {
         warnings.push(format!("The group {group} does not exist yet. A reset creates it as a consumer group."));
     }
@@ -65,17 +71,23 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     if let Some((planned, range)) = moves.iter().find_map(|planned| Some((planned, planned.out_of_range?))) {
         warnings.push(format!("{} {range}. Such offsets become the nearest that exists.", planned.partition));
     }
+
     let (option, words) = describe_target(target);
     let index = index.map_or_else(String::new, |index| index.to_string());
     let mut options = vec![("topic", topic), ("partition", index.as_str())];
     options.retain(|(_, value)| !value.is_empty());
+
     let apply = async move {
         let offsets = previewed(context)?;
-        let results = context.admin.set_group_offsets(group, kind, &offsets).await?.into_iter();
-        let results = results.filter_map(|(at, result)| offsets.get(&at).map(|after| (at, result.map(|()| *after))));
-        let results = results.collect();
+        let mut results = BTreeMap::new();
+        for (partition, result) in context.admin.set_group_offsets(group, kind, &offsets).await? {
+            if let Some(&after) = offsets.get(&partition) {
+                results.insert(partition, result.map(|()| after));
+            }
+        }
         Ok(MovedOffsets { action: "Reset the offsets", group: Some(group.to_owned()), before, results })
     };
+
     Ok(Plan {
         summary: format!("Reset the offsets of the group {group} {words}."),
         command: command(&format!("group reset-offsets {option}"), &options, group),

@@ -27,9 +27,26 @@ const TYPED_NAME: &str = "typed_name";
 struct ChangeKind {
     name: &'static str,
     title: &'static str,
-    /// Each field of the form has a name, a label, and its choices separated by spaces.
-    fields: &'static [(&'static str, &'static str, &'static str)],
+    fields: &'static [FormField],
     plan: for<'a> fn(&'a PageContext) -> BoxFuture<'a, Result<Plan<'a>, PageError>>,
+}
+
+/// The definition of a field in a change's form.
+struct FormField {
+    name: &'static str,
+    label: &'static str,
+    /// The choices, separated by spaces. A text field has none.
+    choices: &'static str,
+}
+
+impl FormField {
+    const fn text(name: &'static str, label: &'static str) -> Self {
+        Self { name, label, choices: "" }
+    }
+
+    const fn choice(name: &'static str, label: &'static str, choices: &'static str) -> Self {
+        Self { name, label, choices }
+    }
 }
 
 /// A change that has not happened yet.
@@ -103,44 +120,60 @@ fn kind_of(request: &PageRequest) -> Result<&'static ChangeKind, PageError> {
 }
 
 fn form_view(context: &PageContext, kind: &ChangeKind, plan: Option<Plan<'_>>) -> View {
-    let request = &context.request;
-    let fields = kind.fields.iter().map(|&(name, label, choices)| {
-        let value = request.field(name);
+    let mut fields = Vec::new();
+    for &FormField { name, label, choices } in kind.fields {
+        let value = context.request.field(name);
         let choices = choices.split_whitespace().map(|name| Choice { name, is_selected: name == value }).collect();
-        Field { name, label, choices, value }
-    });
-    let fields: Vec<_> = fields.collect();
+        fields.push(Field { name, label, choices, value });
+    }
+
     let plan = plan.map(|Plan { summary, command, terraform, details, .. }| {
         let command = command.iter().fold("lockgate".to_owned(), |line, word| line + " " + &shell_word(word));
         let back = link("change", fields.iter().map(|field| (field.name, field.value)).chain([("kind", kind.name)]));
         Preview { summary, command, terraform, details, back }
     });
+
     View::new(kind.title, &Form { kind: kind.name, fields, plan })
 }
 
 pub(super) async fn form(context: &PageContext) -> Page {
     let kind = kind_of(&context.request)?;
-    let (plan, problem) = match context.request.field("preview") {
-        "" => (None, None),
-        _ => (kind.plan)(context).await.map_or_else(|error| (None, Some(error.message)), |plan| (Some(plan), None)),
+    if context.request.field("preview").is_empty() {
+        return Ok(form_view(context, kind, None).into());
+    }
+
+    let view = match (kind.plan)(context).await {
+        Ok(plan) => form_view(context, kind, Some(plan)),
+        Err(error) => form_view(context, kind, None).problem(Some(error.message)),
     };
-    Ok(form_view(context, kind, plan).problem(problem).into())
+    Ok(view.into())
 }
 
 pub(super) async fn apply(context: &PageContext) -> Page {
     let kind = kind_of(&context.request)?;
     let plan = (kind.plan)(context).await?;
+
     // The preview always sends the field. It guards against slips, so a script may leave it out.
-    if let (Some(name), Some(typed)) = (&plan.details.destroys, context.request.fields.get(TYPED_NAME))
+    if let Some(name) = &plan.details.destroys
+        && let Some(typed) = context.request.fields.get(TYPED_NAME)
         && typed.trim() != name.trim()
     {
         let problem = format!("Nothing was changed, because the typed name is not {name}.");
         return Ok(form_view(context, kind, Some(plan)).problem(Some(problem)).into());
     }
+
     let (entries, outcome) = match plan.apply {
-        Apply::Whole(change) => (change.await.map(|()| vec![plan.summary])?, Ok(())),
-        Apply::ByPartition(change) => change.await.map(|moved| (moved.audit_entries(), moved.into_result()))?,
+        Apply::Whole(change) => {
+            change.await?;
+            (vec![plan.summary], Ok(()))
+        }
+        Apply::ByPartition(change) => {
+            let moved = change.await?;
+            (moved.audit_entries(), moved.into_result())
+        }
     };
+
+    // The partitions that were changed are audited even if others have failed.
     for entry in entries {
         context.services.audit().log_change(context.access.session(), kind.name, &entry);
     }
@@ -148,16 +181,25 @@ pub(super) async fn apply(context: &PageContext) -> Page {
 }
 
 fn required<'a>(context: &'a PageContext, name: &str) -> Result<&'a str, PageError> {
-    Some(context.request.field(name))
-        .filter(|text| !text.is_empty())
-        .ok_or_else(|| PageError::invalid(format!("The field {name} is empty.")))
+    match context.request.field(name) {
+        "" => Err(PageError::invalid(format!("The field {name} is empty."))),
+        text => Ok(text),
+    }
 }
 
-/// The words of a command, its options, and its argument if that is not empty. No name can become an option.
+/// Lists the words of a command, its options, and its argument if that is not empty.
 fn command(words: &str, options: &[(&str, &str)], argument: &str) -> Vec<String> {
-    let options = options.iter().map(|(name, value)| format!("--{name}={value}"));
-    let end = [if argument.starts_with('-') { "--" } else { "" }, argument].into_iter().filter(|word| !word.is_empty());
-    words.split_whitespace().map(str::to_owned).chain(options).chain(end.map(str::to_owned)).collect()
+    let mut command: Vec<_> = words.split_whitespace().map(str::to_owned).collect();
+    command.extend(options.iter().map(|(name, value)| format!("--{name}={value}")));
+
+    // Without `--`, such a name would be read as an option.
+    if argument.starts_with('-') {
+        command.push("--".to_owned());
+    }
+    if !argument.is_empty() {
+        command.push(argument.to_owned());
+    }
+    command
 }
 
 fn shell_word(word: &str) -> String {

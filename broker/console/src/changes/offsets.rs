@@ -54,6 +54,7 @@ impl MovedOffsets {
                 _ => lists.push((at.topic.as_str(), moved)),
             }
         }
+
         // The group comes last, so that a long name does not push the offsets out.
         let group = self.group.as_ref().map_or_else(String::new, |group| format!(" for the group {group}"));
         lists
@@ -69,6 +70,7 @@ impl MovedOffsets {
         let Some((at, error)) = self.results.into_iter().find_map(|(at, result)| Some((at, result.err()?))) else {
             return Ok(());
         };
+
         let PageError { status, message } = error.into();
         Err(PageError::new(status, format!("{done} of {total} partitions were changed. {at} failed: {message}")))
     }

@@ -11,7 +11,7 @@ use lockgate_client::admin::{
 use lockgate_common::hcl::{HclExpression, quoted};
 
 use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
-use super::{Apply, ChangeKind, Details, Plan, bare, command, required, resource, text};
+use super::{Apply, ChangeKind, Details, FormField, Plan, bare, command, required, resource, text};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -20,41 +20,46 @@ pub(super) const KINDS: &[ChangeKind] = &[
     ChangeKind {
         name: "create-topic",
         title: "Create a topic",
-        fields: &[("topic", "Name", ""), ("partitions", "Partitions (empty: the default)", "")],
+        fields: &[FormField::text("topic", "Name"), FormField::text("partitions", "Partitions (empty: the default)")],
         plan: |context| create(context).boxed(),
     },
     ChangeKind {
         name: "configure-topic",
         title: "Configure a topic",
-        fields: &[("topic", "Topic", ""), ("config", "Config", ""), ("value", "Value (empty: the default)", "")],
+        fields: &[
+            FormField::text("topic", "Topic"),
+            FormField::text("config", "Config"),
+            FormField::text("value", "Value (empty: the default)"),
+        ],
         plan: |context| configure(context).boxed(),
     },
     ChangeKind {
         name: "add-partitions",
         title: "Add partitions",
-        fields: &[("topic", "Topic", ""), ("partitions", "New number of partitions in total", "")],
+        fields: &[
+            FormField::text("topic", "Topic"),
+            FormField::text("partitions", "New number of partitions in total"),
+        ],
         plan: |context| add_partitions(context).boxed(),
     },
     ChangeKind {
         name: "empty-topic",
         title: "Empty a topic",
-        fields: &[("topic", "Topic", "")],
+        fields: &[FormField::text("topic", "Topic")],
         plan: |context| empty(context).boxed(),
     },
     ChangeKind {
         name: "delete-topic",
         title: "Delete a topic",
-        fields: &[("topic", "Topic", "")],
+        fields: &[FormField::text("topic", "Topic")],
         plan: |context| delete(context).boxed(),
     },
 ];
 
 fn topic_resource(name: &str, partitions: i32, more: Option<(&str, HclExpression)>) -> String {
-    resource(
-        "lockgate_topic",
-        name,
-        [("name", text(name)), ("partitions", bare(partitions))].into_iter().chain(more).collect(),
-    )
+    let mut attributes = vec![("name", text(name)), ("partitions", bare(partitions))];
+    attributes.extend(more);
+    resource("lockgate_topic", name, attributes)
 }
 
 async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
@@ -68,6 +73,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         configs: BTreeMap::new(),
     }];
     all(context.admin.create_topics(&topic, true).await?)?;
+
     Ok(Plan {
         summary: format!(
             "Create the topic {name} with {partitions} partition{}.",
@@ -86,6 +92,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let config = required(context, "config")?.trim();
     let value = context.request.field("value").trim();
     let name = topic.name.as_str();
+
     let mut configs = topic.configs.clone();
     let (change, words, argument) = if value.is_empty() {
         configs.remove(config);
@@ -94,11 +101,15 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
         configs.insert(config.to_owned(), value.to_owned());
         (ConfigChange::Set(value.to_owned()), "config set", format!("{config}={value}"))
     };
+
     let alteration =
         [Alteration { resource: ConfigResource::Topic(name.to_owned()), changes: vec![(config.to_owned(), change)] }];
     all(context.admin.alter_configs(&alteration, true).await?)?;
+
+    // The Terraform resource shows the other configs only to users who may describe them.
     configs.retain(|other, _| other == config || context.may_on_topic(Operation::DescribeConfigs, name));
     let object = HclExpression::Object(configs.iter().map(|(name, value)| (quoted(name), text(value))).collect());
+
     let mut warnings = loss_warnings(&context.admin.record_losses(&alteration[0]).await);
     warnings.extend(context.admin.alteration_warnings(&alteration[0]).await);
     Ok(Plan {
@@ -122,12 +133,15 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let total = context.request.number::<i32>("partitions")?.filter(|total| *total > before).ok_or_else(|| {
         PageError::invalid(format!("Enter a number above {before}: partitions can be added, but not removed."))
     })?;
+
     let added = [NewPartitions { topic: name.to_owned(), total }];
     all(context.admin.create_partitions(&added, true).await?)?;
+
     let warning = "Producers choose a record's partition by its key and the number of partitions. New records of a key \
                    can go to another partition, and be read before its older ones.";
     let mut warnings = vec![warning.to_owned()];
     warnings.extend(context.admin.moved_keys_warning(name, &[]).await);
+
     Ok(Plan {
         summary: format!("Raise the number of partitions of the topic {name} from {before} to {total}."),
         command: command("topic alter", &[("partitions", &total.to_string())], name),
@@ -153,10 +167,12 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
             "The topic {name} is compacted, so it cannot be emptied. Set its cleanup.policy to compact,delete first."
         )));
     }
+
     let partitions = partitions_of(&topic);
     let firsts = BTreeMap::from_iter(all(context.admin.list_offsets(&partitions, OffsetSpec::Earliest).await?)?);
     let planned = all(context.admin.plan_offsets(&partitions, &firsts, OffsetTarget::Latest).await?)?;
     let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
+
     let apply = async move {
         let ends = previewed(context)?;
         if ends.keys().any(|partition| partition.topic != name) {
@@ -165,6 +181,7 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
         let results = context.admin.delete_records(&ends).await?;
         Ok(MovedOffsets { action: "Delete records by moving the first offsets", group: None, before: firsts, results })
     };
+
     Ok(Plan {
         summary: format!(
             "Delete all records that the topic {name} has now, by moving its first offsets. Later records stay."
@@ -187,6 +204,7 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let name = context.request.field("topic");
     let partitions = context.topic(Operation::Delete)?.partitions;
     let warnings = context.admin.deletion_warnings(&[name.to_owned()]).await;
+
     Ok(Plan {
         summary: format!("Delete the topic {name} with all its records."),
         command: command("topic delete", &[], name),

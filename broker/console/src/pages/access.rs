@@ -53,6 +53,7 @@ pub(super) async fn users(context: &PageContext) -> Page {
     let mut users = all(context.admin.describe_users(None).await?)?;
     users.retain(|(name, _)| context.matches(name));
     let (users, paging) = context.page_of(&users)?;
+
     let rows = users.iter().map(|(name, credentials)| {
         let mechanisms: Vec<_> = credentials.iter().map(|credential| credential.mechanism.to_string()).collect();
         UserRow {
@@ -62,6 +63,7 @@ pub(super) async fn users(context: &PageContext) -> Page {
             is_first: FIRST_USERS.contains(&name.as_str()),
         }
     });
+
     let may_change = context.may_on_cluster(Operation::Alter);
     let view = View::new("Users", &Users { search: context.search(), users: rows.collect(), paging, may_change });
     Ok(view.action_if(may_change, Action::new("Create a user", link("change", [("kind", "set-password")]))).into())
@@ -86,11 +88,13 @@ pub(super) async fn acls(context: &PageContext) -> Page {
     let mut acls = context.admin.list_acls(&AclFilter::default()).await?;
     acls.retain(|acl| context.matches(&acl.principal) || context.matches(&acl.resource_name));
     let (acls, paging) = context.page_of(&acls)?;
+
     let rows = acls.iter().map(|acl| AclRow {
         acl,
         is_prefixed: acl.pattern_type == AclPatternType::Prefixed,
         removal: acl_removal_link(acl),
     });
+
     let may_change = context.may_on_cluster(Operation::Alter) || context.access.own_namespaces().next().is_some();
     let view = View::new("ACLs", &Acls { search: context.search(), rows: rows.collect(), paging, may_change });
     Ok(view.action_if(may_change, Action::new("Create an ACL", link("change", [("kind", "create-acl")]))).into())
@@ -114,17 +118,21 @@ struct QuotaRow<'a> {
 
 pub(super) async fn quotas(context: &PageContext) -> Page {
     let quotas = context.admin.list_quotas(&QuotaEntity::default(), false).await?;
-    let matching = quotas.iter().filter(|quota| context.matches(&quota.entity.to_string()));
-    let values: Vec<_> = matching
-        .flat_map(|quota| quota.values.iter().map(|(key, value)| (&quota.entity, key, value.to_string())))
-        .collect();
+    let mut values = Vec::new();
+    for quota in quotas.iter().filter(|quota| context.matches(&quota.entity.to_string())) {
+        for (key, value) in &quota.values {
+            values.push((&quota.entity, key, value.to_string()));
+        }
+    }
     let (values, paging) = context.page_of(&values)?;
+
     let rows = values.iter().map(|(entity, key, value)| QuotaRow {
         entity,
         key,
         value,
         change: quota_link(entity, key, value),
     });
+
     let may_change = context.may_on_cluster(Operation::AlterConfigs);
     let view = View::new("Quotas", &Quotas { search: context.search(), rows: rows.collect(), paging, may_change });
     Ok(view.action_if(may_change, Action::new("Set a quota", link("change", [("kind", "set-quota")]))).into())
@@ -157,6 +165,7 @@ pub(super) async fn of_topic(context: &PageContext) -> Page {
     require(&context.access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
     let name = topic.name.as_str();
     let head = TopicHead::new(context, &topic).await;
+
     let acls: Vec<_> = context
         .access
         .image()
@@ -164,36 +173,10 @@ pub(super) async fn of_topic(context: &PageContext) -> Page {
         .iter()
         .filter(|acl| acl.resource_type == ResourceType::Topic && acl.covers(name))
         .collect();
-    let named = acls.iter().map(|acl| (acl.principal.as_str(), acl.host.as_str()));
-    let others =
-        context.services.config.super_users.iter().map(String::as_str).chain([ANY_USER]).map(|user| (user, WILDCARD));
-    let mut clients = Vec::from_iter(named.chain(others).collect::<BTreeSet<_>>());
-    clients.sort_by_key(|(principal, _)| *principal == ANY_USER);
+    let clients = principals_and_hosts(context, &acls);
     let (clients, paging) = context.page_of(&clients)?;
-    let rows = clients.iter().map(|&(principal, host)| {
-        let address = host.parse().unwrap_or(IpAddr::V4(Ipv4Addr::BROADCAST));
-        let is_group = principal.starts_with(GROUP_TYPE);
-        // A group's row shows a member who has no other ACLs.
-        let client = Principal::parse(if is_group { ANY_USER } else { principal })
-            .with_groups(is_group.then(|| principal.to_owned()));
-        let access =
-            context.services.access(&Arc::new(Session { principal: client, host: address, listener: Arc::default() }));
-        let applying = acls.iter().filter(|acl| {
-            [principal, ANY_USER].contains(&acl.principal.as_str()) && [host, WILDCARD].contains(&acl.host.as_str())
-        });
-        AccessRow {
-            principal,
-            is_any_user: principal == ANY_USER,
-            is_group,
-            host: Some(host).filter(|host| *host != WILDCARD),
-            allowed: TOPIC_OPERATIONS.map(|operation| access.allows_unaudited(operation, ResourceType::Topic, name)),
-            reasons: if is_super_user(context, principal) {
-                vec!["Super user".to_owned()]
-            } else {
-                applying.map(|acl| reason(acl)).collect()
-            },
-        }
-    });
+    let rows = clients.iter().map(|&(principal, host)| access_row(context, name, &acls, principal, host));
+
     let operations = TOPIC_OPERATIONS.map(|operation| format!("{operation:?}"));
     let has_groups = acls.iter().any(|acl| acl.principal.starts_with(GROUP_TYPE));
     let own = &context.access.session().principal;
@@ -203,9 +186,57 @@ pub(super) async fn of_topic(context: &PageContext) -> Page {
         .map(|group| &**group)
         .filter(|group| acls.iter().any(|acl| acl.principal == *group))
         .collect();
+
     let view = View::new(name, &TopicAccess { head, operations, rows: rows.collect(), paging, has_groups, own_groups });
     let grant = Action::new("Create an ACL", link("change", [("kind", "create-acl"), ("name", name)]));
     Ok(view.action_if(context.may_on_cluster(Operation::Alter), grant).into())
+}
+
+/// Lists the clients that get a row: those that the ACLs name, the super users, and at the end all other users.
+fn principals_and_hosts<'a>(context: &'a PageContext, acls: &[&'a Arc<AclBinding>]) -> Vec<(&'a str, &'a str)> {
+    let mut clients = BTreeSet::from([(ANY_USER, WILDCARD)]);
+    clients.extend(acls.iter().map(|acl| (acl.principal.as_str(), acl.host.as_str())));
+    clients.extend(context.services.config.super_users.iter().map(|user| (user.as_str(), WILDCARD)));
+
+    let mut clients = Vec::from_iter(clients);
+    clients.sort_by_key(|(principal, _)| *principal == ANY_USER);
+    clients
+}
+
+fn access_row<'a>(
+    context: &PageContext,
+    topic: &str,
+    acls: &[&Arc<AclBinding>],
+    principal: &'a str,
+    host: &'a str,
+) -> AccessRow<'a> {
+    // The row for all hosts is checked with an address that no client has.
+    let address = host.parse().unwrap_or(IpAddr::V4(Ipv4Addr::BROADCAST));
+    let is_group = principal.starts_with(GROUP_TYPE);
+    // A group's row shows a member who has no other ACLs.
+    let client = Principal::parse(if is_group { ANY_USER } else { principal })
+        .with_groups(is_group.then(|| principal.to_owned()));
+    let access =
+        context.services.access(&Arc::new(Session { principal: client, host: address, listener: Arc::default() }));
+
+    let reasons = if is_super_user(context, principal) {
+        vec!["Super user".to_owned()]
+    } else {
+        acls.iter()
+            .filter(|acl| acl.principal == principal || acl.principal == ANY_USER)
+            .filter(|acl| acl.host == host || acl.host == WILDCARD)
+            .map(|acl| reason(acl))
+            .collect()
+    };
+
+    AccessRow {
+        principal,
+        is_any_user: principal == ANY_USER,
+        is_group,
+        host: if host == WILDCARD { None } else { Some(host) },
+        allowed: TOPIC_OPERATIONS.map(|operation| access.allows_unaudited(operation, ResourceType::Topic, topic)),
+        reasons,
+    }
 }
 
 fn reason(acl: &AclBinding) -> String {
@@ -214,10 +245,6 @@ fn reason(acl: &AclBinding) -> String {
         PatternType::Literal if acl.resource_name == WILDCARD => "all topics".to_owned(),
         PatternType::Literal => "this topic".to_owned(),
     };
-    format!(
-        "{:?} {:?} on {topics}{}",
-        acl.permission,
-        acl.operation,
-        if acl.principal == ANY_USER { ", for all users" } else { "" }
-    )
+    let users = if acl.principal == ANY_USER { ", for all users" } else { "" };
+    format!("{:?} {:?} on {topics}{users}", acl.permission, acl.operation)
 }

@@ -31,8 +31,11 @@ pub(super) async fn config(context: &PageContext) -> Page {
     let (Some(listener), Some(&first)) = (listener, offered.first()) else {
         return Err(PageError::new(404, "The cluster's listener has no login with a password."));
     };
-    let own_name = context.access.session().principal.name();
-    let user = Some(context.request.field("user")).filter(|user| !user.is_empty()).unwrap_or(own_name);
+
+    let user = match context.request.field("user") {
+        "" => context.access.session().principal.name(),
+        user => user,
+    };
     let mut notes = Vec::new();
     let mut stored = Vec::new();
     if context.may_on_cluster(Operation::Describe) {
@@ -44,8 +47,10 @@ pub(super) async fn config(context: &PageContext) -> Page {
     if listener.client_certificates == ClientCertificates::Required {
         notes.push("The listener also needs the application's client certificate.".to_owned());
     }
+
     let (servers, ca_pem) = context.published().await?;
     let has_ca_file = listener.protocol == SecurityProtocol::SaslSsl && listener.certificate_file.is_none();
+    // Prefer the strongest mechanism for which the user has a password.
     let mechanism = offered.into_iter().find(|mechanism| stored.contains(&mechanism.name())).unwrap_or(first);
     let text = |format, ca| {
         let trust = match listener.protocol {
@@ -58,6 +63,7 @@ pub(super) async fn config(context: &PageContext) -> Page {
     let java = text(ClientFormat::Java, ClientTrust::Pem(ca_pem))?;
     let librdkafka = text(ClientFormat::Librdkafka, ClientTrust::File(CA_FILE.to_owned()));
     let librdkafka = librdkafka.unwrap_or_else(|refusal| format!("# {refusal}"));
+
     let page = Clients { user, placeholder: PASSWORD_PLACEHOLDER, java, librdkafka, has_ca_file };
     Ok(View::new("Client config", &page).notes(notes).into())
 }
@@ -68,6 +74,7 @@ pub(super) async fn authorities(context: &PageContext) -> Page {
 
 /// The listener whose address is the first bootstrap address.
 fn published_listener(listeners: &[ListenerSettings]) -> Option<&ListenerSettings> {
+    // `false` sorts first, so a listener without a domain is preferred.
     let secured = listeners.iter().filter(|listener| listener.protocol == SecurityProtocol::SaslSsl);
     let secured = secured.min_by_key(|listener| listener.domain().is_some());
     secured.or(listeners.first()).filter(|listener| listener.protocol.sasl())
@@ -75,8 +82,8 @@ fn published_listener(listeners: &[ListenerSettings]) -> Option<&ListenerSetting
 
 /// The listener's mechanisms that use a password, the strongest first.
 fn password_mechanisms(listener: &ListenerSettings) -> Vec<SaslMechanism> {
-    let is_offered = |mechanism: &SaslMechanism| {
-        listener.mechanisms.iter().any(|offered| mechanism_name(*offered) == mechanism.name())
-    };
-    SaslMechanism::BY_STRENGTH.into_iter().filter(is_offered).collect()
+    SaslMechanism::BY_STRENGTH
+        .into_iter()
+        .filter(|mechanism| listener.mechanisms.iter().any(|offered| mechanism_name(*offered) == mechanism.name()))
+        .collect()
 }

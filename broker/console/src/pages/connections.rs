@@ -131,6 +131,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
         activity.push(ActivityRow { label, rate: rate_text(client, name, &baseline), total: total_text(client, name) });
     }
 
+    // The counts of APIs begin with a capital letter, unlike those in `ACTIVITY`.
     let mut apis = Vec::from_iter(client.counts.keys().filter(|name| name.starts_with(char::is_uppercase)));
     apis.sort_by_key(|api| Reverse(client.count(api)));
     let requests = apis.into_iter().map(|api| (api.as_str(), total_text(client, api))).collect();

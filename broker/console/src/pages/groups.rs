@@ -46,12 +46,13 @@ pub(super) async fn list(context: &PageContext) -> Page {
         context.ask_all::<HashMap<String, u64>>(&Query::LagSeconds),
     );
     let (mut groups, errors) = listed?;
-    let note = |(broker, error): (Option<i32>, lockgate_client::Error)| match broker {
-        Some(id) => format!("Groups of broker {id} are missing: {error}"),
-        None => format!("Groups are missing: {error}"),
-    };
+
     // A broker that is down needs only one note.
-    let notes = if errors.is_empty() { lag_notes } else { errors.into_iter().map(note).collect() };
+    let notes = if errors.is_empty() {
+        lag_notes
+    } else {
+        errors.into_iter().map(|(broker, error)| missing_groups(broker, &error)).collect()
+    };
     let lags: HashMap<_, _> = answers.into_iter().flat_map(|(_, lags)| lags).collect();
     let seconds: HashMap<_, _> = seconds.into_iter().flat_map(|(_, seconds)| seconds).collect();
 
@@ -61,14 +62,23 @@ pub(super) async fn list(context: &PageContext) -> Page {
         groups.sort_by_cached_key(|listing| Reverse(lags.get(&listing.group).copied()));
     }
     let (groups, paging) = context.page_of(&groups)?;
+
     let rows = groups.iter().map(|listing| {
         let lag = lags.get(&listing.group).map_or_else(|| "–".to_owned(), |lag| count(*lag));
         let behind = seconds.get(&listing.group).copied().map_or_else(|| "–".to_owned(), duration);
-        let [state, kind] = [&listing.state, &listing.group_type].map(|text| text.as_deref().unwrap_or_default());
+        let state = listing.state.as_deref().unwrap_or_default();
+        let kind = listing.group_type.as_deref().unwrap_or_default();
         GroupRow { name: &listing.group, state, kind, lag, behind }
     });
     let content = Groups { search: context.search(), is_by_name, groups: rows.collect(), paging };
     Ok(View::new("Groups", &content).live().notes(notes).into())
+}
+
+fn missing_groups(broker: Option<i32>, error: &lockgate_client::Error) -> String {
+    match broker {
+        Some(id) => format!("Groups of broker {id} are missing: {error}"),
+        None => format!("Groups are missing: {error}"),
+    }
 }
 
 #[derive(Template)]
@@ -85,11 +95,13 @@ pub(super) async fn of_topic(context: &PageContext) -> Page {
     let query = Query::Consumers { topic: topic.name.to_string() };
     let (head, (answers, notes)) =
         tokio::join!(TopicHead::new(context, &topic), context.ask_all::<Vec<Consumer>>(&query));
+
     // Two brokers may list a group that moves meanwhile.
     let by_name: BTreeMap<_, _> =
         answers.iter().flat_map(|(_, consumers)| consumers).map(|consumer| (&consumer.group, consumer)).collect();
     let mut consumers = Vec::from_iter(by_name.into_values());
     consumers.sort_by_key(|consumer| Reverse(consumer.lag));
+
     let (consumers, paging) = context.page_of(&consumers)?;
     let consumers = consumers.iter().map(|consumer| (*consumer, count(consumer.lag))).collect();
     Ok(View::new(topic.name.as_str(), &Consumers { head, consumers, paging }).live().notes(notes).into())
@@ -159,6 +171,7 @@ async fn describe(context: &PageContext, name: &str) -> Result<Group, PageError>
              page again. {reason}"
         ))
     };
+
     let described = tokio::time::timeout(COORDINATOR_TIMEOUT, context.admin.describe_groups(&[name])).await;
     let described = described.map_err(|_| unavailable("The request timed out."))?;
     match described.and_then(|mut groups| groups.remove(name).transpose()) {
@@ -169,22 +182,25 @@ async fn describe(context: &PageContext, name: &str) -> Result<Group, PageError>
     }
 }
 
-/// The sums of all brokers, and notes about missing ones. A consumer group has none.
+/// Sums up a share group's deliveries over all brokers, with notes about what is missing. Other groups have none.
 async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDetails>, Vec<String>) {
     if group.kind() != GroupKind::Share {
         return (None, Vec::new());
     }
+
     let query = Query::Deliveries { group: group.group.clone() };
     let waiting = tokio::time::timeout(COORDINATOR_TIMEOUT, context.admin.waiting_dead_letters(&group.group));
     let ((answers, mut notes), waiting) =
         tokio::join!(context.ask_all::<BTreeMap<String, Deliveries>>(&query), waiting);
-    let waiting = waiting
-        .map_err(|_| "The request timed out.".to_owned())
-        .and_then(|waiting| waiting.map_err(|error| error.to_string()));
+    let waiting = match waiting {
+        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Err(_) => Err("The request timed out.".to_owned()),
+    };
     let waiting = waiting.unwrap_or_else(|reason| {
         notes.push(format!("The waiting dead letters are missing: {reason}"));
         Vec::new()
     });
+
     let mut sums: BTreeMap<String, Deliveries> = BTreeMap::new();
     for (topic, deliveries) in answers.into_iter().flat_map(|(_, topics)| topics) {
         let sum = sums.entry(topic).or_default();
@@ -200,17 +216,20 @@ fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a PartitionProgress) -
     let partition = lag.partition.partition;
     let index = partition.to_string();
     let fields = [("kind", "reset-offsets"), ("group", group), ("topic", topic), ("partition", index.as_str())];
-    // Most often a record that the consumer fails on is to be skipped.
+    // The form suggests a shift by one, because most often a record that the consumer fails on is to be skipped.
     let move_link = link("change", fields.into_iter().chain([("to", "shift"), ("at", "1")]));
+
     // The link leads to the list from that offset on, because the offset itself may be a transaction's marker, or deleted.
     let offset = lag.committed.unwrap_or(0);
     let at = offset.to_string();
-    let record_link = (Some(offset) < lag.end && context.may_on_topic(Operation::Read, topic))
+    let has_next_record = lag.end.is_some_and(|end| offset < end);
+    let record_link = (has_next_record && context.may_on_topic(Operation::Read, topic))
         .then(|| link("records", [("topic", topic), ("partition", &index), ("start", "oldest"), ("at", &at)]));
+
     LagRow {
         topic,
         partition,
-        committed: lag.committed.map_or_else(|| "none".to_owned(), |_| at),
+        committed: if lag.committed.is_some() { at } else { "none".to_owned() },
         behind: lag.lag_seconds.map_or_else(|| "–".to_owned(), duration),
         lost: lag.lost.unwrap_or(0),
         end_and_lag: lag.end.zip(lag.lag.map(count)),
@@ -222,6 +241,7 @@ fn lag_row<'a>(context: &PageContext, group: &str, lag: &'a PartitionProgress) -
 pub(super) async fn details(context: &PageContext) -> Page {
     let name = context.request.field("group");
     let group = describe(context, name).await?;
+
     let history = Query::LagHistory { group: name.to_owned() };
     let (lags, (histories, mut notes), (share, share_notes), causes) = tokio::join!(
         context.admin.group_progress(&group),
@@ -233,24 +253,32 @@ pub(super) async fn details(context: &PageContext) -> Page {
     notes.extend(causes.missing_brokers.iter().map(|broker| format!("No rebalances from {broker}.")));
     notes.sort();
     notes.dedup();
+
     let is_listed = lags.is_ok();
     let lags = lags.unwrap_or_else(|error| {
         notes.push(format!("The offsets are missing: {error}"));
         Vec::new()
     });
     let unknown = lags.iter().filter(|lag| lag.lag.is_none()).count();
-    notes.extend((unknown > 0).then(|| missing_partitions(unknown)));
+    if unknown > 0 {
+        notes.push(missing_partitions(unknown));
+    }
     let total = lags.iter().filter_map(|lag| lag.lag).sum::<i64>();
     let is_complete = is_listed && unknown == 0;
+
+    let mut points: BTreeMap<_, _> =
+        histories.into_iter().flat_map(|(_, points)| points).map(|(at, lag)| (at, lag as f64)).collect();
     // The chart gets the current lag only if it is complete, because a part of the lag would look like a drop.
-    let now = is_complete.then(|| (context.services.clock.now_ms(), total));
-    let points: BTreeMap<_, _> =
-        histories.into_iter().flat_map(|(_, points)| points).chain(now).map(|(at, lag)| (at, lag as f64)).collect();
+    if is_complete {
+        points.insert(context.services.clock.now_ms(), total as f64);
+    }
+
     let (lags, paging) = context.page_of(&lags)?;
     let mut lags = lags.to_vec();
     if let Err(error) = context.admin.add_backlogs(&mut lags).await {
         notes.push(format!("The lag in seconds is missing: {error}"));
     }
+
     let may_reset = context.may_on_group(Operation::Read, name);
     let content = GroupDetails {
         state: &group.state,
@@ -266,6 +294,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
         members: &group.members[..group.members.len().min(MAX_MEMBERS)],
         has_more_members: group.members.len() > MAX_MEMBERS,
     };
+
     let reset = Action::new("Reset offsets", link("change", [("kind", "reset-offsets"), ("group", name)]));
     let delete = link("change", [("kind", "delete-group"), ("preview", "1"), ("group", name)]);
     let view = View::new(name, &content).live().notes(notes).action_if(may_reset, reset);

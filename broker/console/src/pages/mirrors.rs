@@ -19,11 +19,15 @@ pub(super) async fn all(context: &PageContext) -> lockgate_client::Result<Vec<Mi
 
 /// The names of the alerts that a mirror causes.
 pub(super) fn alerts(mirror: &MirrorStatus) -> impl Iterator<Item = &'static str> {
-    let conditions = [
-        ("LockgateMirrorLagging", mirror_lag(mirror).1 > Some(MAX_LAG_SECONDS)),
-        ("LockgateMirrorStopped", mirror.topics.iter().any(|topic| topic.state == MirrorState::Stopped)),
-    ];
-    conditions.into_iter().filter_map(|(name, holds)| holds.then_some(name))
+    let mut alerts = Vec::new();
+    let (_, lag_seconds) = mirror_lag(mirror);
+    if lag_seconds.is_some_and(|seconds| seconds > MAX_LAG_SECONDS) {
+        alerts.push("LockgateMirrorLagging");
+    }
+    if mirror.topics.iter().any(|topic| topic.state == MirrorState::Stopped) {
+        alerts.push("LockgateMirrorStopped");
+    }
+    alerts.into_iter()
 }
 
 #[derive(Template)]
@@ -100,7 +104,11 @@ fn lag((records, seconds): (Option<i64>, Option<u64>)) -> Lag {
 
 fn summary(mirror: &MirrorStatus) -> Summary<'_> {
     let topics = mirror.topics.iter().filter(|topic| topic.state != MirrorState::Skipped).count();
-    let problems = mirror.topics.iter().filter(|topic| has_problem(topic)).count() + mirror.error.iter().count();
+    let mut problems = mirror.topics.iter().filter(|topic| has_problem(topic)).count();
+    if mirror.error.is_some() {
+        problems += 1;
+    }
+
     Summary {
         name: &mirror.name,
         state: mirror.state.name(),

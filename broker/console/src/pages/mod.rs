@@ -147,18 +147,12 @@ pub(super) async fn respond(
     };
     let frame = Frame { cluster: cluster_name(services), user: &user, section, follows_change: false };
     let follows_change = !request.field("done").is_empty();
+
     let page = async {
         let route = route.ok_or_else(|| PageError::new(404, "The console has no such page."))?;
         let _permit = console.pages.acquire().await;
-        // The user may have been deleted at another broker.
-        if !services.cluster.membership.confirm_catalog().await {
-            if let Some(problem) = services.admin.health.bucket_problem() {
-                return Err(PageError::unavailable(format!("LockgateBucketUnavailable: {problem}.")));
-            }
-            return Err(PageError::unavailable(
-                "This broker cannot reach the cluster's controller. See LockgateCatalogUntrusted in the alerts' runbooks.",
-            ));
-        }
+        confirm_catalog(services).await?;
+
         let context = PageContext::new(console.clone(), console.source()?.services(), session, request);
         if route.is_post {
             // The task runs to its end, so that a change is audited even if the browser leaves.
@@ -167,12 +161,27 @@ pub(super) async fn respond(
             (route.handler)(&context).await
         }
     };
+
     match tokio::time::timeout(PAGE_TIMEOUT, page).await {
         Ok(Ok(Reply::View(view))) => Frame { follows_change, ..frame }.page(200, &view),
         Ok(Ok(Reply::Bare(response))) => response,
         Ok(Err(error)) => frame.error(&error),
         Err(_) => frame.error(&PageError::unavailable("The request to the cluster timed out.")),
     }
+}
+
+/// Fails unless this broker's catalog is current. The user may have been deleted at another broker.
+async fn confirm_catalog(services: &Services) -> Result<(), PageError> {
+    if services.cluster.membership.confirm_catalog().await {
+        return Ok(());
+    }
+
+    if let Some(problem) = services.admin.health.bucket_problem() {
+        return Err(PageError::unavailable(format!("LockgateBucketUnavailable: {problem}.")));
+    }
+    Err(PageError::unavailable(
+        "This broker cannot reach the cluster's controller. See LockgateCatalogUntrusted in the alerts' runbooks.",
+    ))
 }
 
 #[cfg(test)]

@@ -15,11 +15,18 @@ const SHOWN_HOLDERS: usize = 3;
 #[template(path = "namespaces.html")]
 struct Namespaces<'a> {
     search: Search,
-    /// Each namespace comes with the cells of its row.
-    namespaces: Vec<(&'a str, String, Vec<String>)>,
+    namespaces: Vec<NamespaceRow<'a>>,
     paging: Paging,
+    /// Each principal comes with the bytes that it has produced and fetched.
     principals: Vec<(&'a str, [String; 2])>,
+    /// Each limit comes with its largest holders.
     limits: Vec<(&'a LimitUsage, String)>,
+}
+
+struct NamespaceRow<'a> {
+    prefix: &'a str,
+    owners: String,
+    cells: Vec<String>,
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
@@ -27,31 +34,40 @@ pub(super) async fn list(context: &PageContext) -> Page {
     usage.namespaces.retain(|namespace| context.matches(&namespace.prefix));
     usage.principals.sort_by_key(|it| std::cmp::Reverse(it.produced_bytes + it.fetched_bytes));
     let (namespaces, paging) = context.page_of(&usage.namespaces)?;
-    let namespaces =
-        namespaces.iter().map(|NamespaceUsage { prefix, stored_bytes, produced_bytes, fetched_bytes, limits }| {
-            let stored = context.access.image().namespaces.get(prefix);
-            let purge = if stored.is_some_and(|it| it.owners_may_purge) { " (may purge deleted topics)" } else { "" };
-            let owners = stored.into_iter().flat_map(|it| &it.spec.owners);
-            let sizes = [stored_bytes, produced_bytes, fetched_bytes].map(|count| bytes(*count as f64));
-            let cells = sizes.into_iter().chain(limits.iter().map(LimitUsage::text)).collect();
-            (prefix.as_str(), Vec::from_iter(owners.map(String::as_str)).join(", ") + purge, cells)
-        });
-    let principals = usage.principals.iter().take(SHOWN_PRINCIPALS).map(
-        |PrincipalUsage { principal, produced_bytes, fetched_bytes }| {
-            (principal.as_str(), [produced_bytes, fetched_bytes].map(|count| bytes(*count as f64)))
-        },
-    );
-    let limits = usage.limits.iter().filter(|limit| limit.used > 0).map(|limit| {
-        let holders = limit.holders.iter().take(SHOWN_HOLDERS).map(|(holder, amount)| format!("{holder}: {amount}"));
-        (limit, Vec::from_iter(holders).join(", "))
-    });
+
+    let used_limits = usage.limits.iter().filter(|limit| limit.used > 0);
     let page = Namespaces {
         search: context.search(),
-        namespaces: namespaces.collect(),
+        namespaces: namespaces.iter().map(|namespace| namespace_row(context, namespace)).collect(),
         paging,
-        principals: principals.collect(),
-        limits: limits.collect(),
+        principals: usage.principals.iter().take(SHOWN_PRINCIPALS).map(principal_row).collect(),
+        limits: used_limits.map(|limit| (limit, largest_holders(limit))).collect(),
     };
-    let missing = Some(usage.missing_brokers.join("; ")).filter(|it| !it.is_empty());
-    Ok(View::new("Namespaces", &page).problem(missing.map(|it| format!("The numbers are incomplete: {it}"))).into())
+
+    let missing = usage.missing_brokers.join("; ");
+    let problem = if missing.is_empty() { None } else { Some(format!("The numbers are incomplete: {missing}")) };
+    Ok(View::new("Namespaces", &page).problem(problem).into())
+}
+
+fn namespace_row<'a>(context: &PageContext, usage: &'a NamespaceUsage) -> NamespaceRow<'a> {
+    let mut owners = String::new();
+    if let Some(stored) = context.access.image().namespaces.get(&usage.prefix) {
+        owners = Vec::from_iter(stored.spec.owners.iter().map(String::as_str)).join(", ");
+        if stored.owners_may_purge {
+            owners += " (may purge deleted topics)";
+        }
+    }
+
+    let sizes = [usage.stored_bytes, usage.produced_bytes, usage.fetched_bytes].map(|count| bytes(count as f64));
+    let cells = sizes.into_iter().chain(usage.limits.iter().map(LimitUsage::text)).collect();
+    NamespaceRow { prefix: &usage.prefix, owners, cells }
+}
+
+fn principal_row(usage: &PrincipalUsage) -> (&str, [String; 2]) {
+    (&usage.principal, [bytes(usage.produced_bytes as f64), bytes(usage.fetched_bytes as f64)])
+}
+
+fn largest_holders(limit: &LimitUsage) -> String {
+    let holders = limit.holders.iter().take(SHOWN_HOLDERS).map(|(holder, amount)| format!("{holder}: {amount}"));
+    Vec::from_iter(holders).join(", ")
 }

@@ -16,6 +16,7 @@ use crate::view::View;
 
 /// How many of the newest moves are shown. `lockgate cluster status --json` has more.
 const SHOWN_MOVES: usize = 20;
+/// The time spans of the charts, in minutes and with their labels.
 const SPANS: [(u8, &str); 3] = [(15, "15 minutes"), (60, "1 hour"), (180, "3 hours")];
 
 #[derive(Template)]
@@ -82,17 +83,20 @@ pub(super) async fn overview(context: &PageContext) -> Page {
     if !context.may_on_cluster(Operation::Describe) {
         return Ok(View::new("Overview", &Denied).into());
     }
+
     let minutes = context.request.number::<u8>("minutes")?.unwrap_or(60);
     let query = Query::Load { samples: usize::from(minutes) * 60_000 / SAMPLE_MS as usize };
     let (status, (loads, mut notes), mirrors) =
         tokio::join!(context.admin.cluster_status(), context.ask_all::<BrokerLoad>(&query), mirrors::all(context));
-    let (statuses, shards, controller, balancer) = match &status {
-        Ok(status) => (&status.brokers[..], &status.shards[..], status.controller, status.balancer.as_ref()),
-        Err(error) => {
-            notes.push(format!("The status of brokers and shards is missing: {error}"));
-            (&[][..], &[][..], None, None)
-        }
-    };
+
+    if let Err(error) = &status {
+        notes.push(format!("The status of brokers and shards is missing: {error}"));
+    }
+    let status = status.as_ref().ok();
+    let statuses = status.map(|status| status.brokers.as_slice()).unwrap_or_default();
+    let shards = status.map(|status| status.shards.as_slice()).unwrap_or_default();
+    let differences = status.map(|status| status.differing_settings.as_slice()).unwrap_or_default();
+
     for broker in statuses {
         notes.extend(broker.problems.iter().map(|problem| format!("Broker {}: {}.", broker.id, problem.message)));
     }
@@ -100,13 +104,13 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         notes.push(format!("The status of mirrors is missing: {error}"));
         Vec::new()
     });
+
     let brokers = statuses.iter().map(|broker| BrokerRow {
         status: broker,
-        is_controller: controller == Some(broker.id),
+        is_controller: status.is_some_and(|status| status.controller == Some(broker.id)),
         up: duration(broker.up_seconds),
         load: loads.iter().find(|(id, _)| *id == broker.id).map(|(_, load)| load_cells(load)),
     });
-    let differences = status.as_ref().map_or(&[][..], |status| &status.differing_settings);
     let alerts = alerts(&loads, &mirrors, differences);
     let content = Overview {
         cluster: &context.services.cluster.id,
@@ -116,7 +120,7 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         charts: Charts { charts: charts(&loads).into() },
         brokers: brokers.collect(),
         shards: shards.iter().map(shard_row).collect(),
-        balancer: balancer.map(balancing),
+        balancer: status.and_then(|status| status.balancer.as_ref()).map(balancing),
     };
     Ok(View::new("Overview", &content).live().notes(notes).into())
 }
@@ -154,12 +158,15 @@ fn alerts<'a>(
     let mut places: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (id, load) in loads {
         for alert in &load.alerts {
-            places.entry(&alert.name).or_default().extend(match (&alert.group, &alert.broker) {
-                (Some(group), _) => Some(format!("group {group}")),
-                (None, Some((other, address))) => Some(format!("broker {other} at {address}")),
-                // The broker that reports a lost broker is not the lost one, so it is not named.
-                (None, None) => (alert.name != BROKER_GONE).then(|| format!("broker {id}")),
-            });
+            let places = places.entry(&alert.name).or_default();
+            if let Some(group) = &alert.group {
+                places.insert(format!("group {group}"));
+            } else if let Some((other, address)) = &alert.broker {
+                places.insert(format!("broker {other} at {address}"));
+            } else if alert.name != BROKER_GONE {
+                // An alert is about the broker that reports it, except the alert about a lost broker.
+                places.insert(format!("broker {id}"));
+            }
         }
     }
     for mirror in statuses {
@@ -170,34 +177,59 @@ fn alerts<'a>(
     for difference in differences {
         places.entry("LockgateSettingsDiffer").or_default().insert(difference.setting.clone());
     }
-    let row = |(name, places): (&'a str, BTreeSet<String>)| {
-        let places = if places.is_empty() {
-            "the brokers' logs name it, as \"broker lost\"".to_owned()
-        } else {
-            Vec::from_iter(places).join(", ")
-        };
-        AlertRow { name, places, runbook: runbook(name) }
+
+    places.into_iter().map(|(name, places)| alert_row(name, places)).collect()
+}
+
+fn alert_row(name: &str, places: BTreeSet<String>) -> AlertRow<'_> {
+    let places = if places.is_empty() {
+        "the brokers' logs name it, as \"broker lost\"".to_owned()
+    } else {
+        Vec::from_iter(places).join(", ")
     };
-    places.into_iter().map(row).collect()
+    AlertRow { name, places, runbook: runbook(name) }
 }
 
 fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
-    // The newest time counts when all brokers have its sample.
+    let requests = sums(loads, |sample| sample.produce_requests);
+    let produce_ms = sums(loads, |sample| sample.produce_ms);
+    let mut latency = Vec::new();
+    for (&(at, total_ms), &(_, requests)) in produce_ms.iter().zip(&requests) {
+        let mean = if requests > 0.0 { total_ms / requests } else { 0.0 };
+        latency.push((at, mean));
+    }
+
+    let mut errors = chart("Errors", &sums(loads, |sample| sample.errors), |value| format!("{value:.1}/s"));
+    errors.causes = error_causes(loads);
+
+    [
+        chart("Received", &sums(loads, |sample| sample.received), |value| bytes(value) + "/s"),
+        chart("Sent", &sums(loads, |sample| sample.sent), |value| bytes(value) + "/s"),
+        chart("Produce requests", &requests, |value| format!("{value:.1}/s")),
+        chart("Mean produce latency", &latency, |value| format!("{value:.1} ms")),
+        chart("Connections", &sums(loads, |sample| sample.connections), |value| count(value as i64)),
+        errors,
+    ]
+}
+
+/// Adds up one value of the samples over all brokers, for each time.
+fn sums(loads: &[(i32, BrokerLoad)], of: fn(&Sample) -> f64) -> Vec<(i64, f64)> {
+    // A time is left out until all brokers have taken its sample.
     let newest = loads.iter().filter_map(|(_, load)| Some(load.samples.last()?.at_ms)).min().unwrap_or(0);
-    let sums = |of: fn(&Sample) -> f64| {
-        let mut sums = BTreeMap::new();
-        for sample in loads.iter().flat_map(|(_, load)| &load.samples).filter(|sample| sample.at_ms <= newest) {
-            *sums.entry(sample.at_ms).or_insert(0.0) += of(sample);
-        }
-        Vec::from_iter(sums)
+
+    let mut sums = BTreeMap::new();
+    for sample in loads.iter().flat_map(|(_, load)| &load.samples).filter(|sample| sample.at_ms <= newest) {
+        *sums.entry(sample.at_ms).or_insert(0.0) += of(sample);
+    }
+    Vec::from_iter(sums)
+}
+
+/// Says how many errors of each kind the chart covers.
+fn error_causes(loads: &[(i32, BrokerLoad)]) -> String {
+    let total = |of| {
+        let rates: f64 = sums(loads, of).iter().map(|(_, rate)| rate).sum();
+        (rates * SAMPLE_MS as f64 / 1e3).round()
     };
-    let requests = sums(|sample| sample.produce_requests);
-    let mean = |((at, total), (_, requests)): ((i64, f64), &(i64, f64))| {
-        (at, if *requests > 0.0 { total / requests } else { 0.0 })
-    };
-    let latency: Vec<_> = sums(|sample| sample.produce_ms).into_iter().zip(&requests).map(mean).collect();
-    let mut errors = chart("Errors", &sums(|sample| sample.errors), |value| format!("{value:.1}/s"));
-    let total = |of| (sums(of).iter().map(|(_, rate)| rate).sum::<f64>() * SAMPLE_MS as f64 / 1e3).round();
     let causes = [
         ("refused batches", total(|sample| sample.refused_batches)),
         ("denials", total(|sample| sample.denials)),
@@ -205,16 +237,9 @@ fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
         ("refused connections", total(|sample| sample.refused_connections)),
         ("failed requests", total(|sample| sample.failures)),
     ];
+
     let causes = causes.iter().filter(|(_, total)| *total > 0.0).map(|(cause, total)| format!("{cause}: {total}"));
-    errors.causes = Vec::from_iter(causes).join(", ");
-    [
-        chart("Received", &sums(|sample| sample.received), |value| bytes(value) + "/s"),
-        chart("Sent", &sums(|sample| sample.sent), |value| bytes(value) + "/s"),
-        chart("Produce requests", &requests, |value| format!("{value:.1}/s")),
-        chart("Mean produce latency", &latency, |value| format!("{value:.1} ms")),
-        chart("Connections", &sums(|sample| sample.connections), |value| count(value as i64)),
-        errors,
-    ]
+    Vec::from_iter(causes).join(", ")
 }
 
 #[cfg(test)]

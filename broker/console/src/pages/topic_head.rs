@@ -36,28 +36,38 @@ impl TopicHead {
     pub(super) async fn new(context: &PageContext, topic: &Topic) -> Self {
         let size = size(context, topic).await;
         let name = topic.name.as_str();
-        let may = |operation| context.may_on_topic(operation, name);
-        let tabs = [
-            ("records", "Records", may(Operation::Read)),
-            ("produce", "Produce", may(Operation::Write)),
-            ("consumers", "Consumers", true),
-            ("topic", "Details", true),
-            ("topic-access", "Access", context.may_on_cluster(Operation::Describe)),
-        ];
-        let tabs = tabs.into_iter().filter(|(.., is_allowed)| *is_allowed);
+        // The sums are lower bounds if a leader has not answered.
         let bound = if size.partitions < topic.partitions { "at least " } else { "" };
-        let config = |name| context.config_of(topic, name);
-        let limit = |name| config(name).parse::<u64>().ok();
+
         Self {
             topic: name.to_owned(),
-            tabs: tabs.map(|(path, label, _)| Tab { path, label, is_current: path == context.request.path }).collect(),
+            tabs: tabs(context, name),
             records: format!("{bound}{}", count(size.offsets)),
             size: may_see_load(&context.access, name).then(|| format!("{bound}{}", bytes(size.bytes as f64))),
-            retention: may(Operation::DescribeConfigs)
-                .then(|| retention(&config("cleanup.policy"), limit("retention.ms"), limit("retention.bytes"))),
+            retention: retention_of(context, topic),
             partition_bytes: size.partition_bytes,
         }
     }
+}
+
+/// The tabs that the user may open.
+fn tabs(context: &PageContext, name: &str) -> Vec<Tab> {
+    let may = |operation| context.may_on_topic(operation, name);
+    let tab = |path, label| Tab { path, label, is_current: path == context.request.path };
+
+    let mut tabs = Vec::new();
+    if may(Operation::Read) {
+        tabs.push(tab("records", "Records"));
+    }
+    if may(Operation::Write) {
+        tabs.push(tab("produce", "Produce"));
+    }
+    tabs.push(tab("consumers", "Consumers"));
+    tabs.push(tab("topic", "Details"));
+    if context.may_on_cluster(Operation::Describe) {
+        tabs.push(tab("topic-access", "Access"));
+    }
+    tabs
 }
 
 /// The topic's size, summed over the leaders that answer in time.
@@ -65,10 +75,14 @@ async fn size(context: &PageContext, topic: &Topic) -> TopicSize {
     let leaders: BTreeSet<i32> =
         (0..topic.partitions).filter_map(|index| Some(context.services.cluster.leader_of(topic, index)?.id)).collect();
     let query = Query::TopicSize { topic: topic.name.to_string() };
-    let ask = |leader: i32| tokio::time::timeout(TOPIC_HEAD_TIMEOUT, context.ask::<TopicSize>(leader, &query));
-    let answers = join_all(leaders.into_iter().map(ask)).await;
+    let requests = leaders
+        .into_iter()
+        .map(|leader| tokio::time::timeout(TOPIC_HEAD_TIMEOUT, context.ask::<TopicSize>(leader, &query)));
+    let answers = join_all(requests).await;
+
     let mut sum = TopicSize::default();
-    for size in answers.into_iter().flatten().flatten() {
+    for answer in answers {
+        let Ok(Ok(size)) = answer else { continue };
         sum.partitions += size.partitions;
         sum.offsets = sum.offsets.saturating_add(size.offsets);
         sum.bytes += size.bytes;
@@ -77,15 +91,34 @@ async fn size(context: &PageContext, topic: &Topic) -> TopicSize {
     sum
 }
 
-fn retention(policy: &str, time_ms: Option<u64>, size: Option<u64>) -> String {
-    let limits = [time_ms.map(period), size.map(|size| format!("{} per partition", bytes(size as f64)))];
-    let limits: Vec<_> = limits.into_iter().flatten().filter(|_| policy.contains("delete")).collect();
-    match (policy.contains("compact"), limits.join(" or ").as_str()) {
-        (false, "") => "unlimited".to_owned(),
-        (false, limits) => limits.to_owned(),
-        (true, "") => "compacted".to_owned(),
-        (true, limits) => format!("compacted, {limits}"),
+/// The topic's retention in words, if the user may see its configs.
+fn retention_of(context: &PageContext, topic: &Topic) -> Option<String> {
+    if !context.may_on_topic(Operation::DescribeConfigs, topic.name.as_str()) {
+        return None;
     }
+
+    // A limit of -1, which means unlimited, becomes `None`.
+    let limit = |name| context.config_of(topic, name).parse::<u64>().ok();
+    Some(retention(&context.config_of(topic, "cleanup.policy"), limit("retention.ms"), limit("retention.bytes")))
+}
+
+fn retention(policy: &str, time_ms: Option<u64>, size: Option<u64>) -> String {
+    let mut limits = Vec::new();
+    if let Some(time_ms) = time_ms {
+        limits.push(period(time_ms));
+    }
+    if let Some(size) = size {
+        limits.push(format!("{} per partition", bytes(size as f64)));
+    }
+
+    let mut parts = Vec::new();
+    if policy.contains("compact") {
+        parts.push("compacted".to_owned());
+    }
+    if policy.contains("delete") && !limits.is_empty() {
+        parts.push(limits.join(" or "));
+    }
+    if parts.is_empty() { "unlimited".to_owned() } else { parts.join(", ") }
 }
 
 /// Formats a time in the largest unit that gives it exactly.

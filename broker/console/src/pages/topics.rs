@@ -1,5 +1,6 @@
 //! The list of topics, and a topic's partitions and configuration.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use askama::Template;
@@ -87,25 +88,28 @@ impl From<TopicLoad> for LoadCells {
 
 pub(super) async fn list(context: &PageContext) -> Page {
     let (loads, notes) = loads(context, None).await;
+    let load_of = |name: &str| loads.get(name).copied().unwrap_or_default();
     let topics = context.access.image().topics.values().map(|topic| (topic.name.as_str(), topic.partitions));
-    let visible = topics.filter(|(name, _)| context.matches(name) && context.may_on_topic(Operation::Describe, name));
     let mut topics: Vec<_> =
-        visible.map(|(name, partitions)| (name, partitions, loads.get(name).copied().unwrap_or_default())).collect();
+        topics.filter(|(name, _)| context.matches(name) && context.may_on_topic(Operation::Describe, name)).collect();
+
     let sort = context.request.field("sort");
-    topics.sort_by_key(|(name, _, load)| match sort {
-        "size" => -load.bytes as i64,
-        "produced" => -load.produced as i64,
-        "fetched" => -load.fetched as i64,
+    match sort {
+        "size" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).bytes as i64)),
+        "produced" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).produced as i64)),
+        "fetched" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).fetched as i64)),
         // Internal topics come last.
-        _ => i64::from(name.starts_with('_')),
-    });
+        _ => topics.sort_by_key(|(name, _)| name.starts_with('_')),
+    }
+
     let (topics, paging) = context.page_of(&topics)?;
-    let rows = topics.iter().map(|&(name, partitions, load)| TopicRow {
+    let rows = topics.iter().map(|&(name, partitions)| TopicRow {
         name,
         partitions: count(partitions.into()),
-        load: may_see_load(&context.access, name).then(|| load.into()),
+        load: may_see_load(&context.access, name).then(|| load_of(name).into()),
         readable: context.may_on_topic(Operation::Read, name),
     });
+
     let may_create =
         context.may_on_cluster(Operation::Create) || context.access.allows_any(Operation::Create, ResourceType::Topic);
     let columns = ["size", "produced", "fetched"].map(|name| Column { name, is_sorted: name == sort });
@@ -147,15 +151,22 @@ enum ConfigRank {
     Default,
 }
 
-/// First and end offset by partition, of those whose leaders answer.
+/// Lists the first offset and the end offset of each partition whose leader answers.
 async fn offsets(context: &PageContext, partitions: &[TopicPartition]) -> HashMap<i32, (i64, i64)> {
     let firsts = context.admin.list_offsets(partitions, OffsetSpec::Earliest).await.unwrap_or_default();
     // A leader that has not answered is not waited for a second time.
     let answered: Vec<_> = firsts.iter().filter(|(_, first)| first.is_ok()).map(|(at, _)| at.clone()).collect();
     let ends = context.admin.list_offsets(&answered, OffsetSpec::Latest).await.unwrap_or_default();
-    let both =
-        ends.into_iter().filter_map(|(at, end)| Some((at.partition, (firsts.get(&at)?.clone().ok()?, end.ok()?))));
-    both.collect()
+
+    let mut offsets = HashMap::new();
+    for (at, end) in ends {
+        if let Some(Ok(first)) = firsts.get(&at)
+            && let Ok(end) = end
+        {
+            offsets.insert(at.partition, (*first, end));
+        }
+    }
+    offsets
 }
 
 pub(super) fn missing_partitions(number: usize) -> String {
@@ -170,6 +181,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
     let name = topic.name.as_str();
     let partitions = partitions_of(&topic);
     let (partitions, paging) = context.page_of(&partitions)?;
+
     let ((loads, mut notes), advice, head, offsets) = tokio::join!(
         loads(context, Some(name.to_owned())),
         advice(context, name),
@@ -180,26 +192,28 @@ pub(super) async fn details(context: &PageContext) -> Page {
         notes.push(missing_partitions(partitions.len() - offsets.len()));
     }
     notes.extend(advice);
-    let rows = partitions.iter().map(|partition| {
-        let leader = context
-            .services
-            .cluster
-            .leader_of(&topic, partition.partition)
-            .map_or_else(|| "none".to_owned(), |leader| leader.id.to_string());
-        let size = head.partition_bytes.get(&partition.partition).map_or("–".to_owned(), |size| bytes(*size as f64));
-        PartitionRow { index: partition.partition, leader, size, offsets: offsets.get(&partition.partition).copied() }
-    });
-    let rows: Vec<_> = rows.collect();
+
+    let mut rows = Vec::new();
+    for &TopicPartition { partition: index, .. } in partitions {
+        let leader = context.services.cluster.leader_of(&topic, index);
+        rows.push(PartitionRow {
+            index,
+            leader: leader.map_or_else(|| "none".to_owned(), |leader| leader.id.to_string()),
+            size: head.partition_bytes.get(&index).map_or("–".to_owned(), |size| bytes(*size as f64)),
+            offsets: offsets.get(&index).copied(),
+        });
+    }
+
     let mut configs = Vec::new();
     if context.may_on_topic(Operation::DescribeConfigs, name) {
-        configs.extend(
-            all(context.admin.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await?)?
-                .into_iter()
-                .flat_map(|(_, entries)| entries),
-        );
+        let described = context.admin.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await?;
+        for (_, entries) in all(described)? {
+            configs.extend(entries);
+        }
     }
     let mut configs: Vec<_> = configs.iter().map(config_row).collect();
     configs.sort_by_key(|config| (config.rank, !config.has_effect));
+
     let content = TopicDetails {
         head,
         load: may_see_load(&context.access, name).then(|| loads.get(name).copied().unwrap_or_default().into()),
@@ -208,6 +222,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
         configs,
         may_configure: context.may_on_topic(Operation::AlterConfigs, name),
     };
+
     let preview = |kind| link("change", [("kind", kind), ("preview", "1"), ("topic", name)]);
     let add = link("change", [("kind", "add-partitions"), ("topic", name)]);
     let may_delete = context.may_on_topic(Operation::Delete, name);
@@ -225,6 +240,7 @@ fn config_row(entry: &ConfigEntry) -> ConfigRow<'_> {
     let definition = lockgate_catalog::topic_config::find(&entry.name);
     let value = entry.value.as_deref().unwrap_or_default();
     let has_effect = definition.is_none_or(|config| !config.doc.starts_with("No effect"));
+
     let (rank, tag) = if entry.source == ConfigSource::Topic {
         let inherited = entry.synonyms.iter().find(|synonym| synonym.source != entry.source);
         let default =

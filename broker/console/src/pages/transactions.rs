@@ -20,6 +20,7 @@ struct Transactions<'a> {
 pub(super) async fn list(context: &PageContext) -> Page {
     let mut listed = context.admin.list_transactions(&TransactionFilter::default()).await?;
     listed.retain(|listing| context.matches(&listing.transactional_id));
+
     let mut open = Vec::new();
     for transaction in context.admin.describe_open_transactions(&listed).await?.into_values() {
         let transaction = transaction?;
@@ -28,6 +29,7 @@ pub(super) async fn list(context: &PageContext) -> Page {
         }
     }
     open.sort_by_key(|(transaction, _)| transaction.started_ms);
+
     let (transactions, paging) = context.page_of(&open)?;
     Ok(View::new("Open transactions", &Transactions { search: context.search(), transactions, paging }).live().into())
 }

@@ -39,8 +39,9 @@ impl Alert {
     }
 }
 
-/// Each alert with whether it fires. The thresholds are those of `lockgate.rules.yml`.
+/// Lists each alert with whether it fires. The thresholds are those of `lockgate.rules.yml`.
 fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 27] {
+    // The mean of a value over the last minutes.
     let mean = |minutes: usize, of: fn(&Sample) -> f64| {
         let count = minutes * 60_000 / SAMPLE_MS as usize;
         history.newest(count).iter().map(of).sum::<f64>() / count as f64
@@ -52,6 +53,7 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
     let points = cluster.restore_points;
     let mut copies = cluster.shards.iter().filter_map(|shard| shard.journal_copies);
     let (authority_start, authority_end) = state.authority_validity;
+
     [
         ("LockgateBucketUnavailable", state.bucket_outage.is_some()),
         ("LockgateTransactionOpen", state.oldest_transaction_seconds > 300),
@@ -89,6 +91,7 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
 pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl Fn(&str) -> bool) -> Vec<Alert> {
     let own = conditions(state, history).into_iter().filter(|(_, holds)| *holds).map(|(name, _)| Alert::new(name));
     let mut alerts: Vec<_> = own.collect();
+
     for group in &state.single_groups {
         if !is_visible(&group.group) || group.exemption == Some(Exemption::All) {
             continue;
@@ -103,7 +106,8 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
     alerts
 }
 
-/// The history has only the lag in records, so its growth stands for that of the lag in time.
+/// Whether `LockgateGroupLags` fires for a group.
+/// The history has only the lag in records, so its growth stands in for the growth of the lag in time.
 fn lags(group: &ObservedGroup, history: &History) -> bool {
     let seconds = group.lags.iter().filter(|lag| !lag.is_uncommitted).filter_map(|lag| lag.seconds).max().unwrap_or(0);
     if let Some(limit) = group.max_lag_seconds {
@@ -113,6 +117,7 @@ fn lags(group: &ObservedGroup, history: &History) -> bool {
         return true;
     }
 
+    // The lag is sampled once a minute, so 16 samples span 15 minutes.
     let samples = history.lags_of(&group.group);
     let Some([(_, first), .., (_, last)]) = samples.last_chunk::<16>() else { return false };
     let matters = if group.members > 0 { seconds > FAR_BEHIND_SECONDS } else { group.exemption.is_none() };
@@ -132,12 +137,15 @@ pub(super) fn of_shares(
 ) -> Vec<Alert> {
     let mut firing = BTreeSet::new();
     for ObservedShare { group, open, since_discard, .. } in shares.iter().filter(|share| is_visible(&share.group)) {
-        let conditions = [
-            ("LockgateShareRecordStuck", open.oldest > RECORD_STUCK_AFTER),
-            ("LockgateShareRecordsDiscarded", since_discard.is_some_and(|time| time < RECORDS_DISCARDED_FOR)),
-            ("LockgateDeadLettersWait", open.awaiting_dead_letter > 0 && is_broken(group)),
-        ];
-        firing.extend(conditions.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| (name, group)));
+        if open.oldest > RECORD_STUCK_AFTER {
+            firing.insert(("LockgateShareRecordStuck", group));
+        }
+        if since_discard.is_some_and(|time| time < RECORDS_DISCARDED_FOR) {
+            firing.insert(("LockgateShareRecordsDiscarded", group));
+        }
+        if open.awaiting_dead_letter > 0 && is_broken(group) {
+            firing.insert(("LockgateDeadLettersWait", group));
+        }
     }
     firing.into_iter().map(|(name, group)| Alert::of_group(name, group)).collect()
 }

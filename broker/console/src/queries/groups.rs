@@ -24,17 +24,23 @@ pub(super) fn consumers(
     topic: &str,
     is_visible: impl Fn(&str) -> bool,
 ) -> Vec<Consumer> {
-    let consumer = |group: ObservedGroup| {
+    let mut consumers = Vec::new();
+    for group in groups {
         let lags = group.lags.iter().filter(|partition| &*partition.topic == topic).map(|partition| partition.lag);
-        Some(Consumer {
-            lag: lags.reduce(i64::saturating_add)?,
-            group: group.group.to_string(),
-            state: group.state.to_owned(),
-            kind: (*kinds.get(&group.group)?).to_owned(),
-            members: group.members,
-        })
-    };
-    groups.into_iter().filter_map(consumer).filter(|consumer| is_visible(&consumer.group)).collect()
+        let Some(lag) = lags.reduce(i64::saturating_add) else { continue };
+        let Some(&kind) = kinds.get(&group.group) else { continue };
+
+        if is_visible(&group.group) {
+            consumers.push(Consumer {
+                group: group.group.to_string(),
+                state: group.state.to_owned(),
+                kind: kind.to_owned(),
+                members: group.members,
+                lag,
+            });
+        }
+    }
+    consumers
 }
 
 /// The age of a group's oldest unread record in the visible topics, if it is known.
@@ -79,18 +85,25 @@ pub(super) fn deliveries(
     group: &str,
     sees_topic: impl Fn(&str) -> bool,
 ) -> BTreeMap<String, Deliveries> {
-    let of_topic = |ObservedShare { topic, open, totals, .. }| {
+    let mut by_topic = BTreeMap::new();
+    for share in shares {
+        if share.group != group || !sees_topic(&share.topic) {
+            continue;
+        }
+
+        let ObservedShare { topic, open, totals, .. } = share;
+        let has_unfinished = open.in_flight > 0 || !open.oldest.is_zero();
         let deliveries = Deliveries {
             in_flight: open.in_flight,
-            oldest_seconds: (open.in_flight > 0 || !open.oldest.is_zero()).then_some(open.oldest.as_secs()),
+            oldest_seconds: has_unfinished.then_some(open.oldest.as_secs()),
             redelivered: totals.redelivered,
             accepted: totals.accepted,
             rejected: totals.rejected,
             dead_letters: totals.dead_letters,
         };
-        (topic, deliveries)
-    };
-    shares.into_iter().filter(|share| share.group == group && sees_topic(&share.topic)).map(of_topic).collect()
+        by_topic.insert(topic, deliveries);
+    }
+    by_topic
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ const SAMPLES_PER_LAG: usize = 6;
 const LAG_SAMPLES: usize = SAMPLES / SAMPLES_PER_LAG;
 /// Maximum number of groups with a history. If there are more, those with the largest lag are kept.
 const MAX_GROUPS: usize = 256;
+// The whole history stays below 1 MiB.
 const _: () = assert!(SAMPLES * size_of::<Sample>() + MAX_GROUPS * LAG_SAMPLES * size_of::<(i64, i64)>() < 1 << 20);
 
 /// The broker's load at one time. Rates are per second, since the sample before.
@@ -49,7 +50,7 @@ pub(crate) struct Sample {
 #[derive(Default)]
 pub(crate) struct History {
     samples: Mutex<VecDeque<Sample>>,
-    /// Times and lags by the hash of a group's name, which can have 32 KiB.
+    /// The times and lags of each group. The key is a hash, because a group's name can have 32 KiB.
     lags: Mutex<HashMap<u64, VecDeque<(i64, i64)>>>,
     hasher: RandomState,
 }
@@ -69,20 +70,22 @@ impl History {
     }
 
     pub(super) fn lags_of(&self, group: &str) -> Vec<(i64, i64)> {
-        self.lags.lock().get(&self.hasher.hash_one(group)).into_iter().flatten().copied().collect()
+        match self.lags.lock().get(&self.hasher.hash_one(group)) {
+            Some(samples) => samples.iter().copied().collect(),
+            None => Vec::new(),
+        }
     }
 
+    /// Adds a sample for the groups with the largest lags, and forgets all other groups.
     pub(super) fn add_lags(&self, at_ms: i64, mut groups: Vec<(Arc<str>, i64)>) {
-        groups.sort_unstable_by(|one, other| (other.1, &one.0).cmp(&(one.1, &other.0)));
+        groups.sort_unstable_by(|(name, lag), (other_name, other_lag)| other_lag.cmp(lag).then(name.cmp(other_name)));
+
         let mut lags = self.lags.lock();
         let mut earlier = std::mem::take(&mut *lags);
         for (group, lag) in groups.into_iter().take(MAX_GROUPS) {
             let key = self.hasher.hash_one(&*group);
-            push_bounded(
-                lags.entry(key).or_insert(earlier.remove(&key).unwrap_or_default()),
-                (at_ms, lag),
-                LAG_SAMPLES,
-            );
+            let samples = lags.entry(key).or_insert(earlier.remove(&key).unwrap_or_default());
+            push_bounded(samples, (at_ms, lag), LAG_SAMPLES);
         }
     }
 }
@@ -115,8 +118,9 @@ impl Totals {
     }
 
     fn since(&self, earlier: &Self, at_ms: i64) -> Sample {
-        let rate =
-            |of: fn(&Self) -> u64| of(self).saturating_sub(of(earlier)) as f64 / (self.at - earlier.at).as_secs_f64();
+        let seconds = (self.at - earlier.at).as_secs_f64();
+        let rate = |of: fn(&Self) -> u64| of(self).saturating_sub(of(earlier)) as f64 / seconds;
+
         Sample {
             at_ms,
             received: rate(|totals| totals.traffic.received),
@@ -148,12 +152,15 @@ pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
     let mut earlier = Totals::read(&services);
     for number in 0usize.. {
         let now_ms = services.clock.now_ms();
-        // A timer that is a little early must not give a second sample for the same time.
+        // Sleep until the next multiple of `SAMPLE_MS`. The added tenth keeps a timer that was a little early from giving
+        // a second sample for the same time.
         let at_ms = ((now_ms + SAMPLE_MS / 10) / SAMPLE_MS + 1) * SAMPLE_MS;
         tokio::time::sleep(Duration::from_millis(at_ms.abs_diff(now_ms))).await;
+
         let totals = Totals::read(&services);
         push_bounded(&mut history.samples.lock(), totals.since(&earlier, at_ms), SAMPLES);
         earlier = totals;
+
         if number.is_multiple_of(SAMPLES_PER_LAG)
             && let Ok(source) = console.source()
         {

@@ -49,6 +49,7 @@ impl From<QueryError> for PageError {
     }
 }
 
+/// A question to one broker. The comments say what the answer is.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Query {
     /// A [`BrokerLoad`] with this many of the newest samples.
@@ -108,9 +109,10 @@ pub(super) fn require(
     resource: ResourceType,
     name: &str,
 ) -> Result<(), PageError> {
-    let refusal =
-        || PageError::new(403, format!("{} needs {operation:?} on {resource:?} {name}.", access.session().principal));
-    if access.allows(operation, resource, name) { Ok(()) } else { Err(refusal()) }
+    if access.allows(operation, resource, name) {
+        return Ok(());
+    }
+    Err(PageError::new(403, format!("{} needs {operation:?} on {resource:?} {name}.", access.session().principal)))
 }
 
 /// Finds a topic on which the user may do the operation. A user without the right does not learn whether the topic exists.
@@ -135,6 +137,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
         let answer = answer(console, services, access, query.clone()).await.map_err(QueryError::Failed)?;
         return serde_json::from_value(answer).map_err(unavailable);
     }
+
     let address = membership.address(broker).ok_or_else(|| unavailable("it has left the cluster"))?;
     services.cluster.ask_peer(address, access.session(), query).await.map_err(|failure| match failure {
         PeerFailure::Refused(refusal) if refusal.contains(OTHER_RELEASE) => QueryError::OtherRelease(refusal),
@@ -161,14 +164,17 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
     let source = console.source()?;
     let is_visible = |group: &str| access.allows_unaudited(Operation::Describe, ResourceType::Group, group);
     let sees_topic = |topic: &str| access.sees_topic(topic);
+
     Ok(match query {
         Query::Load { samples } => {
             require(access, Operation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
             let state = tokio::task::spawn_blocking(move || source.state()).await.map_err(PageError::unavailable)?;
+
             let mut alerts = alerts::firing(&state, &console.history, is_visible);
             alerts.extend(alerts::of_lost_brokers(&services.cluster.membership));
             let is_broken = |group: &str| services.dead_letter_problem(access.image(), group).is_some();
             alerts.extend(alerts::of_shares(services.metrics.shares(), is_visible, is_broken));
+
             json!(BrokerLoad {
                 samples: console.history.newest(samples),
                 alerts,
@@ -224,9 +230,12 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
 
 /// Each group's lag in the topics that count, if it has offsets in one of them.
 fn total_lags(groups: Vec<ObservedGroup>, counts: impl Fn(&str) -> bool) -> Vec<(Arc<str>, i64)> {
-    let total = |group: ObservedGroup| {
+    let mut totals = Vec::new();
+    for group in groups {
         let lags = group.lags.iter().filter(|partition| counts(&partition.topic)).map(|partition| partition.lag);
-        Some((group.group, lags.reduce(i64::saturating_add)?))
-    };
-    groups.into_iter().filter_map(total).collect()
+        if let Some(total) = lags.reduce(i64::saturating_add) {
+            totals.push((group.group, total));
+        }
+    }
+    totals
 }

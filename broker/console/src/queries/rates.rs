@@ -35,6 +35,10 @@ impl Reading {
     fn take(metrics: &Metrics) -> Self {
         Self { at: Instant::now(), totals: metrics.topic_totals() }
     }
+
+    fn of(&self, topic: &str) -> [u64; 2] {
+        self.totals.get(topic).copied().unwrap_or_default()
+    }
 }
 
 /// The last two readings.
@@ -50,46 +54,52 @@ impl TopicRates {
         only: Option<&str>,
     ) -> HashMap<String, TopicLoad> {
         let mut readings = self.0.lock().await;
-        let current = match readings.take() {
-            Some(both) if both[1].at.elapsed() < MIN_INTERVAL => both,
-            Some([_, last]) if last.at.elapsed() < MAX_INTERVAL => [last, Reading::take(&services.metrics)],
-            _ => {
-                let first = Reading::take(&services.metrics);
-                tokio::time::sleep(FIRST_INTERVAL).await;
-                [first, Reading::take(&services.metrics)]
-            }
-        };
+        let current = Self::refresh(readings.take(), &services.metrics).await;
         let [earlier, later] = readings.insert(current);
+        let seconds = (later.at - earlier.at).as_secs_f64();
+
         let mut sizes: HashMap<Uuid, u64> = HashMap::new();
         for (id, bytes) in services.cluster.logs.sizes() {
             *sizes.entry(id.topic).or_default() += bytes;
         }
-        let topics = access.image().topics.values().filter(|topic| only.is_none_or(|name| name == topic.name.as_str()));
-        let loads = topics.filter(|topic| may_see_load(access, topic.name.as_str())).map(|topic| {
-            let total = |reading: &Reading, index: usize| {
-                reading.totals.get(topic.name.as_str()).map_or(0, |totals| totals[index])
+
+        let mut loads = HashMap::new();
+        for topic in access.image().topics.values() {
+            let name = topic.name.as_str();
+            if only.is_some_and(|only| only != name) || !may_see_load(access, name) {
+                continue;
+            }
+
+            let [produced_before, fetched_before] = earlier.of(name);
+            let [produced, fetched] = later.of(name);
+            let load = TopicLoad {
+                bytes: sizes.get(&topic.id).copied().unwrap_or(0) as f64,
+                produced: produced.saturating_sub(produced_before) as f64 / seconds,
+                fetched: fetched.saturating_sub(fetched_before) as f64 / seconds,
             };
-            let rate = |index| {
-                total(later, index).saturating_sub(total(earlier, index)) as f64 / (later.at - earlier.at).as_secs_f64()
-            };
-            (
-                topic,
-                TopicLoad {
-                    bytes: sizes.get(&topic.id).copied().unwrap_or(0) as f64,
-                    produced: rate(0),
-                    fetched: rate(1),
-                },
-            )
-        });
+            if load != TopicLoad::default() {
+                loads.insert(name.to_owned(), load);
+            }
+        }
         loads
-            .filter(|(_, load)| *load != TopicLoad::default())
-            .map(|(topic, load)| (topic.name.to_string(), load))
-            .collect()
+    }
+
+    /// Returns two recent readings, and reuses the stored ones where it can.
+    async fn refresh(stored: Option<[Reading; 2]>, metrics: &Metrics) -> [Reading; 2] {
+        match stored {
+            Some(both) if both[1].at.elapsed() < MIN_INTERVAL => both,
+            Some([_, last]) if last.at.elapsed() < MAX_INTERVAL => [last, Reading::take(metrics)],
+            _ => {
+                let first = Reading::take(metrics);
+                tokio::time::sleep(FIRST_INTERVAL).await;
+                [first, Reading::take(metrics)]
+            }
+        }
     }
 }
 
 /// Kafka's requests tell a topic's size to its readers, and to users who may describe the cluster.
 pub(crate) fn may_see_load(access: &Access, topic: &str) -> bool {
     let may = |operation| access.allows_unaudited(operation, ResourceType::Topic, topic);
-    may(Operation::Read) || may(Operation::Describe) && access.allows_on_cluster(Operation::Describe)
+    may(Operation::Read) || (may(Operation::Describe) && access.allows_on_cluster(Operation::Describe))
 }

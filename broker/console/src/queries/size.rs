@@ -24,9 +24,10 @@ pub(crate) struct TopicSize {
 
 impl TopicSize {
     pub(super) fn read(cluster: &ClusterServices, access: &Access, topic: &Topic) -> Self {
-        let mut size = Self::default();
         let sees_bytes = may_see_load(access, topic.name.as_str());
         let sizes = if sees_bytes { cluster.logs.sizes() } else { Default::default() };
+
+        let mut size = Self::default();
         for partition in (0..topic.partitions).filter_map(|index| cluster.partition(topic, index).ok()) {
             let readable = partition.bounds().readable();
             size.partitions += 1;

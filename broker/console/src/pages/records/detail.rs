@@ -71,16 +71,27 @@ struct Hex {
 
 impl Hex {
     fn new(bytes: &[u8]) -> Self {
-        let rows = || bytes[..bytes.len().min(SHOWN_HEX_BYTES)].chunks(HEX_ROW_BYTES);
-        let letter = |byte: &u8| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '·' };
-        let column = |lines: Vec<String>| lines.join("\n");
+        let mut positions = Vec::new();
+        let mut digits = Vec::new();
+        let mut text = Vec::new();
+        let shown = &bytes[..bytes.len().min(SHOWN_HEX_BYTES)];
+        for (index, row) in shown.chunks(HEX_ROW_BYTES).enumerate() {
+            positions.push(format!("{:04x}", index * HEX_ROW_BYTES));
+            digits.push(Content::Binary(row).line(usize::MAX).text);
+            text.push(row.iter().copied().map(printable).collect::<String>());
+        }
+
         Self {
-            positions: column((0..rows().len()).map(|row| format!("{:04x}", row * HEX_ROW_BYTES)).collect()),
-            digits: column(rows().map(|row| Content::Binary(row).line(usize::MAX).text).collect()),
-            text: column(rows().map(|row| row.iter().map(letter).collect()).collect()),
+            positions: positions.join("\n"),
+            digits: digits.join("\n"),
+            text: text.join("\n"),
             is_cut: bytes.len() > SHOWN_HEX_BYTES,
         }
     }
+}
+
+fn printable(byte: u8) -> char {
+    if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '·' }
 }
 
 impl PartView {
@@ -91,10 +102,12 @@ impl PartView {
         let raw = match content {
             Content::Null | Content::Binary(_) => None,
             Content::Json(_) if part.decoded.is_some() => {
-                Some(content.line(SHOWN_TEXT_BYTES)).map(|shown| (shown.text, shown.is_cut))
+                let shown = content.line(SHOWN_TEXT_BYTES);
+                Some((shown.text, shown.is_cut))
             }
             Content::Json(text) | Content::Text(text) => Some(shortened([text], SHOWN_TEXT_BYTES)),
         };
+
         Self {
             name: side.name(),
             format: part.decoded.as_ref().map_or(content.format(), |(_, schema)| schema.as_str()).to_owned(),
@@ -111,8 +124,17 @@ impl PartView {
 
     /// The names of the views that this key or value has. The first one is shown.
     fn views(&self) -> Vec<&'static str> {
-        let views = [("tree", !self.tree.is_empty()), ("raw", self.raw.is_some()), ("hex", self.hex.is_some())];
-        views.into_iter().filter_map(|(name, exists)| exists.then_some(name)).collect()
+        let mut views = Vec::new();
+        if !self.tree.is_empty() {
+            views.push("tree");
+        }
+        if self.raw.is_some() {
+            views.push("raw");
+        }
+        if self.hex.is_some() {
+            views.push("hex");
+        }
+        views
     }
 }
 
@@ -138,9 +160,11 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn of(context: &PageContext) -> Result<Self, PageError> {
         let topic = context.topic(Operation::Read)?;
-        let place = partition_field(&context.request, "partition", &topic)?.zip(context.request.number("offset")?);
-        let (partition, offset) =
-            place.ok_or_else(|| PageError::invalid("The link needs a partition and an offset."))?;
+        let partition = partition_field(&context.request, "partition", &topic)?;
+        let offset = context.request.number("offset")?;
+        let (Some(partition), Some(offset)) = (partition, offset) else {
+            return Err(PageError::invalid("The link needs a partition and an offset."));
+        };
         Ok(Self { topic, partition, offset })
     }
 
@@ -182,15 +206,18 @@ impl Source {
         let topic = self.topic.name.to_string();
         let id = format!("{}-{}", self.partition, self.offset);
         let decoders = decoders(&context.request);
+
         with_schemas(&context.console, &context.access, async move |mut schemas| {
             let view = stored.record.view();
             let mut parts = Vec::new();
             for side in [Side::Key, Side::Value] {
                 parts.push(PartView::new(side, schemas.decode(&topic, side, decoders, &view).await));
             }
+
             let headers = view.each_header().take(SHOWN_HEADERS);
             let headers =
                 headers.map(|(name, value)| [Some(name), value].map(|part| Content::of(part).line(SHOWN_HEADER_BYTES)));
+
             RecordDetail {
                 id,
                 timestamp: stored.timestamp,
@@ -206,12 +233,38 @@ impl Source {
         .await
     }
 
-    /// What a scan shows of the record, which every release answers.
+    /// Decodes a record, and adds the links to what the user can do with it.
+    async fn show_with_links(&self, context: &PageContext, stored: StoredRecord) -> Result<RecordDetail, PageError> {
+        let has_key = stored.record.view().key.is_some();
+        let has_value = stored.record.view().value.is_some();
+        let mut record = self.show(context, stored).await?;
+
+        let downloads = [
+            ("Download value", "value", has_value),
+            ("Download key", "key", has_key),
+            ("Download headers", "headers", record.header_count > 0),
+        ];
+        for (label, part, exists) in downloads {
+            if exists {
+                record.links.push((label, format!("{}&part={part}", self.link("download"))));
+            }
+        }
+
+        let decoders = decoder_fields(&context.request);
+        record.links.push(("Send again", self.link("resend") + &decoders));
+        if has_key && has_value && context.may_on_topic(Operation::Write, self.topic.name.as_str()) {
+            record.links.push(("Delete this key", self.link("delete-key") + &decoders));
+        }
+        Ok(record)
+    }
+
+    /// Shows the start of a record that is not available as a whole. It uses a scan, which every release answers.
     async fn show_start(&self, context: &PageContext, reason: String) -> Result<RecordDetail, PageError> {
         let all = Scan::new(&self.topic, self.partition, ScanStart::From(self.offset));
         let one = Scan { limit: Some(1), as_lines: false, ..all };
         let found = scan(context, &self.topic, one).await?.records.pop_front();
         let record = found.filter(|record| record.offset == self.offset).ok_or_else(|| self.missing())?;
+
         let part = |side: Side, Shown { format, text, is_cut, number }| PartView {
             name: side.name(),
             number,
@@ -238,30 +291,15 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
     let source = Source::of(context)?;
     let decoders = decoder_fields(&context.request);
     let mut record = match source.find(context).await? {
-        Ok(stored) => {
-            let has_key = stored.record.view().key.is_some();
-            let has_value = stored.record.view().value.is_some();
-            let mut record = source.show(context, stored).await?;
-            let downloads = [
-                ("Download value", "value", has_value),
-                ("Download key", "key", has_key),
-                ("Download headers", "headers", record.header_count > 0),
-            ];
-            for (label, part, exists) in downloads {
-                record.links.extend(exists.then(|| (label, format!("{}&part={part}", source.link("download")))));
-            }
-            record.links.push(("Send again", source.link("resend") + &decoders));
-            if has_key && has_value && context.may_on_topic(Operation::Write, source.topic.name.as_str()) {
-                record.links.push(("Delete this key", source.link("delete-key") + &decoders));
-            }
-            record
-        }
+        Ok(stored) => source.show_with_links(context, stored).await?,
         Err(reason) => source.show_start(context, reason).await?,
     };
+
     if !context.request.field("fragment").is_empty() {
         record.links.push(("Own page", source.link("record") + &decoders));
         return Ok(Reply::fragment(&record));
     }
+
     let name = source.topic.name.as_str();
     let title = format!("{name}, partition {}, offset {}", source.partition, source.offset);
     let all = Action::new("All records", link("records", [("topic", name)]) + &decoders);
@@ -273,6 +311,7 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
     let stored = source.whole(context).await?;
     let part = context.request.field("part");
     let name = format!("{}-{}-{}-{part}", source.topic.name.as_str(), source.partition, source.offset);
+
     let bytes = match part {
         "key" => stored.record.view().key,
         "value" => stored.record.view().value,
@@ -286,6 +325,7 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
     Ok(Reply::file(name + ".bin", bytes))
 }
 
+/// Writes the headers as lines of JSON, and fails beyond `max_bytes`.
 /// A header of two bytes becomes a line of over twenty, so the record's size does not limit the text enough.
 fn header_lines(record: &RecordView<'_>, max_bytes: usize) -> Result<String, PageError> {
     let mut lines = String::new();
@@ -302,11 +342,15 @@ fn header_lines(record: &RecordView<'_>, max_bytes: usize) -> Result<String, Pag
 }
 
 fn header_json(name: &[u8], value: Option<&[u8]>) -> Value {
-    let entry = |(field, bytes): (&str, Option<&[u8]>)| match bytes.map(str::from_utf8).transpose() {
+    Value::from_iter([json_member("name", Some(name)), json_member("value", value)])
+}
+
+/// Bytes that are not UTF-8 are written in base64, under another name.
+fn json_member(field: &str, bytes: Option<&[u8]>) -> (String, Value) {
+    match bytes.map(str::from_utf8).transpose() {
         Ok(text) => (field.to_owned(), json!(text)),
         Err(_) => (format!("{field}_base64"), json!(BASE64_STANDARD.encode(bytes.unwrap_or_default()))),
-    };
-    [("name", Some(name)), ("value", value)].into_iter().map(entry).collect()
+    }
 }
 
 #[cfg(test)]

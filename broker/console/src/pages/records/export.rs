@@ -24,10 +24,16 @@ struct Advice {
 
 #[derive(Default)]
 struct Export {
-    /// Each line comes with the partition and the offset of its record.
-    lines: Vec<(i32, i64, String)>,
+    lines: Vec<Line>,
     bytes: usize,
     uncommitted: usize,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Line {
+    partition: i32,
+    offset: i64,
+    json: String,
 }
 
 /// Downloads the results. If they are incomplete, a page says so first, because the file itself cannot.
@@ -36,6 +42,7 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
     let request = &context.request;
     let start = start(request, context.services.clock.now_ms())?;
     let deadline = Instant::now() + DOWNLOAD_TIME;
+
     let mut export = Export::default();
     let mut notes = Vec::new();
     for partition in wanted_partitions(request, &topic)? {
@@ -46,6 +53,7 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
             break;
         }
     }
+
     let name = format!("{}{}.jsonl", topic.name.as_str(), if notes.is_empty() { "" } else { "-incomplete" });
     if export.uncommitted > 0 {
         notes.push(format!(
@@ -53,6 +61,7 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
             export.uncommitted
         ));
     }
+
     if !notes.is_empty() && request.field("anyway").is_empty() {
         let advice = Advice { search: link_with_fields("records", &search_fields(request)) };
         let anyway = Action::new("Download anyway", context.link_with("anyway", "1"));
@@ -61,9 +70,10 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
             .action_if(true, anyway)
             .into());
     }
+
     // The oldest record comes first, also for a search backwards: the last record of a key has to stay the last one.
     export.lines.sort_unstable();
-    Ok(Reply::file(name, export.lines.into_iter().map(|(.., line)| line).collect::<String>()))
+    Ok(Reply::file(name, export.lines.into_iter().map(|line| line.json).collect::<String>()))
 }
 
 impl Export {
@@ -80,13 +90,19 @@ impl Export {
             let mut search = search(&context.request, topic, partition, start);
             search.options.is_export = true;
             let result = scan(context, topic, search).await.map_err(|error| error.message)?;
+
             for record in result.records {
-                let line = record.json_line.filter(|line| self.bytes + line.len() <= DOWNLOAD_BYTES);
-                let line = line.ok_or_else(|| format!("the results have more than {} MiB", DOWNLOAD_BYTES >> 20))?;
-                self.bytes += line.len();
-                self.uncommitted += usize::from(record.transaction.is_some());
-                self.lines.push((partition, record.offset, line));
+                let json = match record.json_line {
+                    Some(json) if self.bytes + json.len() <= DOWNLOAD_BYTES => json,
+                    _ => return Err(format!("the results have more than {} MiB", DOWNLOAD_BYTES >> 20)),
+                };
+                self.bytes += json.len();
+                if record.transaction.is_some() {
+                    self.uncommitted += 1;
+                }
+                self.lines.push(Line { partition, offset: record.offset, json });
             }
+
             let Some(next) = result.next else { return Ok(()) };
             start = if start.is_backwards() { ScanStart::Before(next) } else { ScanStart::From(next) };
         }

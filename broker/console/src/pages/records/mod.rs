@@ -86,6 +86,7 @@ impl Row {
             let (text, is_cut) = shortened([&shown.text], LINE_BYTES);
             Shown { text, is_cut: is_cut || shown.is_cut, ..shown }
         };
+
         Self {
             link: record_link("record", topic, record.partition, record.offset) + &decoder_fields(request),
             timestamp: record.timestamp,
@@ -120,14 +121,20 @@ fn decoders(request: &PageRequest) -> Decoders {
 /// The end of a link that keeps the chosen decoders.
 fn decoder_fields(request: &PageRequest) -> String {
     let Decoders { key, value } = decoders(request);
-    let chosen = [("key_as", key), ("value_as", value)].into_iter().filter(|(_, decoder)| *decoder != Decoder::Auto);
-    chosen.map(|(field, decoder)| format!("&{field}={}", decoder.name())).collect()
+    let mut fields = String::new();
+    for (field, decoder) in [("key_as", key), ("value_as", value)] {
+        if decoder != Decoder::Auto {
+            fields += &format!("&{field}={}", decoder.name());
+        }
+    }
+    fields
 }
 
 /// The fields of a request that describe its search, and not how far it has come.
 fn search_fields(request: &PageRequest) -> Vec<(String, String)> {
-    let is_kept = |name: &str| !["cursor", "passed", "fragment", "done"].contains(&name);
-    request.fields.clone().into_iter().filter(|(name, _)| is_kept(name)).collect()
+    let mut fields = Vec::from_iter(request.fields.clone());
+    fields.retain(|(name, _)| !["cursor", "passed", "fragment", "done"].contains(&name.as_str()));
+    fields
 }
 
 fn link_with_fields(path: &str, fields: &[(String, String)]) -> String {
@@ -145,9 +152,14 @@ pub(super) async fn records(context: &PageContext) -> Page {
         Ok(pager) => (list(context, &topic, pager).await, None),
         Err(error) => (RecordList::default(), Some(error.message)),
     };
+
     if !request.field("fragment").is_empty() {
-        return problem.map_or_else(|| Ok(Reply::fragment(&list)), |problem| Err(PageError::invalid(problem)));
+        return match problem {
+            Some(problem) => Err(PageError::invalid(problem)),
+            None => Ok(Reply::fragment(&list)),
+        };
     }
+
     let name = topic.name.as_str();
     let page =
         RecordsPage { head: TopicHead::new(context, &topic).await, request, is_backwards: is_backwards(request), list };
@@ -163,19 +175,32 @@ fn start(request: &PageRequest, now_ms: i64) -> Result<ScanStart, PageError> {
     let order = request.field("start");
     let at = request.field("at").trim();
     let is_backwards = is_backwards(request);
-    let is_offset = |number: &i64| order == "offset" || *number < FIRST_TYPED_TIME_MS;
-    let offset = at.strip_prefix("offset").map_or(at.parse().ok().filter(is_offset), |rest| rest.trim().parse().ok());
-    let time = || at.parse().map(|time: RecordTime| time.time_ms(now_ms)).or_else(|_| parse_time(at));
-    Ok(match (order, offset) {
-        ("offset", None) => return Err(PageError::invalid("Enter the offset as a number.")),
-        ("time", _) => ScanStart::Time(time()?),
-        (_, Some(offset)) if is_backwards => ScanStart::Before(offset.saturating_add(1)),
-        (_, Some(offset)) => ScanStart::From(offset),
-        _ if at.is_empty() && is_backwards => ScanStart::Before(i64::MAX),
-        _ if at.is_empty() => ScanStart::From(0),
-        _ if is_backwards => ScanStart::BeforeTime(time()?.saturating_add(1)),
-        _ => ScanStart::Time(time()?),
-    })
+    let offset: Option<i64> = match at.strip_prefix("offset") {
+        Some(number) => number.trim().parse().ok(),
+        None => at.parse().ok().filter(|number| order == "offset" || *number < FIRST_TYPED_TIME_MS),
+    };
+    if order == "offset" && offset.is_none() {
+        return Err(PageError::invalid("Enter the offset as a number."));
+    }
+
+    if order != "time" {
+        if let Some(offset) = offset {
+            return Ok(if is_backwards {
+                ScanStart::Before(offset.saturating_add(1))
+            } else {
+                ScanStart::From(offset)
+            });
+        }
+        if at.is_empty() {
+            return Ok(if is_backwards { ScanStart::Before(i64::MAX) } else { ScanStart::From(0) });
+        }
+    }
+
+    let time = match at.parse::<RecordTime>() {
+        Ok(time) => time.time_ms(now_ms),
+        Err(_) => parse_time(at)?,
+    };
+    Ok(if is_backwards { ScanStart::BeforeTime(time.saturating_add(1)) } else { ScanStart::Time(time) })
 }
 
 fn partition_field(request: &PageRequest, name: &str, topic: &Topic) -> Result<Option<i32>, PageError> {
@@ -188,10 +213,13 @@ fn partition_field(request: &PageRequest, name: &str, topic: &Topic) -> Result<O
 }
 
 fn wanted_partitions(request: &PageRequest, topic: &Topic) -> Result<Range<i32>, PageError> {
-    Ok(partition_field(request, "partition", topic)?.map_or(0..topic.partitions, |index| index..index + 1))
+    match partition_field(request, "partition", topic)? {
+        Some(index) => Ok(index..index + 1),
+        None => Ok(0..topic.partitions),
+    }
 }
 
-/// The field `cursor` has the partitions that the page before did not finish.
+/// Starts a search, or continues it from the field `cursor`, which has the partitions that the page before did not finish.
 fn pager(request: &PageRequest, topic: &Topic, now_ms: i64) -> Result<Pager, PageError> {
     let is_tail = !request.field("tail").is_empty();
     let start = if is_tail { ScanStart::From(i64::MAX) } else { start(request, now_ms)? };
@@ -203,10 +231,17 @@ fn pager(request: &PageRequest, topic: &Topic, now_ms: i64) -> Result<Pager, Pag
             is_tail,
         });
     }
+
+    let damaged = || PageError::invalid("The link is damaged.");
+    let mut partitions = PartitionCursor::parse_all(request.field("cursor")).ok_or_else(damaged)?;
     let mut known = BTreeSet::new();
-    let mut partitions = PartitionCursor::parse_all(request.field("cursor"))
-        .filter(|all| all.iter().all(|cursor| cursor.partition < topic.partitions && known.insert(cursor.partition)))
-        .ok_or_else(|| PageError::invalid("The link is damaged."))?;
+    for cursor in &partitions {
+        let is_repeated = !known.insert(cursor.partition);
+        if is_repeated || cursor.partition >= topic.partitions {
+            return Err(damaged());
+        }
+    }
+
     if is_tail {
         // These partitions were added to the topic during the tail.
         let added = wanted.filter(|index| !known.contains(index));
@@ -222,8 +257,9 @@ fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, P
 
 async fn scan(context: &PageContext, topic: &Topic, scan: Scan) -> Result<ScanResult, PageError> {
     let leader = leader(context, topic, scan.partition)?;
-    let query = if scan.options == ScanOptions::default() { Query::Records } else { Query::RecordsWithOptions };
-    context.ask(leader, &query(scan)).await.map_err(|error| match error {
+    let query =
+        if scan.options == ScanOptions::default() { Query::Records(scan) } else { Query::RecordsWithOptions(scan) };
+    context.ask(leader, &query).await.map_err(|error| match error {
         QueryError::OtherRelease(_) => {
             PageError::unavailable("its leader runs an earlier release, which lacks an option of this search")
         }
@@ -248,28 +284,34 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
     let is_tail = pager.is_tail;
     let key = request.field("key");
     let text = request.field("text");
-    let shares = pager.partitions.len().min(MAX_SHARES);
-    let scan_of = |partition: i32, start: ScanStart, limit: usize| Scan {
-        shares: shares as u16,
-        limit: Some(limit),
-        ..search(request, topic, partition, start)
-    };
-    let read = pager.read(|partition, start, limit| scan(context, topic, scan_of(partition, start, limit)));
+
+    let shares = pager.partitions.len().min(MAX_SHARES) as u16;
+    let read = pager.read(|partition, start, limit| {
+        scan(context, topic, Scan { shares, limit: Some(limit), ..search(request, topic, partition, start) })
+    });
     let (records, is_stopped) = read.await;
+
     let (passed, left) = pager.progress();
     let passed = passed.saturating_add(request.field("passed").parse().unwrap_or(0));
     let cursor = pager.cursor(true);
     let has_failures = pager.failures().next().is_some();
     let has_progress = !is_tail && (is_stopped || !key.is_empty() || !text.is_empty());
     let total = passed.saturating_add(left);
+    let is_behind = is_tail && left > 0;
+
     let count = |number: u64| render::count(number.try_into().unwrap_or(i64::MAX));
-    let status = match () {
-        () if is_tail && left > 0 => format!("Live: {} offsets behind.", count(left)),
-        () if is_tail => "Live: waiting for new records.".to_owned(),
-        () if has_progress && cursor.is_empty() => format!("Searched all {} offsets.", count(passed)),
-        () if has_progress => format!("Searched {} of {} offsets.", count(passed), count(total)),
-        () => String::new(),
+    let status = if is_behind {
+        format!("Live: {} offsets behind.", count(left))
+    } else if is_tail {
+        "Live: waiting for new records.".to_owned()
+    } else if !has_progress {
+        String::new()
+    } else if cursor.is_empty() {
+        format!("Searched all {} offsets.", count(passed))
+    } else {
+        format!("Searched {} of {} offsets.", count(passed), count(total))
     };
+
     let mut next_pages = Vec::new();
     if !cursor.is_empty() {
         next_pages.push(next_page(request, if is_tail { "Show new records" } else { "Read on" }, &cursor, passed));
@@ -277,6 +319,7 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
     if pager.is_waiting() {
         next_pages.push(next_page(request, "Read on out of order", &pager.cursor(false), passed));
     }
+
     let mut rows: Vec<_> = records.into_iter().map(|record| Row::new(request, topic.name.as_str(), record)).collect();
     if is_tail {
         rows.reverse();
@@ -285,7 +328,7 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
         notes: notes(&pager, !text.is_empty()),
         rows,
         is_tail,
-        continues: !has_failures && (is_stopped || is_tail && left > 0),
+        continues: !has_failures && (is_stopped || is_behind),
         status,
         progress: (has_progress && !cursor.is_empty()).then_some((passed, total)),
         next_pages,
@@ -304,20 +347,20 @@ fn notes(pager: &Pager, is_search: bool) -> Vec<String> {
     for (partition, reason) in pager.failures() {
         by_reason.entry(reason).or_default().push(partition.to_string());
     }
+
     let sequel = if pager.is_waiting() {
         "To keep the order, the list stops where such a record may come"
     } else {
         "Those records follow later"
     };
-    let note = |(reason, partitions): (&str, Vec<String>)| {
+    let mut notes = Vec::new();
+    for (reason, partitions) in by_reason {
         let plural = if partitions.len() == 1 { "" } else { "s" };
-        format!(
-            "Partition{plural} {} cannot be read: {}. {sequel}.",
-            partitions.join(", "),
-            reason.trim_end_matches('.')
-        )
-    };
-    let mut notes: Vec<_> = by_reason.into_iter().map(note).collect();
+        let partitions = partitions.join(", ");
+        let reason = reason.trim_end_matches('.');
+        notes.push(format!("Partition{plural} {partitions} cannot be read: {reason}. {sequel}."));
+    }
+
     if pager.has_old_leader() && (is_search || pager.is_tail) {
         notes.push("A broker runs an earlier release. Its partitions have no live tail, and text is found only as it is stored.".to_owned());
     }

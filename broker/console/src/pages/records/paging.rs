@@ -49,17 +49,27 @@ impl PartitionCursor {
 
     /// Parses `partition[-offset[-end[-time]]]`, joined by `_`.
     pub(super) fn parse_all(text: &str) -> Option<Vec<Self>> {
-        let parse = |text: &str| {
-            let mut fields = text.splitn(4, '-');
-            let partition = fields.next()?.parse().ok()?;
-            let mut number = || fields.next().filter(|field| !field.is_empty()).map(str::parse).transpose().ok();
-            Some(Self { partition, next: number()?, end: number()?, time: number()?, ..Self::default() })
-        };
-        text.split('_').map(parse).collect()
+        text.split('_').map(Self::parse).collect()
     }
 
+    fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.splitn(4, '-');
+        let partition = fields.next()?.parse().ok()?;
+        // A number may be missing. Only a malformed one fails the cursor.
+        let mut number = || match fields.next() {
+            None | Some("") => Some(None),
+            Some(digits) => digits.parse().ok().map(Some),
+        };
+        Some(Self { partition, next: number()?, end: number()?, time: number()?, ..Self::default() })
+    }
+
+    /// The offset at which the next page starts. A scan backwards starts before its offset.
     fn position(&self, is_backwards: bool) -> Option<i64> {
-        self.records.front().map(|record| record.offset + i64::from(is_backwards)).or(self.next)
+        match self.records.front() {
+            Some(record) if is_backwards => Some(record.offset + 1),
+            Some(record) => Some(record.offset),
+            None => self.next,
+        }
     }
 
     fn next_time(&self) -> Option<i64> {
@@ -67,8 +77,10 @@ impl PartitionCursor {
     }
 
     /// The partition with the lowest rank comes next. One whose time is unknown comes first, because it may have any record.
+    /// Among equal times, a partition with a record at hand comes before one that needs a scan.
     fn rank(&self, is_backwards: bool) -> (Option<i128>, bool) {
-        (self.next_time().map(|time| i128::from(time) * if is_backwards { -1 } else { 1 }), self.records.is_empty())
+        let direction = if is_backwards { -1 } else { 1 };
+        (self.next_time().map(|time| direction * i128::from(time)), self.records.is_empty())
     }
 
     fn needs_scan(&self) -> bool {
@@ -79,6 +91,7 @@ impl PartitionCursor {
         matches!(self.state, State::Failed(_))
     }
 
+    /// Takes the records of a scan, and moves on to where the scan has ended.
     fn take(&mut self, result: ScanResult, is_backwards: bool) {
         self.has_old_leader = result.offsets.is_none();
         if let Some(offsets) = result.offsets {
@@ -86,9 +99,12 @@ impl PartitionCursor {
             self.first = self.first.or(Some(first));
             self.end = Some(end);
         }
+
         let last = result.records.back();
-        let end = self.end.filter(|_| !self.has_old_leader);
-        self.next = result.next.or(end).or(last.map(|record| record.offset + i64::from(!is_backwards))).or(self.next);
+        let end = if self.has_old_leader { None } else { self.end };
+        let past_last = last.map(|record| if is_backwards { record.offset } else { record.offset + 1 });
+        self.next = result.next.or(end).or(past_last).or(self.next);
+
         self.time = result.last_timestamp.or(last.map(|record| record.timestamp)).or(self.time);
         self.state = if result.next.is_some() { State::Read } else { State::Finished };
         self.records = result.records;
@@ -108,87 +124,130 @@ impl Pager {
     where
         F: Future<Output = Result<ScanResult, PageError>>,
     {
-        let start = self.start;
-        let is_backwards = self.start.is_backwards();
-        let is_tail = self.is_tail;
-        let share = (2 * RECORDS_PER_PAGE / self.partitions.len().max(1)).max(MIN_RECORDS_PER_SCAN);
         let mut records = Vec::new();
         let began = Instant::now();
         let mut bytes_read = 0usize;
         let mut has_read = false;
         let mut is_stopped = false;
+
         while records.len() < RECORDS_PER_PAGE {
-            let counts = |cursor: &&mut PartitionCursor| match cursor.state {
-                _ if !cursor.records.is_empty() => true,
-                State::Unread | State::Read => !is_stopped,
-                State::Finished => false,
-                State::Failed(_) => !is_tail && cursor.time.is_some(),
-            };
-            let next = self.partitions.iter_mut().filter(counts).min_by_key(|cursor| cursor.rank(is_backwards));
-            let Some(next) = next else { break };
+            let Some(next) = self.next_partition(is_stopped) else { break };
             if let Some(record) = next.records.pop_front() {
                 records.push(record);
                 continue;
             }
+
             if next.has_failed() {
                 break;
             }
             if has_read && (bytes_read >= PAGE_BYTES || began.elapsed() > PAGE_TIME) {
                 is_stopped = true;
-                if is_tail {
+                // A tail still shows the records that other partitions have at hand.
+                if self.is_tail {
                     continue;
                 }
                 break;
             }
-            let mut round: Vec<_> = self.partitions.iter_mut().filter(|cursor| cursor.needs_scan()).collect();
-            round.sort_by_key(|cursor| cursor.rank(is_backwards));
-            round.truncate(CONCURRENT_PARTITIONS);
-            let wanted = RECORDS_PER_PAGE - records.len();
-            let mut scans = Vec::new();
-            for cursor in &round {
-                let at = if is_backwards { ScanStart::Before } else { ScanStart::From };
-                let limit = if cursor.state == State::Unread { share.min(wanted) } else { wanted };
-                scans.push(scan(cursor.partition, cursor.next.map_or(start, at), limit));
-            }
-            let answers = join_all(scans).await;
-            for (cursor, answer) in round.into_iter().zip(answers) {
-                match answer {
-                    Ok(result) => {
-                        has_read = true;
-                        bytes_read = bytes_read.saturating_add(result.bytes_read);
-                        cursor.take(result, is_backwards);
-                    }
-                    Err(error) => cursor.state = State::Failed(error.message),
-                }
+
+            if let Some(bytes) = self.scan_next_partitions(&scan, RECORDS_PER_PAGE - records.len()).await {
+                has_read = true;
+                bytes_read = bytes_read.saturating_add(bytes);
             }
         }
         (records, is_stopped)
     }
 
+    /// The partition that has the page's next record, or may have it.
+    fn next_partition(&mut self, is_stopped: bool) -> Option<&mut PartitionCursor> {
+        let is_backwards = self.start.is_backwards();
+        let is_tail = self.is_tail;
+        self.partitions
+            .iter_mut()
+            .filter(|cursor| match cursor.state {
+                _ if !cursor.records.is_empty() => true,
+                State::Unread | State::Read => !is_stopped,
+                State::Finished => false,
+                State::Failed(_) => !is_tail && cursor.time.is_some(),
+            })
+            .min_by_key(|cursor| cursor.rank(is_backwards))
+    }
+
+    /// Scans the partitions that come next, all at once. Returns the bytes read, or `None` if every scan has failed.
+    async fn scan_next_partitions<F>(
+        &mut self,
+        scan: &impl Fn(i32, ScanStart, usize) -> F,
+        wanted: usize,
+    ) -> Option<usize>
+    where
+        F: Future<Output = Result<ScanResult, PageError>>,
+    {
+        let is_backwards = self.start.is_backwards();
+        // The first scan of a partition asks only for twice its even share of a page.
+        let share = (2 * RECORDS_PER_PAGE / self.partitions.len().max(1)).max(MIN_RECORDS_PER_SCAN);
+        let mut round: Vec<_> = self.partitions.iter_mut().filter(|cursor| cursor.needs_scan()).collect();
+        round.sort_by_key(|cursor| cursor.rank(is_backwards));
+        round.truncate(CONCURRENT_PARTITIONS);
+
+        let mut scans = Vec::new();
+        for cursor in &round {
+            let start = match cursor.next {
+                Some(offset) if is_backwards => ScanStart::Before(offset),
+                Some(offset) => ScanStart::From(offset),
+                None => self.start,
+            };
+            let limit = if cursor.state == State::Unread { share.min(wanted) } else { wanted };
+            scans.push(scan(cursor.partition, start, limit));
+        }
+        let answers = join_all(scans).await;
+
+        let mut bytes_read = None;
+        for (cursor, answer) in round.into_iter().zip(answers) {
+            match answer {
+                Ok(result) => {
+                    bytes_read = Some(result.bytes_read.saturating_add(bytes_read.unwrap_or(0)));
+                    cursor.take(result, is_backwards);
+                }
+                Err(error) => cursor.state = State::Failed(error.message),
+            }
+        }
+        bytes_read
+    }
+
     /// The cursor of the next page, which is empty at the end.
     /// Without `waits`, that page does not stop for partitions that have failed.
     pub(super) fn cursor(&self, waits: bool) -> String {
-        let is_left =
-            |cursor: &&PartitionCursor| self.is_tail || cursor.state != State::Finished || !cursor.records.is_empty();
-        let mut left: Vec<_> = self.partitions.iter().filter(is_left).collect();
+        let mut left = Vec::from_iter(&self.partitions);
+        if !self.is_tail {
+            left.retain(|cursor| cursor.state != State::Finished || !cursor.records.is_empty());
+        }
         // The next page begins with the partitions for which this one had no time.
         left.sort_by_key(|cursor| (cursor.state != State::Unread, cursor.has_failed()));
-        let print = |cursor: &PartitionCursor| {
-            let time = cursor.next_time().filter(|_| !self.is_tail && (waits || !cursor.has_failed()));
-            let numbers = [cursor.position(self.start.is_backwards()), cursor.end, time];
-            let numbers = numbers.map(|number| number.map_or_else(String::new, |number| number.to_string()));
-            format!("{}-{}", cursor.partition, numbers.join("-")).trim_end_matches('-').to_owned()
-        };
-        left.into_iter().map(print).collect::<Vec<_>>().join("_")
+        left.into_iter().map(|cursor| self.print(cursor, waits)).collect::<Vec<_>>().join("_")
+    }
+
+    /// Prints what [`PartitionCursor::parse`] reads.
+    fn print(&self, cursor: &PartitionCursor, waits: bool) -> String {
+        let keeps_order = !self.is_tail && (waits || !cursor.has_failed());
+        let time = if keeps_order { cursor.next_time() } else { None };
+        let numbers = [cursor.position(self.start.is_backwards()), cursor.end, time];
+        let numbers = numbers.map(|number| number.map_or_else(String::new, |number| number.to_string()));
+        format!("{}-{}", cursor.partition, numbers.join("-")).trim_end_matches('-').to_owned()
     }
 
     /// The offsets that this page has passed, and those that are known to be left.
     pub(super) fn progress(&self) -> (u64, u64) {
-        let distance = |to: fn(&PartitionCursor) -> Option<i64>| {
-            let of = |cursor: &PartitionCursor| Some(cursor.position(self.start.is_backwards())?.abs_diff(to(cursor)?));
-            self.partitions.iter().filter_map(of).fold(0, u64::saturating_add)
-        };
-        (distance(|cursor| cursor.first), distance(|cursor| cursor.end))
+        let mut passed = 0u64;
+        let mut left = 0u64;
+        for cursor in &self.partitions {
+            let Some(position) = cursor.position(self.start.is_backwards()) else { continue };
+            if let Some(first) = cursor.first {
+                passed = passed.saturating_add(position.abs_diff(first));
+            }
+            if let Some(end) = cursor.end {
+                left = left.saturating_add(position.abs_diff(end));
+            }
+        }
+        (passed, left)
     }
 
     pub(super) fn failures(&self) -> impl Iterator<Item = (i32, &str)> {

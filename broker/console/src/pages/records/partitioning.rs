@@ -8,7 +8,7 @@ use lockgate_client::Partitioner;
 use super::{partition_field, scan};
 use crate::PageError;
 use crate::context::PageContext;
-use crate::queries::records::{Scan, ScanStart, ShownRecord};
+use crate::queries::records::{Scan, ScanStart};
 
 /// The newest records of the first partitions show how a topic is partitioned.
 const SAMPLED_PARTITIONS: i32 = 16;
@@ -25,6 +25,7 @@ pub(super) async fn choose_partition(
     if let Some(partition) = partition_field(&context.request, "to_partition", topic)? {
         return Ok(partition);
     }
+
     let former = former.filter(|index| (0..topic.partitions).contains(index));
     let is_undisputed = key.is_none()
         || Partitioner::Murmur2.partition(key, topic.partitions) == Partitioner::Crc32.partition(key, topic.partitions);
@@ -40,15 +41,23 @@ pub(super) async fn choose_partition(
 
 /// The partitioner that explains more of the newest keys. Without evidence, it is that of Java.
 async fn detect_partitioner(context: &PageContext, topic: &Topic) -> Partitioner {
-    let newest = |partition| {
+    let scans = (0..topic.partitions.min(SAMPLED_PARTITIONS)).map(|partition| {
         let all = Scan::new(topic, partition, ScanStart::Before(i64::MAX));
         scan(context, topic, Scan { limit: Some(SAMPLED_RECORDS), shares: SAMPLED_PARTITIONS as u16, ..all })
-    };
-    let results = join_all((0..topic.partitions.min(SAMPLED_PARTITIONS)).map(newest)).await;
-    let records: Vec<_> = results.into_iter().flatten().flat_map(|result| result.records).collect();
-    let explained = |index: usize| {
-        let partition = |record: &ShownRecord| Some((record.key_hashes?[index] % topic.partitions as u32) as i32);
-        records.iter().filter(|record| partition(record) == Some(record.partition)).count()
-    };
-    Partitioner::ALL[usize::from(explained(1) > explained(0))]
+    });
+    let results = join_all(scans).await;
+
+    let partition_of = |hash: u32| (hash % topic.partitions as u32) as i32;
+    let mut by_murmur2 = 0;
+    let mut by_crc32 = 0;
+    for record in results.into_iter().flatten().flat_map(|result| result.records) {
+        let Some([murmur2, crc32]) = record.key_hashes else { continue };
+        if partition_of(murmur2) == record.partition {
+            by_murmur2 += 1;
+        }
+        if partition_of(crc32) == record.partition {
+            by_crc32 += 1;
+        }
+    }
+    if by_crc32 > by_murmur2 { Partitioner::Crc32 } else { Partitioner::Murmur2 }
 }

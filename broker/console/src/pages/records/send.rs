@@ -59,6 +59,7 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
     let topic = context.topic(Operation::Write)?;
     let request = &context.request;
     let name = topic.name.as_str();
+
     let mut problem = None;
     let mut has_warning = false;
     if request.is_post {
@@ -75,16 +76,20 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
             Err(error) => problem = Some(error.message),
         }
     }
+
     let mut subjects = Vec::new();
     for side in [Side::Key, Side::Value] {
         let usual = side.subject(name);
         let subject = if request.is_post {
             request.field(&format!("{}_schema", side.name())).to_owned()
+        } else if context.admin.schema_registry().versions(&usual, false).await.is_ok() {
+            usual
         } else {
-            context.admin.schema_registry().versions(&usual, false).await.map_or(String::new(), |_| usual)
+            String::new()
         };
         subjects.push((side.name(), subject));
     }
+
     let form = ProduceForm { head: TopicHead::new(context, &topic).await, request, subjects, has_warning };
     Ok(View::new(name, &form).problem(problem).into())
 }
@@ -94,19 +99,27 @@ async fn typed_record(context: &PageContext) -> Result<(OwnedRecord, Option<Stri
     // Browsers send each line break as CR LF.
     let [key, value, headers] =
         ["key", "value", "headers"].map(|name| context.request.field(name).replace("\r\n", "\n"));
-    let (key, key_warning) = encoded(context, Side::Key, Some(key).filter(|key| !key.is_empty())).await?;
-    let value = Some(value).filter(|_| context.request.field("tombstone").is_empty());
+    let key = if key.is_empty() { None } else { Some(key) };
+    let is_tombstone = !context.request.field("tombstone").is_empty();
+    let value = if is_tombstone { None } else { Some(value) };
+
+    let (key, key_warning) = encoded(context, Side::Key, key).await?;
     let (value, value_warning) = encoded(context, Side::Value, value).await?;
+
     let mut pairs = Vec::new();
     for (index, line) in headers.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-        let invalid =
-            || PageError::invalid(format!("Line {} of the headers must be written as name: value.", index + 1));
-        let (name, value) = line.split_once(": ").or_else(|| line.split_once(':')).ok_or_else(invalid)?;
+        let Some((name, value)) = line.split_once(": ").or_else(|| line.split_once(':')) else {
+            return Err(PageError::invalid(format!(
+                "Line {} of the headers must be written as name: value.",
+                index + 1
+            )));
+        };
         pairs.push((name.as_bytes(), Some(value.as_bytes())));
     }
     Ok((OwnedRecord::new(key.as_deref(), value.as_deref(), &pairs), key_warning.or(value_warning)))
 }
 
+/// Encodes a key or value with the schema that the form names, if any. Returns the bytes and the encoder's warning.
 async fn encoded(
     context: &PageContext,
     side: Side,
@@ -119,13 +132,14 @@ async fn encoded(
         Some(text) if !subject.is_empty() => text,
         plain => return Ok((plain.map(String::into_bytes), None)),
     };
+
     let id = context.admin.schema_registry().version(&subject, None).await?.id;
     with_schemas(&context.console, &context.access, async move |mut schemas| {
         let Some(schema) = schemas.get(SchemaId::Id(id), &subject).await else {
             return Err(PageError::unavailable(format!("The schema {id} of {subject} cannot be loaded; try again.")));
         };
-        match schema.encode_text(&text, Some(message.as_str()).filter(|message| !message.is_empty()), Notation::Logical)
-        {
+        let message = if message.is_empty() { None } else { Some(message.as_str()) };
+        match schema.encode_text(&text, message, Notation::Logical) {
             Ok(encoded) => {
                 let warning = encoded.warning.map(|warning| format!("In the {name}, {warning}."));
                 Ok((Some(framing::frame(id, &encoded.bytes)), warning))
@@ -143,23 +157,33 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
     let request = &context.request;
     let stored = source.whole(context).await?;
     let name = source.topic.name.as_str();
+
+    // The form suggests the topic that a dead letter comes from, and otherwise the record's own.
+    let (origin_topic, origin_partition) = origin(&stored.record.view()).unwrap_or((name, Some(source.partition)));
+    let target = if request.is_post { request.field("to").trim() } else { origin_topic }.to_owned();
+
     let mut problem = None;
-    let own = (name, Some(source.partition));
-    let origin = origin(&stored.record.view()).unwrap_or(own);
-    let target = if request.is_post { request.field("to").trim() } else { origin.0 }.to_owned();
     if request.is_post {
         let topic = queries::topic(&context.access, Operation::Write, &target)?;
         let summary = format!("Send offset {} of partition {} of {name} again", source.offset, source.partition);
-        let former = [own, origin].into_iter().find(|(topic, _)| *topic == target).and_then(|(_, partition)| partition);
+        let former = if target == name {
+            Some(source.partition)
+        } else if target == origin_topic {
+            origin_partition
+        } else {
+            None
+        };
         match send(context, &topic, stored.record.clone(), former, "resend-record", &summary).await {
             Ok(reply) => return Ok(reply),
             Err(error) => problem = Some(error.message),
         }
     }
+
     let original = Original::of(&stored.record.view());
     let record = source.show(context, stored).await?;
     let title = format!("Send again: {name}, partition {}, offset {}", source.partition, source.offset);
     let view = View::new(title, &ResendForm { request, target, record }).problem(problem);
+
     let Some(Original { topic, link, note }) = original else { return Ok(view.into()) };
     let may_read = context.may_on_topic(Operation::Read, &topic);
     Ok(view.notes(vec![note.to_owned()]).action_if(may_read, Action::new("Send the original record", link)).into())
@@ -169,13 +193,19 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
 fn origin<'a>(letter: &RecordView<'a>) -> Option<(&'a str, Option<i32>)> {
     ORIGIN_PREFIXES.iter().find_map(|prefix| {
         let header = |name: &str| letter.header(&format!("{prefix}{name}"));
-        // Spring writes four bytes, the others digits.
-        let number = |bytes: &[u8]| {
-            let digits = str::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
-            digits.or(bytes.try_into().ok().map(i32::from_be_bytes))
-        };
-        Some((str::from_utf8(header("topic")?).ok()?, header("partition").and_then(number)))
+        let topic = str::from_utf8(header("topic")?).ok()?;
+        Some((topic, header("partition").and_then(parse_partition)))
     })
+}
+
+/// Reads the partition in a dead letter's header. Spring writes four bytes, and the others write digits.
+fn parse_partition(bytes: &[u8]) -> Option<i32> {
+    if let Ok(text) = str::from_utf8(bytes)
+        && let Ok(number) = text.parse()
+    {
+        return Some(number);
+    }
+    bytes.try_into().ok().map(i32::from_be_bytes)
 }
 
 /// Sends a tombstone with the bytes of a record's key to that record's partition.
@@ -185,9 +215,10 @@ pub(in crate::pages) async fn delete_key(context: &PageContext) -> Page {
     let request = &context.request;
     let stored = source.whole(context).await?;
     let name = topic.name.as_str();
-    let mut problem = None;
     let view = stored.record.view();
     let key = view.key.ok_or_else(|| PageError::invalid("The record has no key."))?;
+
+    let mut problem = None;
     if request.is_post {
         // Validation and consumers need the header that names the key's schema.
         let headers: Vec<_> = view.each_header().filter(|(name, _)| *name == KEY_HEADER.as_bytes()).collect();
@@ -198,11 +229,13 @@ pub(in crate::pages) async fn delete_key(context: &PageContext) -> Page {
             Err(error) => problem = Some(error.message),
         }
     }
+
     let is_compacted = context.config_of(&topic, "cleanup.policy").contains("compact");
     let note = "The topic is not compacted: consumers get the tombstone, but the key's records stay until their retention ends.";
+    let notes = if is_compacted { Vec::new() } else { vec![note.to_owned()] };
     let title = format!("Delete a key: {name}, partition {}", source.partition);
     let view = View::new(title, &DeleteKeyForm { request, record: source.show(context, stored).await? });
-    Ok(view.problem(problem).notes(Vec::from_iter((!is_compacted).then(|| note.to_owned()))).into())
+    Ok(view.problem(problem).notes(notes).into())
 }
 
 /// The record that a dead letter of a share group stands for. Sending the letter does not repeat all of it.
@@ -240,6 +273,7 @@ async fn send(
             "The record has more than {limit} MiB. Send it with lockgate produce."
         )));
     }
+
     let name = topic.name.as_str();
     let partition = choose_partition(context, topic, record.view().key, former_partition).await?;
     let query = Query::Produce(Produce { topic: name.to_owned(), partition, record });
@@ -250,6 +284,7 @@ async fn send(
         }
         Err(QueryError::Failed(error)) => ProduceResult::Unknown(error.message),
     };
+
     let audit = |outcome: &str| {
         let entry = format!("{summary} to partition {partition} of {name}, {outcome}.");
         context.services.audit().log_change(context.access.session(), operation, &entry);

@@ -63,8 +63,8 @@ impl Form {
     fn definition(&self) -> Result<SchemaDefinition, PageError> {
         let lines = self.references.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty());
         let references = lines.map(|(index, line)| {
-            let invalid = |reason| PageError::invalid(format!("Line {} of the references: {reason}.", index + 1));
-            parse_reference(line).map_err(invalid)
+            parse_reference(line)
+                .map_err(|reason| PageError::invalid(format!("Line {} of the references: {reason}.", index + 1)))
         });
         Ok(SchemaDefinition {
             schema_type: self.kind.parse::<SchemaType>().map_err(PageError::invalid)?,
@@ -74,8 +74,10 @@ impl Form {
     }
 
     fn level(&self) -> Result<Option<CompatibilityLevel>, PageError> {
-        let name = Some(self.level.as_str()).filter(|name| !name.is_empty());
-        name.map(str::parse::<CompatibilityLevel>).transpose().map_err(PageError::invalid)
+        if self.level.is_empty() {
+            return Ok(None);
+        }
+        self.level.parse::<CompatibilityLevel>().map(Some).map_err(PageError::invalid)
     }
 }
 
@@ -84,6 +86,7 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
     if let Some(page) = page_without_registry(context) {
         return Ok(page);
     }
+
     let mut form = Form::of(&context.request);
     let latest = if form.subject.is_empty() {
         None
@@ -91,13 +94,16 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
         optional(context.admin.schema_registry().version(&form.subject, None).await).map_err(refusal)?
     };
     let head = latest.as_ref().map(|latest| SubjectHead::new(context, &latest.subject));
+
     let mut verdict = None;
     let mut differences = None;
     let mut problem = None;
     if context.request.is_post {
         match judge(context, &form, latest.is_some()).await {
             Ok((found, schema)) => {
-                if let Some(latest) = latest.filter(|_| !matches!(found, Verdict::Known(..))) {
+                if let Some(latest) = latest
+                    && !matches!(found, Verdict::Known(..))
+                {
                     differences = Some((latest.version, Listing::between(latest.definition, schema).await?));
                 }
                 verdict = Some(found);
@@ -108,6 +114,7 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
     } else if let Some(latest) = latest {
         form.fill(&latest.definition);
     }
+
     let title = head.as_ref().map_or("Check a schema", |head| head.subject.as_str()).to_owned();
     let kinds = SchemaType::ALL.map(|kind| (kind.name(), kind.name() == form.kind)).into();
     let levels = CompatibilityLevel::ALL.map(|level| (level.name(), level.name() == form.level)).into();
@@ -123,17 +130,22 @@ async fn judge(
     let subject = form.subject.as_str();
     let schema = form.definition()?;
     let level = form.level()?;
+
     // As in a registration, a stored version is found without a comparison.
     if let Some(known) = registry.look_up(subject, &schema).await.map_err(refusal)? {
         let warning = registry.older_version_warning(&known.subject, known.version).await.map_err(refusal)?;
         return Ok((Verdict::Known(known.version, warning), schema));
     }
+
     let problems = registry.incompatibilities(subject, &schema, level).await.map_err(refusal)?;
-    let verdict = match level {
-        _ if !problems.is_empty() => Verdict::Incompatible(problems),
-        _ if !has_versions => Verdict::FirstVersion,
-        Some(level) => Verdict::Compatible(level.name()),
-        None => Verdict::Compatible(registry.effective_compatibility(subject).await.map_err(refusal)?.name()),
+    let verdict = if !problems.is_empty() {
+        Verdict::Incompatible(problems)
+    } else if !has_versions {
+        Verdict::FirstVersion
+    } else if let Some(level) = level {
+        Verdict::Compatible(level.name())
+    } else {
+        Verdict::Compatible(registry.effective_compatibility(subject).await.map_err(refusal)?.name())
     };
     Ok((verdict, schema))
 }

@@ -49,9 +49,15 @@ struct Line {
 impl Line {
     fn new(mark: Mark, old: Option<usize>, new: Option<usize>, text: &str) -> Self {
         let [old, new] = [old, new].map(|index| index.map(|index| (index + 1).to_string()).unwrap_or_default());
-        let end = text.find("\": ").filter(|_| text.trim_start().starts_with('"'));
-        let (name, rest) = text.split_at(end.map_or(0, |end| end + 1));
+        let (name, rest) = match text.find("\": ") {
+            Some(closing_quote) if text.trim_start().starts_with('"') => text.split_at(closing_quote + 1),
+            _ => ("", text),
+        };
         Self { mark, old, new, name: name.to_owned(), rest: rest.to_owned() }
+    }
+
+    fn omitted(count: usize) -> Self {
+        Self::new(Mark::Omitted, None, None, &format!("Unchanged lines: {count}"))
     }
 }
 
@@ -64,9 +70,10 @@ pub(super) fn readable_text(schema: &SchemaDefinition) -> (String, bool) {
         }
         _ => shortened([schema.schema.trim_end()], SHOWN_SCHEMA_BYTES),
     };
-    let end = text.match_indices('\n').nth(SHOWN_SCHEMA_LINES - 1).map(|(end, _)| end);
-    text.truncate(end.unwrap_or(text.len()));
-    (text, is_cut || end.is_some())
+
+    let Some((end, _)) = text.match_indices('\n').nth(SHOWN_SCHEMA_LINES - 1) else { return (text, is_cut) };
+    text.truncate(end);
+    (text, true)
 }
 
 impl Listing {
@@ -81,7 +88,8 @@ impl Listing {
     }
 
     fn compare(old: &SchemaDefinition, new: &SchemaDefinition) -> Self {
-        let [(old_text, is_old_cut), (new_text, is_new_cut)] = [old, new].map(readable_text);
+        let (old_text, is_old_cut) = readable_text(old);
+        let (new_text, is_new_cut) = readable_text(new);
         let lines = changed_lines(&old_text, &new_text);
         Self { is_comparison: true, changes: other_changes(old, new), lines, is_cut: is_old_cut || is_new_cut }
     }
@@ -100,10 +108,10 @@ fn other_changes(old: &SchemaDefinition, new: &SchemaDefinition) -> Vec<String> 
     if old.schema_type != new.schema_type {
         changes.push(format!("The type changes from {} to {}.", old.schema_type.name(), new.schema_type.name()));
     }
+
     for (event, own, other) in [("removed", old, new), ("added", new, old)] {
-        for SchemaReference { name, subject, version } in
-            own.references.iter().filter(|one| !other.references.contains(one))
-        {
+        let only_own = own.references.iter().filter(|one| !other.references.contains(one));
+        for SchemaReference { name, subject, version } in only_own {
             let version = if *version > 0 { format!("version {version}") } else { "the latest version".to_owned() };
             changes.push(format!("Reference {event}: {name}, {version} of {subject}"));
         }
@@ -113,20 +121,23 @@ fn other_changes(old: &SchemaDefinition, new: &SchemaDefinition) -> Vec<String> 
 
 /// The lines that differ, with some around them. Empty if there are no differences.
 fn changed_lines(old: &str, new: &str) -> Vec<Line> {
-    let [old, new] = [old, new].map(|text| text.lines().collect::<Vec<_>>());
+    let old: Vec<_> = old.lines().collect();
+    let new: Vec<_> = new.lines().collect();
     // Lines are compared without their commas, so that a new last member of an object does not change the one before it.
-    let [old_keys, new_keys] =
-        [&old, &new].map(|lines| lines.iter().map(|line| line.trim_end_matches(',')).collect::<Vec<_>>());
+    let old_keys: Vec<_> = old.iter().map(|line| line.trim_end_matches(',')).collect();
+    let new_keys: Vec<_> = new.iter().map(|line| line.trim_end_matches(',')).collect();
     let operations =
         capture_diff_slices_deadline(Algorithm::Myers, &old_keys, &new_keys, Some(Instant::now() + DIFF_TIME));
+
     let mut lines = Vec::new();
+    // The index of the first line of the new text that is not listed yet.
     let mut next = 0;
-    let omitted =
-        |count: usize| (count > 0).then(|| Line::new(Mark::Omitted, None, None, &format!("Unchanged lines: {count}")));
     for operation in group_diff_ops(operations, CONTEXT_LINES).into_iter().flatten() {
         let (tag, olds, news) = operation.as_tag_tuple();
         if tag == DiffTag::Equal {
-            lines.extend(omitted(news.start.saturating_sub(next)));
+            if news.start > next {
+                lines.push(Line::omitted(news.start - next));
+            }
             next = news.end;
             lines.extend(olds.zip(news).map(|(from, to)| Line::new(Mark::Same, Some(from), Some(to), new[to])));
         } else {
@@ -135,8 +146,9 @@ fn changed_lines(old: &str, new: &str) -> Vec<Line> {
             lines.extend(news.map(|to| Line::new(Mark::Added, None, Some(to), new[to])));
         }
     }
-    if !lines.is_empty() {
-        lines.extend(omitted(new.len() - next));
+
+    if !lines.is_empty() && new.len() > next {
+        lines.push(Line::omitted(new.len() - next));
     }
     lines
 }

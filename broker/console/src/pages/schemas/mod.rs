@@ -98,10 +98,11 @@ struct DifferencesPage {
 impl SubjectHead {
     fn new(context: &PageContext, subject: &str) -> Self {
         let topic = subject.strip_suffix("-key").or(subject.strip_suffix("-value"));
-        let is_visible = |topic: &&str| {
-            context.access.image().topic(topic).is_some() && context.may_on_topic(Operation::Describe, topic)
-        };
-        let topic = topic.filter(is_visible).map(str::to_owned);
+        let topic = topic
+            .filter(|topic| {
+                context.access.image().topic(topic).is_some() && context.may_on_topic(Operation::Describe, topic)
+            })
+            .map(str::to_owned);
         Self { subject: subject.to_owned(), path: context.request.path.clone(), topic }
     }
 }
@@ -132,7 +133,10 @@ impl Facts {
 
 /// The page in place of all others while the registry is off.
 fn page_without_registry(context: &PageContext) -> Option<Reply> {
-    (!context.services.config.schema_registry.enabled).then(|| View::new("Schemas", &RegistryOff).into())
+    if context.services.config.schema_registry.enabled {
+        return None;
+    }
+    Some(View::new("Schemas", &RegistryOff).into())
 }
 
 /// Whether the user may describe the subject.
@@ -168,9 +172,11 @@ pub(super) async fn list(context: &PageContext) -> Page {
     if let Some(page) = page_without_registry(context) {
         return Ok(page);
     }
+
     let mut names = context.admin.schema_registry().subjects(false).await.map_err(refusal)?;
     names.retain(|name| context.matches(name));
     let (names, paging) = context.page_of(&names)?;
+
     let rows: Vec<_> = names.iter().map(|name| subject_row(context, name.clone())).collect();
     let rows = stream::iter(rows).buffered(CONCURRENT_SUBJECTS).collect().await;
     let view = View::new("Schemas", &Subjects { search: context.search(), rows, paging });
@@ -189,6 +195,7 @@ pub(super) async fn version(context: &PageContext) -> Page {
     if let Some(page) = page_without_registry(context) {
         return Ok(page);
     }
+
     let schema = requested_version(context).await?;
     let subject = schema.subject.clone();
     let facts = Facts::of(context, &schema).await?;
@@ -199,27 +206,30 @@ pub(super) async fn version(context: &PageContext) -> Page {
         versions = optional(listed).map_err(refusal)?.unwrap_or_default();
     }
     let is_listed = versions.contains(&schema.version);
+
+    let mut notes = Vec::new();
+    if facts.level.is_none() {
+        notes.push("You may read this version because a schema that you may read refers to it.".to_owned());
+    } else if !is_listed {
+        notes.push("This version is deleted. Records with its id can still be decoded.".to_owned());
+    }
+    if context.request.field("id").is_empty() && context.request.field("subject") != subject {
+        notes.push("The name in the link is an alias of this subject.".to_owned());
+    }
+
     let field = VersionField::new("Version", "version", &versions, schema.version);
-    let notes = [
-        (!is_listed && facts.level.is_some(), "This version is deleted. Records with its id can still be decoded."),
-        (facts.level.is_none(), "You may read this version because a schema that you may read refers to it."),
-        (
-            context.request.field("id").is_empty() && context.request.field("subject") != subject,
-            "The name in the link is an alias of this subject.",
-        ),
-    ];
     let page = VersionPage {
         head: is_listed.then(|| (SubjectHead::new(context, &subject), field)),
         latest: versions.last().copied().filter(|latest| *latest != schema.version),
-        previous: version_before(&versions, schema.version).filter(|_| is_listed),
+        previous: if is_listed { version_before(&versions, schema.version) } else { None },
         references: schema.qualified_references().collect(),
         listing: Listing::of(&schema.definition),
         subject,
         facts,
     };
+
     let id = schema.id.to_string();
     let download = link("schema-download", [("subject", page.subject.as_str()), ("id", id.as_str())]);
-    let notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect();
     Ok(View::new(&page.subject, &page).notes(notes).action_if(true, Action::new("Download", download)).into())
 }
 
@@ -234,12 +244,14 @@ pub(super) async fn differences(context: &PageContext) -> Page {
     if let Some(page) = page_without_registry(context) {
         return Ok(page);
     }
+
     let registry = context.admin.schema_registry();
     let subject = context.request.field("subject");
     let versions = registry.versions(subject, false).await.map_err(refusal)?;
     let new = registry.version(subject, context.request.number("to")?).await.map_err(refusal)?;
     let from = context.request.number("from")?.or(version_before(&versions, new.version));
     let old = registry.version(subject, Some(from.unwrap_or(new.version))).await.map_err(refusal)?;
+
     let page = DifferencesPage {
         head: SubjectHead::new(context, &new.subject),
         from: VersionField::new("From version", "from", &versions, old.version),

@@ -44,6 +44,7 @@ impl Decoder {
     pub(super) fn apply(self, side: Side, stored: Option<&[u8]>) -> Part<'_> {
         let part = Part { is_hex: self == Self::Hex, ..Part::plain(stored) };
         let Some(bytes) = stored else { return part };
+
         let json = match self {
             Self::Integer => numbers::integer(bytes).map(|number| number.to_string()),
             Self::Float => numbers::float(bytes),
@@ -53,10 +54,12 @@ impl Decoder {
             }
             Self::Auto | Self::Schema | Self::Text | Self::Hex => return part,
         };
-        let problem = json
-            .is_none()
-            .then(|| format!("The {} has {} bytes, so it is no {}.", side.name(), bytes.len(), self.name()));
-        Part { decoded: json.map(|json| (json, self.name().to_owned())), problem, ..part }
+
+        let Some(json) = json else {
+            let problem = format!("The {} has {} bytes, so it is no {}.", side.name(), bytes.len(), self.name());
+            return Part { problem: Some(problem), ..part };
+        };
+        Part { decoded: Some((json, self.name().to_owned())), ..part }
     }
 }
 

@@ -20,6 +20,7 @@ pub(super) struct Filter<'a> {
 
 struct Pattern<'a> {
     typed: &'a str,
+    /// The typed text without its layout; see [`Compact`].
     compact: String,
     /// The bytes that the pattern stands for, if it consists of pairs of hex digits.
     bytes: Option<Vec<u8>>,
@@ -37,8 +38,9 @@ impl<'a> Filter<'a> {
         if typed.is_empty() || key.stored == Some(typed.as_bytes()) {
             return true;
         }
+
         let is_typed = |text: &str| {
-            text == *typed || *ignores_case && text.chars().flat_map(fold_case).eq(typed.chars().flat_map(fold_case))
+            text == *typed || (*ignores_case && text.chars().flat_map(fold_case).eq(typed.chars().flat_map(fold_case)))
         };
         match key.content() {
             Content::Null => false,
@@ -49,30 +51,26 @@ impl<'a> Filter<'a> {
             json @ Content::Json(_) => {
                 // The shown text is at most twice as long as the compact one, and may have quotes.
                 let shown = json.line(2 * typed.len() + 2);
-                !shown.is_cut
-                    && (is_typed(shown.text.trim_matches('"')) || Compact::of(&shown.text, *ignores_case) == *compact)
+                if shown.is_cut {
+                    return false;
+                }
+                is_typed(shown.text.trim_matches('"')) || Compact::of(&shown.text, *ignores_case) == *compact
             }
         }
     }
 
     pub(super) fn has_text(&self, key: &Part<'_>, value: &Part<'_>, record: &RecordView<'_>) -> bool {
         let pattern = &self.text;
-        let is_in_header = |(name, value): (&[u8], Option<&[u8]>)| {
-            let parts = [Part::plain(Some(name)), Part::plain(value)];
-            let line = || parts[0].content().pieces().chain([": ".into()]).chain(parts[1].content().pieces());
-            parts.iter().any(|part| pattern.is_in(part)) || pattern.typed.contains(':') && pattern.is_in_text(line())
-        };
-        pattern.typed.is_empty() || pattern.is_in(value) || pattern.is_in(key) || record.each_header().any(is_in_header)
+        pattern.typed.is_empty()
+            || pattern.is_in(value)
+            || pattern.is_in(key)
+            || record.each_header().any(|(name, value)| pattern.is_in_header(name, value))
     }
 }
 
 impl<'a> Pattern<'a> {
     fn new(typed: &'a str, ignores_case: bool) -> Self {
-        let byte = |pair: &str| {
-            let is_pair = pair.len() == 2 && pair.bytes().all(|digit| digit.is_ascii_hexdigit());
-            u8::from_str_radix(pair, 16).ok().filter(|_| is_pair)
-        };
-        let bytes = typed.split_whitespace().map(byte).collect::<Option<Vec<_>>>();
+        let bytes = typed.split_whitespace().map(hex_byte).collect::<Option<Vec<_>>>();
         Self {
             typed,
             compact: Compact::of(typed, ignores_case),
@@ -81,19 +79,38 @@ impl<'a> Pattern<'a> {
         }
     }
 
+    fn is_in_header(&self, name: &[u8], value: Option<&[u8]>) -> bool {
+        let name = Part::plain(Some(name));
+        let value = Part::plain(value);
+        if self.is_in(&name) || self.is_in(&value) {
+            return true;
+        }
+        if !self.typed.contains(':') {
+            return false;
+        }
+
+        // The pattern may span both halves, as in `name: value`.
+        self.is_in_text(name.content().pieces().chain([": ".into()]).chain(value.content().pieces()))
+    }
+
     fn is_in(&self, part: &Part<'_>) -> bool {
         let is_stored = |wanted: &[u8]| part.stored.is_some_and(|stored| memmem::find(stored, wanted).is_some());
         // Decoded data is searched as JSON, because the encoding of a schema has bytes that only look like text.
-        if part.decoded.as_ref().map_or_else(|| is_stored(self.typed.as_bytes()), |(json, _)| json.contains(self.typed))
-        {
+        let is_exact_match = match &part.decoded {
+            Some((json, _)) => json.contains(self.typed),
+            None => is_stored(self.typed.as_bytes()),
+        };
+        if is_exact_match {
             return true;
         }
+
         match part.content() {
             binary @ Content::Binary(stored) => {
+                // A NUL stands for the bytes that are not UTF-8, so that no match spans them.
+                let readable = stored.utf8_chunks().flat_map(|chunk| [chunk.valid(), "\0"]);
                 self.bytes.as_deref().is_some_and(is_stored)
                     || binary.number().is_some_and(|number| number.to_string().contains(self.typed))
-                    || self.ignores_case
-                        && self.is_in_text(stored.utf8_chunks().flat_map(|chunk| [chunk.valid(), "\0"]))
+                    || (self.ignores_case && self.is_in_text(readable))
             }
             content => {
                 self.bytes.as_deref().is_some_and(|bytes| bytes.len() >= MIN_HEX_BYTES_IN_TEXT && is_stored(bytes))
@@ -106,6 +123,7 @@ impl<'a> Pattern<'a> {
         if self.compact.is_empty() {
             return false;
         }
+
         let mut window = Compact { ignores_case: self.ignores_case, ..Compact::default() };
         for piece in pieces {
             for letter in piece.as_ref().chars() {
@@ -114,7 +132,9 @@ impl<'a> Pattern<'a> {
                     if window.text.contains(&self.compact) {
                         return true;
                     }
-                    window.text.drain(..window.text.floor_char_boundary(window.text.len() - self.compact.len()));
+                    // Keep the window's end, where a match may begin.
+                    let kept_from = window.text.floor_char_boundary(window.text.len() - self.compact.len());
+                    window.text.drain(..kept_from);
                 }
             }
         }
@@ -144,18 +164,27 @@ impl Compact {
             self.is_after_space = true;
             return;
         }
+
         if std::mem::take(&mut self.is_after_space)
             && !u8::try_from(letter).is_ok_and(is_punctuation)
             && self.text.bytes().next_back().is_some_and(|last| !is_punctuation(last))
         {
             self.text.push(' ');
         }
-        match self.ignores_case {
-            true if letter.is_ascii() => self.text.push(letter.to_ascii_lowercase()),
-            true => self.text.extend(fold_case(letter)),
-            false => self.text.push(letter),
+
+        if !self.ignores_case {
+            self.text.push(letter);
+        } else if letter.is_ascii() {
+            self.text.push(letter.to_ascii_lowercase());
+        } else {
+            self.text.extend(fold_case(letter));
         }
     }
+}
+
+fn hex_byte(pair: &str) -> Option<u8> {
+    let is_pair = pair.len() == 2 && pair.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if is_pair { u8::from_str_radix(pair, 16).ok() } else { None }
 }
 
 /// Folds the case by way of upper case, so that `ß` equals `SS`, and both forms of the small sigma are one.

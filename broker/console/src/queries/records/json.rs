@@ -7,7 +7,7 @@ use lockgate_schema_formats::string_length;
 use super::text::shortened;
 use crate::limits::{TREE_DEPTH, TREE_LINES};
 
-/// Brackets, commas, colons and scalars. Strings have only the escapes that they need to be read.
+/// Splits JSON into brackets, commas, colons and scalars. Strings keep only the escapes that they need to be read.
 pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let mut rest = json;
     std::iter::from_fn(move || {
@@ -17,8 +17,8 @@ pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
             byte if is_punctuation(byte) => 1,
             _ => rest.bytes().position(|byte| is_punctuation(byte) || byte.is_ascii_whitespace()).unwrap_or(rest.len()),
         };
-        let token;
-        (token, rest) = rest.split_at(length);
+        let (token, after) = rest.split_at(length);
+        rest = after;
         Some(if token.starts_with('"') { readable(token) } else { token.into() })
     })
 }
@@ -36,8 +36,9 @@ fn readable(token: &str) -> Cow<'_, str> {
     if !token.contains(|letter| letter == '\\' || is_invisible(letter)) {
         return token.into();
     }
-    // Half of a surrogate pair is no character.
+    // A string with half of a surrogate pair cannot be parsed, and stays as it is.
     let Ok(text) = serde_json::from_str::<String>(token) else { return token.into() };
+
     let mut out = String::from('"');
     for letter in text.chars() {
         match letter {
@@ -57,7 +58,14 @@ pub(super) fn indented(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
         let first = token.as_bytes()[0];
         let is_opened = matches!(previous, b'{' | b'[');
         let closes = matches!(first, b'}' | b']');
-        depth = (depth + usize::from(is_opened)).saturating_sub(usize::from(closes));
+        if is_opened {
+            depth += 1;
+        }
+        if closes {
+            depth = depth.saturating_sub(1);
+        }
+
+        // A line breaks after an opening bracket and before a closing one, but not inside `{}` and `[]`.
         let space = if is_opened != closes || previous == b',' {
             Cow::Owned(format!("\n{}", "  ".repeat(depth)))
         } else {
@@ -95,10 +103,12 @@ pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
     let mut key = String::new();
     let mut depth = 0;
     let mut is_cut = false;
+
     while !is_cut && let Some(token) = tokens.next() {
         let (mut text, is_shortened) = shortened([&token], limit);
         limit -= text.len();
         is_cut = is_shortened || lines.len() >= TREE_LINES;
+
         let kind = match token.as_bytes()[0] {
             b',' => {
                 if let Some(line) = lines.last_mut() {
@@ -122,12 +132,19 @@ pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
             b'-' | b'0'..=b'9' => LineKind::Number,
             _ => LineKind::Constant,
         };
-        depth = depth + usize::from(kind == LineKind::Open) - usize::from(kind == LineKind::Close);
+
+        match kind {
+            LineKind::Open => depth += 1,
+            LineKind::Close => depth -= 1,
+            _ => {}
+        }
         is_cut |= depth > TREE_DEPTH;
         lines.push(TreeLine { kind, key: std::mem::take(&mut key), text, has_comma: false });
     }
-    let close = || TreeLine { kind: LineKind::Close, key: String::new(), text: "…".to_owned(), has_comma: false };
-    lines.extend(std::iter::repeat_with(close).take(depth));
+
+    for _ in 0..depth {
+        lines.push(TreeLine { kind: LineKind::Close, key: String::new(), text: "…".to_owned(), has_comma: false });
+    }
     (lines, is_cut)
 }
 

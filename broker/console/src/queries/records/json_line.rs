@@ -10,13 +10,18 @@ use super::reader::StoredRecord;
 /// `None` if it has more than `max_bytes`, which many small headers reach long before the record does.
 pub(super) fn json_line(topic: &str, partition: i32, stored: &StoredRecord, max_bytes: usize) -> Option<String> {
     let StoredRecord { offset, timestamp, record, .. } = stored;
-    let record = Some(record).filter(|record| record.as_bytes().len() <= max_bytes)?.view();
+    if record.as_bytes().len() > max_bytes {
+        return None;
+    }
+
+    let record = record.view();
     let topic = json!(topic);
     let key = member("key", record.key);
     let value = member("value", record.value);
     let mut line = format!(
         r#"{{"topic":{topic},"partition":{partition},"offset":{offset},"timestamp":{timestamp},{key},{value},"headers":["#
     );
+
     for (index, (name, value)) in record.each_header().enumerate() {
         let comma = if index == 0 { "" } else { "," };
         let name = json!(String::from_utf8_lossy(name));
@@ -25,7 +30,9 @@ pub(super) fn json_line(topic: &str, partition: i32, stored: &StoredRecord, max_
             return None;
         }
     }
-    Some(line + "]}\n").filter(|line| line.len() <= max_bytes)
+
+    line += "]}\n";
+    if line.len() > max_bytes { None } else { Some(line) }
 }
 
 fn member(name: &str, bytes: Option<&[u8]>) -> String {

@@ -1,8 +1,10 @@
 //! One whole record, for its page, downloads and sending it again.
 
+use std::sync::Arc;
+
 use lockgate_auth::Access;
 use lockgate_catalog::acl::Operation;
-use lockgate_log::LogError;
+use lockgate_log::{LogError, Partition};
 use lockgate_services::cluster::ClusterServices;
 use serde::{Deserialize, Serialize};
 
@@ -35,17 +37,23 @@ impl Lookup {
         let topic = queries::topic(access, Operation::Read, &self.topic)?;
         let offset = self.offset;
         let partition = cluster.partition(&topic, self.partition).map_err(PageError::unavailable)?;
-        let read = async move |_| -> Result<LookupResult, LogError> {
-            if !partition.bounds().readable().contains(&offset) {
-                return Ok(LookupResult::Missing);
-            }
-            Ok(match RecordReader::new(partition, offset..offset + 1, false, false).step().await?.pop_front() {
-                Some(stored) if stored.record.as_bytes().len() > WHOLE_RECORD_BYTES => LookupResult::TooLarge,
-                Some(stored) => LookupResult::Found(stored),
-                None => LookupResult::Missing,
-            })
-        };
-        let found = with_schemas(console, access, read).await?;
-        cluster.confirm_lease(&topic, self.partition).await.and(found).map_err(PageError::unavailable)
+        let found = with_schemas(console, access, async move |_| read(partition, offset).await).await?;
+
+        // What was read counts only if this broker is still the leader.
+        cluster.confirm_lease(&topic, self.partition).await.map_err(PageError::unavailable)?;
+        found.map_err(PageError::unavailable)
     }
+}
+
+async fn read(partition: Arc<Partition>, offset: i64) -> Result<LookupResult, LogError> {
+    if !partition.bounds().readable().contains(&offset) {
+        return Ok(LookupResult::Missing);
+    }
+
+    let mut records = RecordReader::new(partition, offset..offset + 1, false, false).step().await?;
+    Ok(match records.pop_front() {
+        Some(stored) if stored.record.as_bytes().len() > WHOLE_RECORD_BYTES => LookupResult::TooLarge,
+        Some(stored) => LookupResult::Found(stored),
+        None => LookupResult::Missing,
+    })
 }

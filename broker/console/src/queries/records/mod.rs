@@ -47,12 +47,14 @@ pub fn fuzz_record_text(data: &[u8], limit: usize) {
     if let Content::Json(text) = content {
         json::tree(text, limit);
     }
+
     let record = lockgate_log::owned_record::OwnedRecord::new(None, Some(data), &[]);
     let line = content.line(usize::MAX).text;
     for ignores_case in [false, true] {
         let filter = filter::Filter::new("", &line, ignores_case);
         assert!(filter.has_text(&Part::plain(None), &Part::plain(Some(data)), &record.view()));
     }
+
     for decoder in Decoder::ALL {
         assert!(decoder.apply(Side::Value, Some(data)).content().line(limit).text.len() <= limit);
     }

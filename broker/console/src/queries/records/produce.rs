@@ -47,6 +47,7 @@ impl Produce {
             .with_name(StrBytes::from_string(self.topic).into())
             .with_partition_data(vec![partition]);
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(vec![topic]);
+
         let context = RequestContext {
             version: VERSION,
             client_id: None,
@@ -57,6 +58,7 @@ impl Produce {
             advertised: Default::default(),
             leases: ConfirmedLeases::NONE,
         };
+
         // There is no connection to mute for a quota, so the next record is refused instead.
         let quotas = &services.clients.quotas;
         let wait_ms = quotas.debt_ms(QuotaKey::ProducerByteRate, context.client());
@@ -65,6 +67,7 @@ impl Produce {
             return ProduceResult::Refused(format!("your producer_byte_rate is exceeded; try again in {seconds} s"));
         }
         quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
+
         let pending = match produce(services, &context, request) {
             ProduceProgress::Appended(pending) => pending,
             ProduceProgress::Waiting(task) => match task.await {
@@ -73,8 +76,10 @@ impl Produce {
             },
         };
         let is_appended = !pending.is_ready();
-        let topics = pending.response().await.into_iter().flat_map(|response| response.responses);
-        let response = topics.flat_map(|topic| topic.partition_responses).next().expect("acks=all has a response");
+
+        let response = pending.response().await.expect("acks=all has a response");
+        let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
+        let response = partitions.next().expect("acks=all has a response");
         let Some(error) = ResponseError::try_from_code(response.error_code) else {
             return ProduceResult::Stored { offset: response.base_offset };
         };

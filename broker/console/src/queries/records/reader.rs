@@ -36,8 +36,9 @@ impl StoredRecord {
     /// The size of key, value and headers together (bytes).
     pub(crate) fn size(&self) -> usize {
         let view = self.record.view();
-        let headers = view.each_header().flat_map(|(name, value)| [Some(name), value]);
-        [view.key, view.value].into_iter().chain(headers).flatten().map(<[u8]>::len).sum()
+        let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+        let headers: usize = view.each_header().map(|(name, value)| name.len() + length(value)).sum();
+        length(view.key) + length(view.value) + headers
     }
 
     fn memory(&self) -> usize {
@@ -59,8 +60,9 @@ pub(super) struct RecordReader {
     pub(super) bytes_read: usize,
     is_backwards: bool,
     skips_aborted: bool,
-    /// The rest of the last fetch in the order of reading, and the offset up to which it reaches in that direction.
+    /// The rest of the last fetch, in the order of reading.
     batches: VecDeque<Batch>,
+    /// The offset up to which the last fetch reaches, in the direction of reading.
     fetched_to: i64,
     /// How many offsets the next fetch goes back.
     window: i64,
@@ -84,28 +86,39 @@ impl RecordReader {
                 fetched => fetched?,
             }
         }
-        let mut records = VecDeque::new();
-        if let Some(batch) = self.batches.pop_front() {
-            let is_whole;
-            (records, is_whole) = self.records_of(&batch)?;
-            let (first, last) = match records.back().filter(|_| !is_whole) {
-                Some(record) => (record.offset, record.offset),
-                None => (batch.header.base_offset, batch.header.last_offset()),
-            };
-            self.advance(if self.is_backwards { first } else { last + 1 });
-            if !is_whole {
-                self.batches.push_front(batch);
-            }
-        }
+
+        let records = match self.batches.pop_front() {
+            Some(batch) => self.take_records(batch)?,
+            None => VecDeque::new(),
+        };
         if self.batches.is_empty() {
             self.advance(self.fetched_to);
         }
         Ok(records)
     }
 
+    /// Takes the next records of a batch and advances past them. A batch that is not finished is queued again.
+    fn take_records(&mut self, batch: Batch) -> Result<VecDeque<StoredRecord>, RecordError> {
+        let (records, is_whole) = self.records_of(&batch)?;
+        let (first, last) = match records.back() {
+            Some(record) if !is_whole => (record.offset, record.offset),
+            _ => (batch.header.base_offset, batch.header.last_offset()),
+        };
+        self.advance(if self.is_backwards { first } else { last + 1 });
+
+        if !is_whole {
+            self.batches.push_front(batch);
+        }
+        Ok(records)
+    }
+
     fn advance(&mut self, to: i64) {
         let to = to.clamp(self.left.start, self.left.end);
-        *(if self.is_backwards { &mut self.left.end } else { &mut self.left.start }) = to;
+        if self.is_backwards {
+            self.left.end = to;
+        } else {
+            self.left.start = to;
+        }
     }
 
     async fn fetch(&mut self) -> Result<(), LogError> {
@@ -114,12 +127,14 @@ impl RecordReader {
             let from = if self.is_backwards { end.saturating_sub(self.window).max(start) } else { start };
             let fetched = self.partition.fetch(from, FETCH_BYTES, true, IsolationLevel::ReadUncommitted).await?;
             let reached = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
+
             // Logs are read forwards, so a backwards read adapts its window to the offsets that one fetch covers.
             if self.is_backwards && reached < end {
                 self.window = (self.window / 2).max(1);
                 continue;
             }
             self.window = self.window.saturating_mul(2).min(end - start);
+
             let bytes = read_slice(fetched.slice).await?;
             self.bytes_read += bytes.len();
             self.fetched_to = if self.is_backwards { from } else { reached };
@@ -134,31 +149,40 @@ impl RecordReader {
         let open = producers.iter().map(|producer| (producer.producer_id, producer.transaction_start));
         let open: Vec<_> = open.filter(|(_, first)| *first >= 0).collect();
         let mut aborted = self.partition.aborted_transactions(offsets.start, offsets.end)?;
+
         for batch in RecordBatches::new(bytes) {
             let (header, batch) = batch.map_err(RecordError::from)?;
             let covers = |(producer, first): &(i64, i64)| {
                 header.attributes.transactional() && *producer == header.producer_id && *first <= header.last_offset()
             };
             if header.attributes.control() {
+                // The marker ends its transaction, so the producer's later batches are not part of it.
                 aborted.retain(|transaction| !covers(transaction));
                 continue;
             }
-            let transaction = match aborted.iter().any(covers) {
-                true if self.skips_aborted => continue,
-                true => Some(Uncommitted::Aborted),
-                false => open.iter().any(covers).then_some(Uncommitted::Open),
+
+            let transaction = if aborted.iter().any(covers) {
+                if self.skips_aborted {
+                    continue;
+                }
+                Some(Uncommitted::Aborted)
+            } else if open.iter().any(covers) {
+                Some(Uncommitted::Open)
+            } else {
+                None
             };
             if header.base_offset < self.left.end {
                 self.batches.push_back(Batch { header, bytes: bytes.slice_ref(batch), transaction });
             }
         }
+
         if self.is_backwards {
             self.batches.make_contiguous().reverse();
         }
         Ok(())
     }
 
-    /// The next records of a batch that are left, and whether these are all.
+    /// Reads as many of a batch's remaining records as fit into a step, and tells whether these are all.
     fn records_of(&mut self, batch: &Batch) -> Result<(VecDeque<StoredRecord>, bool), RecordError> {
         let Batch { header, bytes, transaction } = batch;
         let mut records = VecDeque::new();
@@ -169,6 +193,7 @@ impl RecordReader {
             if header.attributes.codec() != Some(Codec::None) {
                 self.bytes_read += record.as_bytes().len();
             }
+
             let view = record.view();
             let offset = header.offset(view.offset_delta);
             let timestamp = header.timestamp(view.timestamp_delta);
@@ -177,9 +202,11 @@ impl RecordReader {
             } else if offset < self.left.start {
                 continue;
             }
+
             let stored = StoredRecord { offset, timestamp, transaction: *transaction, record };
             memory += stored.memory();
             if self.is_backwards {
+                // A batch can only be read forwards, so older records make room for newer ones.
                 while memory > STEP_BYTES
                     && let Some(oldest) = records.pop_back()
                 {

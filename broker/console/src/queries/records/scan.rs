@@ -113,19 +113,17 @@ pub(crate) struct ScanResult {
 impl Scan {
     /// A scan without a filter, which returns each record as a line.
     pub(crate) fn new(topic: &Topic, partition: i32, start: ScanStart) -> Self {
-        let topic = topic.name.to_string();
-        let (key, text, options) = Default::default();
         Self {
-            topic,
+            topic: topic.name.to_string(),
             partition,
             start,
-            key,
-            text,
+            key: String::new(),
+            text: String::new(),
             read_committed: false,
             shares: 1,
             limit: None,
             as_lines: true,
-            options,
+            options: ScanOptions::default(),
         }
     }
 
@@ -138,6 +136,7 @@ impl Scan {
         let topic = queries::topic(access, Operation::Read, &self.topic)?;
         let index = self.partition;
         let partition = cluster.partition(&topic, index).map_err(PageError::unavailable)?;
+
         let end = self.readable(&partition).end;
         let deadline = Instant::now() + PAGE_TIME;
         let scanned = match self.start {
@@ -150,7 +149,10 @@ impl Scan {
                     .await?
             }
         };
-        cluster.confirm_lease(&topic, index).await.and(scanned).map_err(PageError::unavailable)
+
+        // What was read counts only if this broker is still the leader.
+        cluster.confirm_lease(&topic, index).await.map_err(PageError::unavailable)?;
+        scanned.map_err(PageError::unavailable)
     }
 
     fn readable(&self, partition: &Partition) -> Range<i64> {
@@ -184,6 +186,7 @@ impl Scan {
         let filter = Filter::new(&self.key, &self.text, self.options.ignores_case);
         let most = if self.options.is_export { EXPORT_RECORDS } else { RECORDS_PER_PAGE };
         let limit = self.limit.unwrap_or(most).min(most);
+
         let mut line_bytes = 0;
         let mut result = ScanResult { offsets: Some(offsets.clone()), ..Default::default() };
         let mut left = offsets;
@@ -199,12 +202,20 @@ impl Scan {
                     break 'steps;
                 }
             }
+
             left = reader.left.clone();
             if reader.bytes_read >= PAGE_BYTES / usize::from(self.shares.max(1)) || Instant::now() > deadline {
                 break;
             }
         }
-        let next = (!left.is_empty()).then_some(if is_backwards { left.end } else { left.start });
+
+        let next = if left.is_empty() {
+            None
+        } else if is_backwards {
+            Some(left.end)
+        } else {
+            Some(left.start)
+        };
         Ok(ScanResult { next, bytes_read: reader.bytes_read, ..result })
     }
 
@@ -216,18 +227,22 @@ impl Scan {
     ) -> Option<ShownRecord> {
         let record = stored.record.view();
         let ScanOptions { decoders, is_export, .. } = self.options;
-        let key =
-            Some(schemas.decode(&self.topic, Side::Key, decoders, &record).await).filter(|key| filter.has_key(key))?;
+        let key = schemas.decode(&self.topic, Side::Key, decoders, &record).await;
+        if !filter.has_key(&key) {
+            return None;
+        }
         let value = schemas.decode(&self.topic, Side::Value, decoders, &record).await;
         if !filter.has_text(&key, &value, &record) {
             return None;
         }
+
         let layout = |content: Content<'_>, limit| {
             if self.as_lines { content.line(LINE_BYTES) } else { content.indented(limit) }
         };
         let headers = record.each_header().take(if self.as_lines { 0 } else { HEADERS });
         let headers =
             headers.map(|(name, value)| [Some(name), value].map(|part| layout(Content::of(part), KEY_BYTES / 4)));
+
         Some(ShownRecord {
             partition: self.partition,
             offset: stored.offset,
@@ -239,7 +254,7 @@ impl Scan {
             size: Some(stored.size()),
             transaction: stored.transaction,
             key_hashes: record.key.map(|key| Partitioner::ALL.map(|partitioner| partitioner.hash(key))),
-            json_line: is_export.then(|| json_line(&self.topic, self.partition, stored, DOWNLOAD_BYTES)).flatten(),
+            json_line: if is_export { json_line(&self.topic, self.partition, stored, DOWNLOAD_BYTES) } else { None },
         })
     }
 }

@@ -105,29 +105,34 @@ impl Schemas {
             Side::Key => decoders.key,
             Side::Value => decoders.value,
         };
+
         let mut part = decoder.apply(side, stored);
         let may_have_schema = matches!(decoder, Decoder::Auto | Decoder::Schema);
-        let Some(data) = stored.filter(|data| may_have_schema && data.len() <= MAX_DECODED_BYTES) else { return part };
+        let Some(data) = stored else { return part };
+        if !may_have_schema || data.len() > MAX_DECODED_BYTES {
+            return part;
+        }
+
         let header = record.header(header);
         let subject = side.subject(topic);
         let Some((id, bytes)) = framing::unframe(data, header) else { return part };
         let Some(schema) = self.get(id, &subject).await else { return part };
         let number = if let SchemaId::Id(id) = id { format!(" {id}") } else { String::new() };
         let name = format!("{} schema{number}", schema.kind().name());
+
         let decoded = schema.decode_readable(&bytes);
+        // A number of 8 bytes can happen to begin with the id of another subject's schema.
         let is_number = decoder == Decoder::Auto
             && numbers::framed_lookalike(data, header).is_some()
             && !self.parsed.belongs_to(id, &subject);
-        match (decoded, is_number) {
-            (Ok(json), false) => part.decoded = Some((json, name)),
-            (Err(error), false) => {
-                part.problem = Some(format!("The {} does not match the {name}: {error}", side.name()))
-            }
-            (Ok(_), true) => {
+        match decoded {
+            Ok(_) if is_number => {
                 let advice = "Choose the decoder \"schema\" in the list to use it";
                 part.problem = Some(format!("These 8 bytes also fit the {name}, which is not in {subject}. {advice}."));
             }
-            (Err(_), true) => {}
+            Err(_) if is_number => {}
+            Ok(json) => part.decoded = Some((json, name)),
+            Err(error) => part.problem = Some(format!("The {} does not match the {name}: {error}", side.name())),
         }
         part
     }

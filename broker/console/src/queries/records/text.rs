@@ -29,9 +29,6 @@ pub(crate) struct Shown {
 impl<'a> Content<'a> {
     pub(crate) fn of(data: Option<&'a [u8]>) -> Self {
         let Some(bytes) = data else { return Self::Null };
-        let is_json =
-            |text: &str| text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
-        let is_control = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\r' | '\t');
         match str::from_utf8(bytes) {
             Ok(text) if is_json(text) => Self::Json(text),
             Ok(text) if !text.contains(is_control) => Self::Text(text),
@@ -66,10 +63,10 @@ impl<'a> Content<'a> {
                 _ => token,
             })),
             Self::Text(text) => Box::new(std::iter::once(text.into())),
-            Self::Binary(bytes) => {
-                let pair = |(index, byte): (usize, &u8)| format!("{}{byte:02x}", if index == 0 { "" } else { " " });
-                Box::new(bytes.iter().enumerate().map(pair).map(Cow::Owned))
-            }
+            Self::Binary(bytes) => Box::new(bytes.iter().enumerate().map(|(index, byte)| {
+                let separator = if index == 0 { "" } else { " " };
+                Cow::Owned(format!("{separator}{byte:02x}"))
+            })),
         }
     }
 
@@ -88,6 +85,15 @@ impl<'a> Content<'a> {
     fn shown(self, (text, is_cut): (String, bool)) -> Shown {
         Shown { format: self.format().to_owned(), text, is_cut, number: self.number() }
     }
+}
+
+/// Only objects and arrays count as JSON. A single number or string is shown as text.
+fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+fn is_control(letter: char) -> bool {
+    letter.is_control() && !matches!(letter, '\n' | '\r' | '\t')
 }
 
 /// Joins pieces up to `limit` bytes, and says whether there was more.
