@@ -54,8 +54,8 @@ pub struct IssuedCertificate {
 
 /// Whether this is the common name of an authority that signs brokers' certificates, in any cluster.
 pub(super) fn is_authority_name(common_name: &str) -> bool {
-    let is_letter = |letter: u8| letter.is_ascii_alphanumeric() || b"-_".contains(&letter);
-    common_name.strip_prefix(NAME).is_some_and(|id| id.len() == CLUSTER_ID_LENGTH && id.bytes().all(is_letter))
+    let Some(id) = common_name.strip_prefix(NAME) else { return false };
+    id.len() == CLUSTER_ID_LENGTH && id.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter))
 }
 
 /// Whether a certificate that clients trust is that of a cluster's authority, and not of an issuer of one: issuers sign
@@ -78,6 +78,7 @@ impl ClusterAuthority {
     /// Creates an authority, as one PEM text: key and certificate are stored together, or not at all.
     pub(super) fn generate(cluster_id: &str, now_ms: i64) -> Result<String, rcgen::Error> {
         let key = KeyPair::generate()?;
+
         // A machine may start its first broker before its clock is set, and clients keep the authority. So it has to be
         // valid both at the wrong time and at the right one.
         let now = x509_time(now_ms);
@@ -85,6 +86,7 @@ impl ClusterAuthority {
         let mut params = authority_params(cluster_id);
         params.not_before = earliest.min(now - BACKDATE);
         params.not_after = earliest.max(now) + AUTHORITY_LIFE;
+
         let certificate = params.self_signed(&key)?;
         Ok(format!("{}{}", key.serialize_pem(), certificate.pem()))
     }
@@ -121,13 +123,18 @@ impl ClusterAuthority {
     /// Start and end of the time in which the authority's certificate and all of its issuers are valid (seconds since
     /// 1970).
     pub(super) fn validity(&self) -> (i64, i64) {
-        let validities = self.path.iter().map(|certificate| {
-            X509Certificate::from_der(certificate).map_or((0, 0), |(_, parsed)| {
-                let validity = parsed.validity();
-                (validity.not_before.timestamp(), validity.not_after.timestamp())
-            })
-        });
-        validities.fold((i64::MIN, i64::MAX), |(from, until), (start, end)| (from.max(start), until.min(end)))
+        let mut from = i64::MIN;
+        let mut until = i64::MAX;
+        for certificate in &self.path {
+            let (start, end) = match X509Certificate::from_der(certificate) {
+                Ok((_, parsed)) => (parsed.validity().not_before.timestamp(), parsed.validity().not_after.timestamp()),
+                // A damaged certificate counts as expired.
+                Err(_) => (0, 0),
+            };
+            from = from.max(start);
+            until = until.min(end);
+        }
+        (from, until)
     }
 
     /// The id of the authority's cluster.
@@ -136,16 +143,18 @@ impl ClusterAuthority {
         common_name(parsed.subject())?.strip_prefix(NAME).map(str::to_owned)
     }
 
-    /// Creates a server certificate for these host names and addresses, with a new key. It ends with the authority at the
-    /// latest. Once that has ended, it is as long as usual: clients refuse it, but the command line, which replaces the
-    /// authority, does not check when that ends.
+    /// Creates a server certificate for these host names and addresses, with a new key. It does not outlive the authority.
+    ///
+    /// If the authority has expired already, the certificate gets the usual life. Clients refuse it, but the command line can
+    /// still connect to replace the authority, because it does not check the authority's expiry.
     pub(super) fn issue_server_certificate(
         &self,
         names: &BTreeSet<String>,
         now_ms: i64,
     ) -> Result<IssuedCertificate, rcgen::Error> {
         let params = CertificateParams::new(names.iter().cloned().collect::<Vec<_>>())?;
-        let left = Duration::milliseconds(self.validity().1.saturating_mul(1_000).saturating_sub(now_ms));
+        let (_, authority_end) = self.validity();
+        let left = Duration::milliseconds(authority_end.saturating_mul(1_000).saturating_sub(now_ms));
         let life = if left.is_positive() { left.min(CERTIFICATE_LIFE) } else { CERTIFICATE_LIFE };
         self.sign(params, vec![ExtendedKeyUsagePurpose::ServerAuth], now_ms, life)
     }
@@ -168,12 +177,14 @@ impl ClusterAuthority {
     ) -> Result<IssuedCertificate, rcgen::Error> {
         let key = KeyPair::generate()?;
         let now = x509_time(now_ms);
+
         params.distinguished_name = distinguished_name("Lockgate broker");
         params.not_before = now - BACKDATE;
         params.not_after = now + life;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes;
+
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
         let start_ms = now_ms.saturating_sub(BACKDATE.whole_milliseconds() as i64);
         let use_ms = start_ms..now_ms.saturating_add(RENEWAL_MS.min(life.whole_milliseconds() as i64));
@@ -199,6 +210,8 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
 
 /// The clock's time, or the epoch if X.509 cannot express it. Clients then report that the certificate is not valid.
 fn x509_time(now_ms: i64) -> OffsetDateTime {
-    let now = OffsetDateTime::from_unix_timestamp_nanos(i128::from(now_ms) * 1_000_000);
-    now.ok().filter(|now| (1970..9000).contains(&now.year())).unwrap_or(OffsetDateTime::UNIX_EPOCH + Duration::days(1))
+    match OffsetDateTime::from_unix_timestamp_nanos(i128::from(now_ms) * 1_000_000) {
+        Ok(now) if (1970..9000).contains(&now.year()) => now,
+        _ => OffsetDateTime::UNIX_EPOCH + Duration::days(1),
+    }
 }

@@ -17,7 +17,11 @@ pub(super) struct AuthorityFile {
 
 impl AuthorityFile {
     pub(super) fn read(text: &str) -> Self {
-        let (signing, next) = text.split_once(NEXT).map_or((text, None), |(signing, next)| (signing, Some(next)));
+        let (signing, next) = match text.split_once(NEXT) {
+            Some((signing, next)) => (signing, Some(next)),
+            None => (text, None),
+        };
+
         let changed = signing.lines().find_map(|line| line.strip_prefix(CHANGED)?.trim().parse().ok());
         let pem = signing.find("-----BEGIN").map_or(signing, |begin| &signing[begin..]);
         Self { signing: pem.to_owned(), next: next.map(str::to_owned), changed_ms: changed.unwrap_or(0) }

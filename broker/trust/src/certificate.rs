@@ -9,7 +9,7 @@ use x509_parser::x509::X509Name;
 use super::BROKER_SCHEME;
 use super::authority::is_authority_name;
 
-/// A certificate with the questions that rustls does not answer about one.
+/// A parsed certificate, which answers the questions that rustls does not.
 pub struct ParsedCertificate<'a>(pub X509Certificate<'a>);
 
 pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<ParsedCertificate<'a>, String> {
@@ -54,23 +54,30 @@ impl<'a> ParsedCertificate<'a> {
     /// Whether the certificate is that of a broker, was signed by the authority of a cluster's brokers, or is that
     /// authority's own.
     pub fn belongs_to_brokers(&self) -> bool {
-        let names = self.0.subject_alternative_name().ok().flatten().map(|names| &names.value.general_names);
-        let mut names = names.into_iter().flatten();
         let is_authority =
             |name: &X509Name<'_>| name.iter_common_name().any(|part| part.as_str().is_ok_and(is_authority_name));
-        names.any(|name| matches!(name, GeneralName::URI(uri) if uri.starts_with(BROKER_SCHEME)))
-            || is_authority(self.0.issuer())
-            || is_authority(self.0.subject())
+        self.has_broker_uri() || is_authority(self.0.issuer()) || is_authority(self.0.subject())
+    }
+
+    fn has_broker_uri(&self) -> bool {
+        let Ok(Some(names)) = self.0.subject_alternative_name() else { return false };
+        names
+            .value
+            .general_names
+            .iter()
+            .any(|name| matches!(name, GeneralName::URI(uri) if uri.starts_with(BROKER_SCHEME)))
     }
 
     /// Whether the signer's key signed this certificate. `None` if a part cannot be parsed.
     pub fn is_signed_by(&self, signer: &ParsedCertificate<'_>, known: &WebPkiSupportedAlgorithms) -> Option<bool> {
+        // A certificate consists of the signed part, the algorithm and the signature.
         let [_, algorithm, _] = elements(self.0.as_raw())?[..] else { return None };
         let signature = &self.0.signature_value;
         let signed = &self.0.tbs_certificate;
         if signature.unused_bits != 0 || signed.signature != self.0.signature_algorithm {
             return None;
         }
+
         let mut fitting = known.all.iter().filter(|known| known.signature_alg_id().as_ref() == algorithm);
         Some(fitting.any(|algorithm| signer.has_signed(*algorithm, signed.as_ref(), &signature.data)))
     }

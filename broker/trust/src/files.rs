@@ -57,23 +57,25 @@ impl TrustFolder {
     /// Creates the folder if it is missing, and deletes temporary files of interrupted writes.
     pub(super) fn prepare_folder(&self, name: &str, access: FileAccess) -> Result<(), TrustError> {
         let path = self.path(name);
-        let prepare = || -> io::Result<()> {
-            self.step()?;
-            DirBuilder::new().recursive(true).mode(access.folder_mode()).create(&path)?;
-            self.step()?;
-            sync_parent_folder(&path)?;
-            for entry in fs::read_dir(&path)? {
-                let entry = entry?;
-                let name = entry.file_name();
-                let name = name.to_string_lossy();
-                if name.starts_with('.') && name.ends_with(TEMPORARY) {
-                    fs::remove_file(entry.path())?;
-                }
-            }
-            Ok(())
-        };
-        prepare().map_err(|error| self.folder_error(&path, &error))?;
+        self.create_and_clean_folder(&path, access).map_err(|error| self.folder_error(&path, &error))?;
         self.warn_if_open(&path, access);
+        Ok(())
+    }
+
+    fn create_and_clean_folder(&self, path: &Path, access: FileAccess) -> io::Result<()> {
+        self.step()?;
+        DirBuilder::new().recursive(true).mode(access.folder_mode()).create(path)?;
+        self.step()?;
+        sync_parent_folder(path)?;
+
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            if name.starts_with('.') && name.ends_with(TEMPORARY) {
+                fs::remove_file(entry.path())?;
+            }
+        }
         Ok(())
     }
 
@@ -109,22 +111,27 @@ impl TrustFolder {
     /// Writes the file if it is missing. Returns the text that is there afterwards.
     pub(super) fn create(&self, name: &str, access: FileAccess, content: &str) -> Result<String, TrustError> {
         let path = self.path(name);
-        let created = self.write_temporary(&path, access, content).and_then(|temporary| {
-            self.step()?;
-            // Unlike a rename, a link never replaces a file that another process has created.
-            let linked = match fs::hard_link(&temporary, &path) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-                linked => linked,
-            };
-            self.step()?;
-            fs::remove_file(&temporary)?;
-            linked?;
-            self.sync_parent(&path)
-        });
-        created.map_err(|source| TrustError::io("write", &path, source))?;
+        self.write_if_missing(&path, access, content).map_err(|source| TrustError::io("write", &path, source))?;
+
         self.read(name, access)?.ok_or_else(|| {
             TrustError::io("read", &path, io::Error::new(io::ErrorKind::NotFound, "not found after it was written"))
         })
+    }
+
+    fn write_if_missing(&self, path: &Path, access: FileAccess, content: &str) -> io::Result<()> {
+        let temporary = self.write_temporary(path, access, content)?;
+
+        self.step()?;
+        // Unlike a rename, a link never replaces a file that another process has created.
+        let linked = match fs::hard_link(&temporary, path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            linked => linked,
+        };
+
+        self.step()?;
+        fs::remove_file(&temporary)?;
+        linked?;
+        self.sync_parent(path)
     }
 
     /// Replaces the file. Succeeds on a full volume if it has this content already.
@@ -135,6 +142,7 @@ impl TrustFolder {
             fs::rename(&temporary, &path)?;
             self.sync_parent(&path)
         });
+
         let is_full = replaced.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
         if is_full && fs::read(&path).is_ok_and(|stored| stored == content.as_bytes()) {
             return Ok(());
@@ -149,6 +157,7 @@ impl TrustFolder {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(access.file_mode()).open(&temporary)?;
         // The umask must not keep other users from reading public files.
         file.set_permissions(Permissions::from_mode(access.file_mode()))?;
+
         self.step()?;
         file.write_all(content.as_bytes())?;
         file.sync_all()?;

@@ -60,7 +60,11 @@ impl TrustStorage {
 
     /// Replaces the file, unless it has this text already.
     pub(super) async fn replace(&self, name: &str, access: FileAccess, content: String) -> Result<(), TrustError> {
-        self.update(name, access, move |found| Ok((found != Some(&*content)).then(|| content.clone()))).await
+        self.update(name, access, move |found| {
+            let is_unchanged = found == Some(content.as_str());
+            Ok(if is_unchanged { None } else { Some(content.clone()) })
+        })
+        .await
     }
 
     /// Replaces the file with the result of `change`, unless that is `None`. In a bucket `change` is called again if
@@ -74,11 +78,14 @@ impl TrustStorage {
         match self {
             Self::Folder(files) => {
                 let name = name.to_owned();
-                let update = move |files: &TrustFolder| match change(files.read(&name, access)?.as_deref())? {
-                    Some(content) => files.replace(&name, access, &content),
-                    None => Ok(()),
-                };
-                run_blocking(files, update).await
+                run_blocking(files, move |files| {
+                    let found = files.read(&name, access)?;
+                    match change(found.as_deref())? {
+                        Some(content) => files.replace(&name, access, &content),
+                        None => Ok(()),
+                    }
+                })
+                .await
             }
             Self::Bucket(objects) => objects.update(name, change).await,
         }

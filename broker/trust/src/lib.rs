@@ -67,6 +67,8 @@ const CLIENT_PROPERTIES: &str = "admin/client.properties";
 const METRICS_TOKEN: &str = "admin/metrics.token";
 const FORWARDING_KEY: &str = "private/forwarding.key";
 const PASSWORD_CHARACTERS: usize = 32;
+/// The longest name in DNS.
+const MAX_HOST_NAME: usize = 253;
 
 /// Scheme of the URIs in the certificates with which brokers connect to each other.
 const BROKER_SCHEME: &str = "lockgate://";
@@ -161,9 +163,11 @@ async fn open_layout(
     clock: Arc<dyn Clock>,
 ) -> Result<ClusterTrust, TrustError> {
     layout.prepare().await?;
+
     // The client config is written last. Without it, no first start was completed.
     let folder = matches!(layout, TrustStorage::Folder(_));
     let unfinished = folder && layout.read(CLIENT_PROPERTIES, FileAccess::Secret).await?.is_none();
+
     let cluster = read_or_create_description(&layout).await?;
     let authority = read_or_create_authority(&layout, &cluster.cluster_id, clock.now_ms()).await?;
     let mut pending = Vec::new();
@@ -172,6 +176,7 @@ async fn open_layout(
             pending.push(user);
         }
     }
+
     let is_first_start = match &layout {
         TrustStorage::Folder(_) => unfinished,
         TrustStorage::Bucket(objects) => objects.created(),
@@ -192,6 +197,7 @@ async fn read_or_create_description(layout: &TrustStorage) -> Result<ClusterDesc
     if let Some(found) = layout.read(CLUSTER, FileAccess::Public).await? {
         return parse_json(layout, CLUSTER, &found);
     }
+
     // The authority is created second and contains the cluster id. If it exists, the description was lost.
     let existing_id = match layout.read(AUTHORITY, FileAccess::Secret).await? {
         Some(found) => AuthorityFile::read(&found).signing(&layout.place(AUTHORITY))?.cluster_id(),
@@ -223,29 +229,35 @@ async fn read_or_create_authority(
         None => create_authority(layout, cluster_id, now_ms).await?,
     };
     let authority = AuthorityFile::read(&pem).signing(&layout.place(AUTHORITY))?;
+
     let bundle = match layout.read(CA_BUNDLE, FileAccess::Public).await? {
         Some(found) => found,
         None => layout.create(CA_BUNDLE, FileAccess::Public, certificate_text(authority.path())).await?,
     };
     if corrected_bundle(&bundle, authority.path()).is_some() {
         let path = authority.path().to_vec();
-        let correct = move |found: Option<&str>| Ok(corrected_bundle(found.unwrap_or_default(), &path));
-        layout.update(CA_BUNDLE, FileAccess::Public, correct).await?;
+        layout
+            .update(CA_BUNDLE, FileAccess::Public, move |found| Ok(corrected_bundle(found.unwrap_or_default(), &path)))
+            .await?;
     }
     Ok(authority)
 }
 
-/// The bundle with an authority and its issuers, unless it has them. During a rotation it also contains another
-/// authority, which stays.
+/// Returns a bundle with the authority and its issuers, or `None` if this bundle has them already.
+/// During a rotation it also contains another authority, which stays.
 fn corrected_bundle(bundle: &str, path: &[CertificateDer<'static>]) -> Option<String> {
     let mut trusted: Vec<_> = CertificateDer::pem_slice_iter(bundle.as_bytes()).filter_map(Result::ok).collect();
     if !trusted.contains(&path[0]) {
         return Some(certificate_text(path));
     }
+
     // A broker of a release that does not know issuers leaves them out when it finishes a rotation.
     let missing: Vec<_> = path.iter().filter(|issuer| !trusted.contains(issuer)).cloned().collect();
-    trusted.extend_from_slice(&missing);
-    (!missing.is_empty()).then(|| certificate_text(&trusted))
+    if missing.is_empty() {
+        return None;
+    }
+    trusted.extend(missing);
+    Some(certificate_text(&trusted))
 }
 
 /// Refuses to replace a lost authority, since clients would not trust the new one.
@@ -278,6 +290,7 @@ async fn read_or_create_user(layout: &TrustStorage, user: &str) -> Result<AdminC
     if let Some(found) = layout.read(&name, FileAccess::Secret).await? {
         return parse_json(layout, &name, &found);
     }
+
     let credential = AdminCredential {
         username: user.to_owned(),
         mechanism: ScramMechanism::Sha512,
@@ -305,7 +318,7 @@ fn fits_certificate(name: &str) -> bool {
         Err(_) => {
             let name = name.strip_prefix("*.").unwrap_or(name);
             !name.is_empty()
-                && name.len() <= 253
+                && name.len() <= MAX_HOST_NAME
                 && name.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"-_.".contains(&octet))
         }
     }
@@ -405,12 +418,14 @@ impl ClusterTrust {
         if outdated.is_empty() {
             return Ok(());
         }
+
         let pending: Vec<String> =
             outdated.iter().filter(|user| user.pending).map(|user| user.username.clone()).collect();
-        let is_outdated = |image: &CatalogImage, user: &str| {
+        set_passwords(catalog, outdated, |image, user| {
             !image.users.contains_key(user) || pending.iter().any(|name| name == user)
-        };
-        set_passwords(catalog, outdated, is_outdated).await?;
+        })
+        .await?;
+
         for user in &pending {
             self.change_credential(&credential_file(user), |found| {
                 found.pending.then_some(AdminCredential { pending: false, ..found })
@@ -434,11 +449,12 @@ async fn set_passwords(
     let derived = tokio::task::spawn_blocking(move || derive_credentials(&users))
         .await
         .map_err(|error| TrustError::Catalog(CatalogError::Log(error.to_string().into())))?;
+
     let changed = catalog.change::<(), Infallible>(|image| {
-        let is_needed = |record: &&CatalogRecord| {
-            matches!(record, CatalogRecord::UserCredential { user, .. } if is_outdated(image, user))
-        };
-        Ok((derived.iter().filter(is_needed).cloned().collect(), ()))
+        let needed = derived
+            .iter()
+            .filter(|record| matches!(record, CatalogRecord::UserCredential { user, .. } if is_outdated(image, user)));
+        Ok((needed.cloned().collect(), ()))
     });
     changed.await.map_err(|error| match error {
         ChangeError::Catalog(error) => TrustError::Catalog(error),
@@ -449,15 +465,17 @@ async fn set_passwords(
 /// Derives credentials for both mechanisms, since clients differ. Each has its own thread, because the start waits for
 /// them. The passwords are random and long, so a low iteration count is enough.
 fn derive_credentials(users: &[AdminCredential]) -> Vec<CatalogRecord> {
-    let derive = |user: &AdminCredential, mechanism| CatalogRecord::UserCredential {
-        user: user.username.clone(),
-        mechanism,
-        credential: ScramCredential::from_password(mechanism, &user.current.password, DEFAULT_ITERATIONS),
-    };
     std::thread::scope(|scope| {
-        let each = |user| [ScramMechanism::Sha256, ScramMechanism::Sha512].map(|mechanism| (user, mechanism));
-        let work = |(user, mechanism)| scope.spawn(move || derive(user, mechanism));
-        let running: Vec<_> = users.iter().flat_map(each).map(work).collect();
+        let mut running = Vec::new();
+        for user in users {
+            for mechanism in [ScramMechanism::Sha256, ScramMechanism::Sha512] {
+                running.push(scope.spawn(move || CatalogRecord::UserCredential {
+                    user: user.username.clone(),
+                    mechanism,
+                    credential: ScramCredential::from_password(mechanism, &user.current.password, DEFAULT_ITERATIONS),
+                }));
+            }
+        }
         running.into_iter().map(|thread| thread.join().expect("hashing does not panic")).collect()
     })
 }

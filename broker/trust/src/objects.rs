@@ -46,6 +46,7 @@ impl TrustBucket {
         if got.meta.size > MAX_OBJECT {
             return Err(self.damage_error(name, "it is too large"));
         }
+
         let version = UpdateVersion { e_tag: got.meta.e_tag.clone(), version: got.meta.version.clone() };
         let bytes = got.bytes().await.map_err(|error| self.store_error("read", name, error))?;
         let content = String::from_utf8(bytes.into()).map_err(|_| self.damage_error(name, "it is not valid UTF-8"))?;
@@ -58,7 +59,9 @@ impl TrustBucket {
         let put = self.put(name, &content, PutMode::Create).await;
         match (self.read(name).await?, put) {
             (Some(found), _) => {
-                self.created.fetch_or(found == content, Ordering::Relaxed);
+                if found == content {
+                    self.created.store(true, Ordering::Relaxed);
+                }
                 Ok(found)
             }
             (None, Err(error)) => Err(self.store_error("write", name, error)),
@@ -75,11 +78,13 @@ impl TrustBucket {
         let mut last = None;
         for _ in 0..MAX_ATTEMPTS {
             let found = self.get(name).await?;
-            let Some(content) = change(found.as_ref().map(|(found, _)| found.as_str()))? else { return Ok(()) };
+            let current = found.as_ref().map(|(text, _)| text.as_str());
+            let Some(content) = change(current)? else { return Ok(()) };
             // An earlier attempt may have succeeded although it returned an error.
-            if found.as_ref().is_some_and(|(found, _)| *found == content) {
+            if current == Some(content.as_str()) {
                 return Ok(());
             }
+
             let mode = match found {
                 // Directories have no conditional writes.
                 Some(_) if self.bucket.local => PutMode::Overwrite,
@@ -91,6 +96,7 @@ impl TrustBucket {
                 Err(error) => last = Some(error),
             }
         }
+
         let reason = last.map_or_else(String::new, |error| error.to_string());
         Err(self.store_error("write", name, reason))
     }

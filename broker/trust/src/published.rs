@@ -25,6 +25,7 @@ impl ClusterTrust {
     pub async fn publish_bootstrap(&self, addresses: &[String]) -> Result<(), TrustError> {
         let cluster = ClusterDescription { cluster_id: self.cluster_id.clone(), bootstrap_servers: addresses.to_vec() };
         self.layout.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
+
         let Some(bundle) = self.layout.path(CA_BUNDLE) else { return Ok(()) };
         let config = client_config(&read_or_create_user(&self.layout, FIRST_USERS[0]).await?, addresses, bundle);
         self.layout.replace(CLIENT_PROPERTIES, FileAccess::Secret, config).await

@@ -42,8 +42,13 @@ impl ClusterTrust {
     /// The interval at which brokers in a cluster read the authorities, with two requests to the bucket. Tests shorten it in a
     /// development build.
     pub fn authority_check_interval() -> Duration {
-        let variable = std::env::var("LOCKGATE_TEST_AUTHORITY_CHECK_MS").ok().filter(|_| cfg!(debug_assertions));
-        Duration::from_millis(variable.and_then(|ms| ms.parse().ok()).unwrap_or(30_000))
+        if cfg!(debug_assertions)
+            && let Ok(variable) = std::env::var("LOCKGATE_TEST_AUTHORITY_CHECK_MS")
+            && let Ok(ms) = variable.parse()
+        {
+            return Duration::from_millis(ms);
+        }
+        Duration::from_secs(30)
     }
 
     /// Reads the authority again, since another broker may have replaced it. If the file is missing, the broker keeps
@@ -62,6 +67,7 @@ impl ClusterTrust {
     /// next one, stop trusting the old one. Each step has to wait until all brokers use the result of the previous one.
     pub async fn rotate_authority(&self, step: AuthorityStep) -> Result<AuthorityProgress, TrustError> {
         let _guard = self.rotating.lock().await;
+
         // After an interrupted switch, this broker itself may still use the old authority.
         let signed = self.authority_certificate();
         self.refresh_authority().await?;
@@ -71,6 +77,7 @@ impl ClusterTrust {
         } else {
             SINGLE_BROKER_DELAY_MS.max(self.remaining_wait_ms(found.changed_ms))
         };
+
         match (step, found.stage) {
             (AuthorityStep::Begin, AuthorityStage::Settled) => self.trust_next(None).await?,
             (AuthorityStep::Switch, AuthorityStage::Begun) | (AuthorityStep::Finish, AuthorityStage::Switched)
@@ -95,6 +102,7 @@ impl ClusterTrust {
             // The step is done already.
             _ => {}
         }
+
         let stage = self.read_rotation().await?.stage;
         tracing::info!(?step, ?stage, "certificate authority rotation step done");
         Ok(AuthorityProgress { stage, wait_seconds: 0 })
@@ -107,13 +115,16 @@ impl ClusterTrust {
         if self.read_rotation().await?.stage == AuthorityStage::Switched {
             return Err(refusal(UNFINISHED));
         }
+
         let new_authority = ClusterAuthority::generate(&self.cluster_id, self.clock.now_ms())?;
-        let add = move |found: Option<&str>| {
-            let file = AuthorityFile::read(found.unwrap_or_default());
-            let missing = file.next.is_none();
-            Ok(missing.then(|| AuthorityFile { next: Some(new_authority.clone()), ..file }.text()))
-        };
-        self.layout.update(AUTHORITY, FileAccess::Secret, add).await?;
+        self.change_authority_file(move |file| {
+            if file.next.is_some() {
+                return Ok(None);
+            }
+            Ok(Some(AuthorityFile { next: Some(new_authority.clone()), ..file }))
+        })
+        .await?;
+
         let next = self.read_rotation().await?.next;
         let next = next.ok_or_else(|| refusal("another rotation has used it in the meantime: request it again"))?;
         Ok(next.request(&self.cluster_id)?)
@@ -126,6 +137,7 @@ impl ClusterTrust {
         let mut certificates = pem::certificates(text).map_err(|error| refusal(&error.to_string()))?;
         // Some PKIs send the issuers with the certificate, and then they are appended once more.
         certificates.dedup();
+
         let found = self.read_rotation().await?;
         let is_used = match found.stage {
             AuthorityStage::Begun => found.next.is_some_and(|next| next.path() == certificates),
@@ -137,6 +149,7 @@ impl ClusterTrust {
             }
             self.trust_next(Some(certificates)).await?;
         }
+
         let stage = self.read_rotation().await?.stage;
         tracing::info!(?stage, "certificate authority rotation begun with a certificate from another PKI");
         Ok(AuthorityProgress { stage, wait_seconds: 0 })
@@ -153,17 +166,23 @@ impl ClusterTrust {
     }
 
     async fn read_rotation(&self) -> Result<AuthorityRotation, TrustError> {
-        let missing = || refusal("private/ca.pem is missing: restore it");
-        let text = self.layout.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(missing)?;
+        let Some(text) = self.layout.read(AUTHORITY, FileAccess::Secret).await? else {
+            return Err(refusal("private/ca.pem is missing: restore it"));
+        };
         let file = AuthorityFile::read(&text);
         let place = self.layout.place(AUTHORITY);
         let signing = file.signing(&place)?;
         let next = file.next(&place)?;
+
         let trusted = self.trusted_certificates().await?;
-        let is_next = |one: &CertificateDer<'_>| next.as_ref().is_some_and(|next| next.certificate() == one);
-        let stage = if next.as_ref().is_some_and(|next| next.path().iter().all(|one| trusted.contains(one))) {
+        let next_certificate = next.as_ref().map(ClusterAuthority::certificate);
+        let trusts_next = next.as_ref().is_some_and(|next| next.path().iter().all(|one| trusted.contains(one)));
+        let trusts_former = trusted
+            .iter()
+            .any(|one| is_cluster_authority(one) && one != signing.certificate() && Some(one) != next_certificate);
+        let stage = if trusts_next {
             AuthorityStage::Begun
-        } else if trusted.iter().any(|one| is_cluster_authority(one) && one != signing.certificate() && !is_next(one)) {
+        } else if trusts_former {
             AuthorityStage::Switched
         } else {
             AuthorityStage::Settled
@@ -178,8 +197,7 @@ impl ClusterTrust {
         let new_authority = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
         let place = self.layout.place(AUTHORITY);
         let names = self.names.clone();
-        let add = move |found: Option<&str>| {
-            let file = AuthorityFile::read(found.unwrap_or_default());
+        self.change_authority_file(move |file| {
             let next = match &certificates {
                 None => file.next.unwrap_or_else(|| new_authority.clone()),
                 Some(certificates) => {
@@ -188,36 +206,51 @@ impl ClusterTrust {
                     next.text_with(certificates)
                 }
             };
-            Ok(Some(AuthorityFile { next: Some(next), changed_ms: now_ms, ..file }.text()))
-        };
-        self.layout.update(AUTHORITY, FileAccess::Secret, add).await?;
+            Ok(Some(AuthorityFile { next: Some(next), changed_ms: now_ms, ..file }))
+        })
+        .await?;
+
         let AuthorityRotation { signing, next, .. } = self.read_rotation().await?;
         let mut trusted = signing.path().to_vec();
-        for certificate in next.iter().flat_map(|next| next.path()) {
-            // Both may have the same issuers.
-            if !trusted.contains(certificate) {
-                trusted.push(certificate.clone());
+        if let Some(next) = &next {
+            for certificate in next.path() {
+                // Both may have the same issuers.
+                if !trusted.contains(certificate) {
+                    trusted.push(certificate.clone());
+                }
             }
         }
         self.layout.replace(CA_BUNDLE, FileAccess::Public, pem::certificate_text(&trusted)).await?;
+
         // The waiting time starts now, when brokers can read the bundle.
         let now_ms = self.clock.now_ms();
-        let date = move |found: Option<&str>| {
-            let file = AuthorityFile::read(found.unwrap_or_default());
+        self.change_authority_file(move |file| {
             let late = file.next.is_some() && file.changed_ms < now_ms;
-            Ok(late.then(|| AuthorityFile { changed_ms: now_ms, ..file }.text()))
-        };
-        self.layout.update(AUTHORITY, FileAccess::Secret, date).await
+            Ok(if late { Some(AuthorityFile { changed_ms: now_ms, ..file }) } else { None })
+        })
+        .await
     }
 
     async fn sign_with_next(&self) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
-        let switch = move |found: Option<&str>| {
-            let next = AuthorityFile::read(found.unwrap_or_default()).next;
-            Ok(next.map(|next| AuthorityFile { signing: next, next: None, changed_ms: now_ms }.text()))
-        };
-        self.layout.update(AUTHORITY, FileAccess::Secret, switch).await?;
+        self.change_authority_file(move |file| {
+            Ok(file.next.map(|next| AuthorityFile { signing: next, next: None, changed_ms: now_ms }))
+        })
+        .await?;
         self.refresh_authority().await
+    }
+
+    /// Replaces `private/ca.pem` with the result of `change`, unless that is `None`.
+    async fn change_authority_file(
+        &self,
+        change: impl Fn(AuthorityFile) -> Result<Option<AuthorityFile>, TrustError> + Send + 'static,
+    ) -> Result<(), TrustError> {
+        self.layout
+            .update(AUTHORITY, FileAccess::Secret, move |found| {
+                let changed = change(AuthorityFile::read(found.unwrap_or_default()))?;
+                Ok(changed.map(|file| file.text()))
+            })
+            .await
     }
 
     /// Replaces the password of one of the first users. Meanwhile clients that read it from the cluster's URL find
@@ -230,15 +263,22 @@ impl ClusterTrust {
             );
             return Err(TrustError::Refused(reason));
         }
+
         let _guard = self.rotating.lock().await;
         let name = credential_file(user);
+
+        // First the file gets the new password beside the current one.
         // An interrupted attempt may have left a password that is already in the catalog, so that one is used.
         let new_password = new_password();
         self.change_credential(&name, move |credential| {
-            let next = credential.next.is_none().then(|| new_password.clone());
-            next.map(|next| AdminCredential { next: Some(next), ..credential })
+            if credential.next.is_some() {
+                return None;
+            }
+            Some(AdminCredential { next: Some(new_password.clone()), ..credential })
         })
         .await?;
+
+        // Then the catalog gets it.
         let text = self.layout.read(&name, FileAccess::Secret).await?.unwrap_or_default();
         let stored: AdminCredential = parse_json(&self.layout, &name, &text)?;
         let Some(next) = stored.next.clone() else {
@@ -246,11 +286,14 @@ impl ClusterTrust {
         };
         let renewed = AdminCredential { current: next, next: None, pending: false, ..stored };
         set_passwords(catalog, vec![renewed.clone()], |_, _| true).await?;
+
+        // Only now does the file forget the old password.
         self.change_credential(&name, move |found| {
-            (found.next.as_ref() == Some(&renewed.current)).then(|| renewed.clone())
+            if found.next.as_ref() == Some(&renewed.current) { Some(renewed.clone()) } else { None }
         })
         .await?;
         tracing::info!(user, "password replaced");
+
         // The client config contains the password too. A bucket has no client config.
         if self.client_properties().is_none() {
             return Ok(());
@@ -267,11 +310,12 @@ impl ClusterTrust {
         change: impl Fn(AdminCredential) -> Option<AdminCredential> + Send + 'static,
     ) -> Result<(), TrustError> {
         let place = self.layout.place(name);
-        let update = move |found: Option<&str>| {
-            let credential = parse_json_at(&place, found.unwrap_or_default())?;
-            Ok(change(credential).as_ref().map(to_json))
-        };
-        self.layout.update(name, FileAccess::Secret, update).await
+        self.layout
+            .update(name, FileAccess::Secret, move |found| {
+                let credential = parse_json_at(&place, found.unwrap_or_default())?;
+                Ok(change(credential).as_ref().map(to_json))
+            })
+            .await
     }
 }
 

@@ -33,6 +33,7 @@ pub(super) fn check(
     check_authority(&parse_certificate(requested.certificate())?, &path)?;
     let algorithms = crypto::provider().signature_verification_algorithms;
     check_issuers(&path, &algorithms)?;
+
     if let Some(invalid) = path.iter().find(|one| !one.is_valid_at(now)) {
         let validity = invalid.0.validity();
         return Err(format!(
@@ -42,6 +43,7 @@ pub(super) fn check(
             validity.not_after
         ));
     }
+
     let authority = ClusterAuthority::read(&requested.text_with(certificates))?;
     try_certificates(&authority, names, now_ms, now, &algorithms)
 }
@@ -64,6 +66,7 @@ fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<
             )
         });
     }
+
     let wanted = common_name(requested.0.subject()).unwrap_or_default();
     if common_name(first.0.subject()) != Some(wanted) {
         return Err(format!(
@@ -72,6 +75,7 @@ fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<
             name(first)
         ));
     }
+
     let constraints = first.0.basic_constraints().ok().flatten().map(|found| found.value);
     let usage = first.0.key_usage().ok().flatten().map(|found| found.value);
     let fault = if !constraints.is_some_and(|found| found.ca) {
@@ -91,24 +95,29 @@ fn check_issuers(path: &[ParsedCertificate<'_>], algorithms: &WebPkiSupportedAlg
     let is_signed = |one: &ParsedCertificate<'_>, by: &ParsedCertificate<'_>| {
         one.0.issuer().as_raw() == by.0.subject().as_raw() && one.is_signed_by(by, algorithms) == Some(true)
     };
+
     for (place, one) in path.iter().enumerate() {
         let issuer = one.0.issuer().to_string();
-        match path.get(place + 1) {
-            None if is_signed(one, one) => {}
-            None if path.iter().any(|other| is_signed(one, other)) => {
+        let is_root = is_signed(one, one);
+        let Some(next) = path.get(place + 1) else {
+            if is_root {
+                break;
+            }
+            if path.iter().any(|other| is_signed(one, other)) {
                 return Err(format!("{} is not followed by its issuer: {HOW_TO_ORDER}", name(one)));
             }
-            None => {
-                return Err(format!(
-                    "the chain ends with {}, and the certificate of its issuer {issuer:?} is missing: append it, and further issuers up to \
-                     the root, which is self-signed",
-                    name(one)
-                ));
-            }
-            Some(_) if is_signed(one, one) => {
-                return Err(format!("{} is a root, but more certificates follow it: {HOW_TO_ORDER}", name(one)));
-            }
-            Some(next) if !is_signed(one, next) && one.0.issuer().as_raw() == next.0.subject().as_raw() => {
+            return Err(format!(
+                "the chain ends with {}, and the certificate of its issuer {issuer:?} is missing: append it, and further issuers up to \
+                 the root, which is self-signed",
+                name(one)
+            ));
+        };
+
+        if is_root {
+            return Err(format!("{} is a root, but more certificates follow it: {HOW_TO_ORDER}", name(one)));
+        }
+        if !is_signed(one, next) {
+            if one.0.issuer().as_raw() == next.0.subject().as_raw() {
                 return Err(format!(
                     "{} was not signed by the key of {}, which follows it: replace that by another certificate \
                      of the same name",
@@ -116,25 +125,27 @@ fn check_issuers(path: &[ParsedCertificate<'_>], algorithms: &WebPkiSupportedAlg
                     name(next)
                 ));
             }
-            Some(next) if !is_signed(one, next) => {
-                return Err(format!(
-                    "{} was issued by {issuer:?}, and not by {}, which follows it: {HOW_TO_ORDER}",
-                    name(one),
-                    name(next)
-                ));
-            }
-            Some(next) => {
-                let constraints = next.0.basic_constraints().ok().flatten().map(|found| found.value);
-                let limit = constraints.and_then(|found| found.path_len_constraint);
-                if !next.is_authority() || limit.is_some_and(|limit| (limit as usize) < place + 1) {
-                    return Err(format!(
-                        "{} may not sign an authority, or not at this depth: have the request signed by an authority with a larger \
-                         path length",
-                        name(next)
-                    ));
-                }
-            }
+            return Err(format!(
+                "{} was issued by {issuer:?}, and not by {}, which follows it: {HOW_TO_ORDER}",
+                name(one),
+                name(next)
+            ));
         }
+        check_depth(next, place + 1)?;
+    }
+    Ok(())
+}
+
+/// The issuer has to be an authority that may have this many authorities below it.
+fn check_depth(issuer: &ParsedCertificate<'_>, depth: usize) -> Result<(), String> {
+    let constraints = issuer.0.basic_constraints().ok().flatten().map(|found| found.value);
+    let limit = constraints.and_then(|found| found.path_len_constraint);
+    if !issuer.is_authority() || limit.is_some_and(|limit| (limit as usize) < depth) {
+        return Err(format!(
+            "{} may not sign an authority, or not at this depth: have the request signed by an authority with a larger \
+             path length",
+            name(issuer)
+        ));
     }
     Ok(())
 }
@@ -154,6 +165,7 @@ fn try_certificates(
             let certificate = ServerCertificate::try_from(certificate)?;
             verify_server_cert_signed_by_trust_anchor(&certificate, &roots, between, now, algorithms.all)
         };
+
     let for_clients = authority.issue_server_certificate(names, now_ms).map_err(|error| error.to_string())?;
     verify(&for_clients.certificate, authority.path().last(), &for_clients.intermediates).map_err(|error| {
         let names = names.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
@@ -162,6 +174,7 @@ fn try_certificates(
              names, or allow serverAuth and the names {names}"
         )
     })?;
+
     let uri = format!("{BROKER_SCHEME}trial");
     let for_brokers = authority.issue_broker_certificate(&uri, now_ms).map_err(|error| error.to_string())?;
     verify(&for_brokers.certificate, Some(authority.certificate()), &[]).map_err(|error| {

@@ -95,6 +95,7 @@ impl ClientCertificateVerifier {
                 authorities.add(certificate.clone()).map_err(|error| error.to_string())?;
             }
         }
+
         let algorithms = provider.signature_verification_algorithms;
         let chains = if authorities.is_empty() {
             None
@@ -102,6 +103,7 @@ impl ClientCertificateVerifier {
             let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider);
             Some(builder.build().map_err(|error| error.to_string())?)
         };
+
         Ok(Self {
             file: file.to_owned(),
             listed,
@@ -129,17 +131,12 @@ impl ClientCertificateVerifier {
         {
             return Err(CertificateError::Revoked.into());
         }
+
         if self.listed.iter().any(|listed| listed == certificate) {
-            if client.may_sign() && !self.warned.swap(true, Ordering::Relaxed) {
-                tracing::warn!(
-                    subject = subject::subject_rfc2253(certificate),
-                    file = %self.file.display(),
-                    "client certificate is an authority: its holder can create certificates for any user. List one that is created with \
-                     `{OPENSSL_REQ}`"
-                );
-            }
-            return client.is_valid_at(now).then_some(()).ok_or_else(|| CertificateError::Expired.into());
+            self.warn_once_of_authority(&client, certificate);
+            return if client.is_valid_at(now) { Ok(()) } else { Err(CertificateError::Expired.into()) };
         }
+
         let refused = match &self.chains {
             Some(chains) => match chains.verify_client_cert(certificate, intermediates, now) {
                 Ok(_) => return Ok(()),
@@ -147,6 +144,7 @@ impl ClientCertificateVerifier {
             },
             None => CertificateError::UnknownIssuer.into(),
         };
+
         // rustls refuses these certificates only because of their format.
         let has_refused_format = client.is_authority();
         if has_refused_format && client.is_valid_at(now) && client.is_for_clients() && self.signed_by_listed(&client) {
@@ -155,12 +153,23 @@ impl ClientCertificateVerifier {
         Err(refused)
     }
 
+    fn warn_once_of_authority(&self, client: &ParsedCertificate<'_>, certificate: &CertificateDer<'_>) {
+        if client.may_sign() && !self.warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                subject = subject::subject_rfc2253(certificate),
+                file = %self.file.display(),
+                "client certificate is an authority: its holder can create certificates for any user. List one that is created with \
+                 `{OPENSSL_REQ}`"
+            );
+        }
+    }
+
     /// Whether a listed authority signed the certificate directly. Authorities with name constraints do not count,
     /// since those are not checked here.
     fn signed_by_listed(&self, client: &ParsedCertificate<'_>) -> bool {
         let signers = self.listed.iter().filter_map(|listed| parse_certificate(listed).ok());
         let mut signers = signers.filter(|signer| {
-            let constrained = signer.0.name_constraints().map_or(true, |found| found.is_some());
+            let constrained = !matches!(signer.0.name_constraints(), Ok(None));
             signer.may_sign() && !constrained && signer.0.subject().as_raw() == client.0.issuer().as_raw()
         });
         signers.any(|signer| client.is_signed_by(&signer, &self.algorithms).unwrap_or(false))
@@ -171,6 +180,7 @@ impl ClientCertificateVerifier {
         let Ok(client) = parse_certificate(certificate) else {
             return "the client's certificate cannot be read".to_owned();
         };
+
         // The client chooses both names, so they are cut.
         let short = |name: String| name.chars().take(NAME_CHARACTERS).collect::<String>();
         let name = short(subject::subject_rfc2253(certificate).unwrap_or_default());
@@ -178,6 +188,7 @@ impl ClientCertificateVerifier {
         let file = self.file.display();
         let mut listed = self.listed.iter().filter_map(|listed| parse_certificate(listed).ok());
         let signer = listed.find(|signer| signer.0.subject().as_raw() == client.0.issuer().as_raw());
+
         let make = format!("make one with `{OPENSSL_REQ} -CA ca.pem -CAkey ca.key`");
         let reason = if client.belongs_to_brokers() {
             format!("it is that of a broker, or of an authority that signs brokers; {make}")
@@ -239,8 +250,10 @@ impl ClientCertVerifier for ClientCertificateVerifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         let client = parse_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
         let fitting = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        let mut fitting = fitting.into_iter().flat_map(|(_, algorithms)| algorithms.iter());
-        if !fitting.any(|algorithm| client.has_signed(*algorithm, message, signed.signature())) {
+        let is_signed = fitting.is_some_and(|(_, algorithms)| {
+            algorithms.iter().any(|algorithm| client.has_signed(*algorithm, message, signed.signature()))
+        });
+        if !is_signed {
             return Err(record_refusal(signature_refusal(certificate), CertificateError::BadSignature.into()));
         }
         Ok(HandshakeSignatureValid::assertion())

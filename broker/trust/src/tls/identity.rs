@@ -24,6 +24,7 @@ pub(super) fn from_files(
     let key = provider.key_provider.load_private_key(key).map_err(|error| unusable(key_file, error.to_string()))?;
     let first = chain.first().ok_or_else(|| unusable(certificate_file, "it contains no certificate".to_owned()))?;
     let certificate = parse_certificate(first).map_err(|reason| unusable(certificate_file, reason))?.0;
+
     if key.public_key().is_some_and(|public| public.as_ref() != certificate.public_key().raw) {
         let reason = format!(
             "its first certificate does not belong to the key in {}; put the broker's certificate first, before its issuers",
@@ -31,6 +32,7 @@ pub(super) fn from_files(
         );
         return Err(unusable(certificate_file, reason));
     }
+
     if certificate.version() != X509Version::V3 {
         tracing::warn!(
             file = %certificate_file.display(),
@@ -38,5 +40,6 @@ pub(super) fn from_files(
              refuse it; sign it again with `openssl x509 -req -extfile <(echo subjectAltName=DNS:HOST)`"
         );
     }
+
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }

@@ -104,12 +104,14 @@ impl ListenerTlsSettings {
             (None, None) => None,
             _ => return Err(TlsError::HalfPair),
         };
+
         let authority = || listener.client_ca_file.clone().ok_or(TlsError::NoClientAuthority);
         let clients = match listener.client_certificates {
             ClientCertificates::None => None,
             ClientCertificates::Optional => Some(ClientAuthentication { ca_file: authority()?, is_required: false }),
             ClientCertificates::Required => Some(ClientAuthentication { ca_file: authority()?, is_required: true }),
         };
+
         let mapping = MappingRules::parse(&listener.principal_mapping_rules)?;
         Ok(Self { files, clients, revoked: listener.client_crl_file.clone(), mapping, ..Self::default() })
     }
@@ -128,9 +130,19 @@ impl ListenerTlsSettings {
         Ok(())
     }
 
-    fn paths(&self) -> impl Iterator<Item = &Path> {
-        let files = self.files.iter().flat_map(|(certificate, key)| [certificate, key]);
-        files.chain(self.clients.iter().map(|clients| &clients.ca_file)).chain(&self.revoked).map(PathBuf::as_path)
+    /// All files whose change causes a reload.
+    fn paths(&self) -> Vec<&Path> {
+        let mut paths = Vec::new();
+        if let Some((certificate, key)) = &self.files {
+            paths.extend([certificate.as_path(), key.as_path()]);
+        }
+        if let Some(clients) = &self.clients {
+            paths.push(clients.ca_file.as_path());
+        }
+        if let Some(revoked) = &self.revoked {
+            paths.push(revoked.as_path());
+        }
+        paths
     }
 }
 
@@ -195,6 +207,7 @@ impl ListenerTls {
         let mut reload_state = self.reload_state.lock();
         // The versions are read first, so that the next check finds files that change during the reload.
         reload_state.files = file_versions(&self.settings);
+
         match build(&self.settings, &self.trust) {
             Ok(ListenerTlsConfig { config, renewal, expires_at_ms, revocations }) => {
                 reload_state.renewal = renewal;
@@ -216,18 +229,21 @@ impl ListenerTls {
     /// Calls [`Self::reload`] if a file or the authority has changed, or if the broker's own certificate has to be
     /// renewed. Returns whether it did.
     pub fn reload_if_stale(&self) -> Result<bool, TlsError> {
-        let stale = {
-            let reload_state = self.reload_state.lock();
-            let is_outdated = |renewal: &CertificateRenewal| {
-                !renewal.use_ms.contains(&self.clock.now_ms()) || renewal.signer != self.trust.authority_certificate()
-            };
-            reload_state.files != file_versions(&self.settings)
-                || reload_state.renewal.as_ref().is_some_and(is_outdated)
-        };
+        let stale = self.is_stale();
         if stale {
             self.reload()?;
         }
         Ok(stale)
+    }
+
+    fn is_stale(&self) -> bool {
+        let reload_state = self.reload_state.lock();
+        if reload_state.files != file_versions(&self.settings) {
+            return true;
+        }
+
+        let Some(renewal) = &reload_state.renewal else { return false };
+        !renewal.use_ms.contains(&self.clock.now_ms()) || renewal.signer != self.trust.authority_certificate()
     }
 
     /// Checks the certificates at regular intervals until cancelled.
@@ -256,7 +272,7 @@ impl ListenerTls {
     /// The principal of a client: the mapping rules applied to the subject of its certificate, or anonymous without a
     /// certificate. `None` if no rule matches; the client is then refused.
     pub fn principal(&self, certificates: Option<&[CertificateDer<'_>]>) -> Option<Principal> {
-        let Some(certificate) = certificates.and_then(<[_]>::first) else { return Some(Principal::anonymous()) };
+        let Some([certificate, ..]) = certificates else { return Some(Principal::anonymous()) };
         let subject = subject_rfc2253(certificate)?;
         self.settings.mapping.apply(&subject).map(|name| Principal::user(&name))
     }
@@ -288,11 +304,12 @@ struct FileVersion {
 }
 
 fn file_versions(settings: &ListenerTlsSettings) -> Vec<Option<FileVersion>> {
-    let version = |path: &Path| {
-        let found = std::fs::metadata(path).ok()?;
-        Some(FileVersion { modified: found.modified().ok()?, inode: found.ino(), length: found.len() })
-    };
-    settings.paths().map(version).collect()
+    settings.paths().into_iter().map(file_version).collect()
+}
+
+fn file_version(path: &Path) -> Option<FileVersion> {
+    let found = std::fs::metadata(path).ok()?;
+    Some(FileVersion { modified: found.modified().ok()?, inode: found.ino(), length: found.len() })
 }
 
 /// A new configuration, with the renewal and the expiry of its certificate (milliseconds since 1970).
@@ -314,6 +331,7 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
             (chain, key, Some(CertificateRenewal { use_ms, signer }))
         }
     };
+
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions_from(settings.min_version))?;
     let revocations = Arc::new(Revocations::read(settings)?);
@@ -327,6 +345,7 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
         }
         None => builder.with_no_client_auth(),
     };
+
     let expires_at_ms = chain.first().map_or(0, |certificate| certificate_expiry_ms(certificate));
     let config = match &settings.files {
         Some((certificate, key_file)) => {

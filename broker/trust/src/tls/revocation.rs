@@ -31,20 +31,25 @@ impl Revocations {
     pub(super) fn read(settings: &ListenerTlsSettings) -> Result<Self, TlsError> {
         let mut revocations = Self::default();
         let Some(clients) = &settings.clients else { return Ok(revocations) };
+
         let authorities = &clients.ca_file;
         let listed = read_certificates(authorities)?;
         let mut listed: Vec<_> = listed.iter().flat_map(|der| parse_certificate(der)).collect();
         // The list of a root that is not in the file can still revoke an authority that is.
         let known = listed.iter().flat_map(|it| [it.0.subject(), it.0.issuer()]).map(comparable).collect();
-        // A file with a list that cannot be read has always been accepted.
+
+        // A damaged list in `client_ca_file` is only a warning, because such a file has always been accepted.
         let lists = pem::revocation_lists(&read(authorities)?).map_err(|error| error.to_string());
         if let Err(reason) = lists.and_then(|lists| revocations.add_all(authorities, &lists, &known)) {
             warn_of_ignored(authorities, &reason);
         }
+
         if let Some(path) = &settings.revoked {
             let added = read_lists(path).and_then(|lists| revocations.add_all(path, &lists, &known));
             added.map_err(|reason| TlsError::Unusable { path: path.clone(), reason })?;
         }
+
+        // Revoking an authority revokes those below it, so this repeats until no further one is found.
         while let Some(index) = listed.iter().position(|authority| revocations.contains(authority)) {
             revocations.authorities.insert(comparable(listed.remove(index).0.subject()));
         }
@@ -60,6 +65,7 @@ impl Revocations {
                 self.add(path, &list, known);
                 rest = after.trim_ascii_start();
             }
+
             if rest == block {
                 result = Err("a revocation list in it cannot be read".to_owned());
             } else if !rest.is_empty() {
@@ -73,6 +79,7 @@ impl Revocations {
         let warn =
             |problem| tracing::warn!(file = %path.display(), issuer = %list.issuer(), "revocation list {problem}");
         let issuer = comparable(list.issuer());
+
         if list.next_update().is_some_and(|next| next < ASN1Time::now()) {
             warn("has expired: it still applies");
         }
@@ -89,6 +96,7 @@ impl Revocations {
                 _ => {}
             }
         }
+
         let entries = list.iter_revoked_certificates();
         let revoked =
             entries.filter(|entry| entry.reason_code().is_none_or(|(_, code)| code != ReasonCode::RemoveFromCRL));
@@ -130,7 +138,11 @@ fn read_lists(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     if bytes.first() == Some(&DER_START) {
         return Ok(vec![bytes]);
     }
-    let lists = pem::revocation_lists(&text::read(path).map_err(|error| error.to_string())?);
-    let lists = Some(lists.map_err(|error| error.to_string())?).filter(|lists| !lists.is_empty());
-    lists.ok_or("it holds no revocation list (-----BEGIN X509 CRL-----)".to_owned())
+
+    let text = text::read(path).map_err(|error| error.to_string())?;
+    let lists = pem::revocation_lists(&text).map_err(|error| error.to_string())?;
+    if lists.is_empty() {
+        return Err("it holds no revocation list (-----BEGIN X509 CRL-----)".to_owned());
+    }
+    Ok(lists)
 }

@@ -24,11 +24,12 @@ const ESCAPED: &str = ",=+<>#;\"\\";
 /// The subject of a certificate. `None` if it cannot be parsed.
 pub fn subject_rfc2253(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let parts = certificate.subject().iter().map(|rdn| {
+    let mut parts = Vec::new();
+    for rdn in certificate.subject().iter() {
         let attributes = rdn.iter().map(attribute).collect::<Option<Vec<_>>>()?;
-        Some(attributes.join("+"))
-    });
-    let mut parts = parts.collect::<Option<Vec<_>>>()?;
+        parts.push(attributes.join("+"));
+    }
+
     // The most specific part comes last in the certificate and first in the text.
     parts.reverse();
     Some(parts.join(","))
@@ -63,7 +64,13 @@ pub(super) fn text(value: &Any<'_>) -> Option<String> {
 /// The value's DER encoding. Its length fits in two octets, since subjects are bounded by the handshake.
 fn hex(value: &Any<'_>) -> Option<String> {
     let length = value.data.len();
-    let mut octets = vec![value.header.raw_tag().and_then(|tag| tag.first().copied()).unwrap_or(value.tag().0 as u8)];
+    let tag = match value.header.raw_tag() {
+        Some([first, ..]) => *first,
+        _ => value.tag().0 as u8,
+    };
+
+    let mut octets = vec![tag];
+    // A length above 127 is preceded by 0x80 plus the number of its octets.
     match length {
         0..=0x7f => octets.push(length as u8),
         0x80..=0xff => octets.extend([0x81, length as u8]),
@@ -75,8 +82,10 @@ fn hex(value: &Any<'_>) -> Option<String> {
 }
 
 fn escape(value: &str) -> String {
+    // Spaces and carriage returns are escaped only at the start and at the end.
     let start = value.len() - value.trim_start_matches([' ', '\r']).len();
     let end = value.trim_end_matches([' ', '\r']).len();
+
     let mut escaped = String::with_capacity(value.len());
     for (at, character) in value.char_indices() {
         match character {
