@@ -32,10 +32,12 @@ impl Acceptor {
     }
 
     pub fn accept(&mut self, keytab: &Keytab, token: &[u8], now_ms: i64) -> Result<Accepted, Refusal> {
+        // The client's name is unknown until the ticket is decrypted.
         let unnamed = |cause: Cause| Refusal { client: None, cause: Box::new(cause) };
         let request = Request::parse(token).map_err(|error| unnamed(error.into()))?;
         let (plain, service) = keytab.decrypt(&request.service, &request.ticket).map_err(unnamed)?;
         let ticket = Ticket::parse(&plain).map_err(|error| unnamed(error.into()))?;
+
         self.check(&request, &ticket, service, now_ms)
             .map_err(|cause| Refusal { client: Some(ticket.client.clone()), cause: Box::new(cause) })
     }
@@ -51,6 +53,7 @@ impl Acceptor {
         let plain = session_key.decrypt(Usage::Authenticator, request.authenticator.cipher);
         let plain = plain.ok_or(Malformed("the authenticator is not encrypted with the ticket's session key"))?;
         let authenticator = Authenticator::parse(&plain)?;
+
         if authenticator.client != ticket.client {
             return Err(Cause::OtherClient);
         }
@@ -62,8 +65,10 @@ impl Acceptor {
         }
         let ends_ms = self.check_times(ticket, authenticator.time_us / 1000, now_ms)?;
         let key = authenticator.subkey()?.unwrap_or_else(|| session_key.clone());
+
         let oldest_us = (now_ms - self.skew_ms) * 1000;
         self.replays.insert(&ticket.client, authenticator.time_us, request.authenticator.cipher, oldest_us)?;
+
         Ok(Accepted {
             client: ticket.client.clone(),
             service_realm: service.realm.clone(),
@@ -80,6 +85,7 @@ impl Acceptor {
         // Clients use a ticket until it ends by their clock. With a session that ended then, they would reauthenticate with
         // the same ticket at ever shorter intervals, and finally be refused.
         let ends_ms = ticket.ends_ms + self.skew_ms;
+
         if ahead_ms.abs() > self.skew_ms {
             Err(Cause::ClockSkew { ahead_seconds: ahead_ms / 1000, allowed_seconds: self.skew_ms / 1000 })
         } else if ticket.starts_ms - now_ms > self.skew_ms {

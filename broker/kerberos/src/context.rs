@@ -1,5 +1,7 @@
 //! Wrap tokens (RFC 4121, section 4.2.6.2): messages that are protected with the key of a login.
 
+use std::ops::Range;
+
 use subtle::ConstantTimeEq;
 
 use crate::Malformed;
@@ -7,6 +9,20 @@ use crate::crypto::{Key, Usage};
 
 const HEADER: usize = 16;
 const TOKEN_ID: [u8; 2] = [5, 4];
+const FILLER: u8 = 0xff;
+
+// The positions of the header's fields.
+const TOKEN_ID_AT: Range<usize> = 0..2;
+const FLAGS_AT: usize = 2;
+const FILLER_AT: usize = 3;
+/// The length of the checksum in a signed token, and of the padding in an encrypted one.
+const EXTRA_COUNT_AT: Range<usize> = 4..6;
+/// By how many bytes the body is rotated to the right.
+const ROTATION_AT: Range<usize> = 6..8;
+/// The lower half of the sequence number.
+const SEQUENCE_AT: Range<usize> = 12..16;
+
+// The flags.
 const SENT_BY_ACCEPTOR: u8 = 1;
 const SEALED: u8 = 2;
 
@@ -30,10 +46,15 @@ impl SecurityContext {
     }
 
     pub(crate) fn sign(&self, flags: u8, usage: Usage, message: &[u8]) -> Vec<u8> {
-        let mut header = [TOKEN_ID[0], TOKEN_ID[1], flags, 0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-        header[12..].copy_from_slice(&self.sequence.to_be_bytes());
+        let mut header = [0; HEADER];
+        header[TOKEN_ID_AT].copy_from_slice(&TOKEN_ID);
+        header[FLAGS_AT] = flags;
+        header[FILLER_AT] = FILLER;
+        header[SEQUENCE_AT].copy_from_slice(&self.sequence.to_be_bytes());
+
+        // The checksum covers the header while its extra count is still zero.
         let checksum = self.key.checksum(usage, &[message, &header]);
-        header[5] = checksum.len() as u8;
+        header[EXTRA_COUNT_AT].copy_from_slice(&(checksum.len() as u16).to_be_bytes());
         [&header[..], message, &checksum[..]].concat()
     }
 
@@ -41,21 +62,31 @@ impl SecurityContext {
         let (header, body) = token.split_first_chunk::<HEADER>()?;
         let mut header = *header;
         let mut body = body.to_vec();
-        if header[..2] != TOKEN_ID || header[2] & SENT_BY_ACCEPTOR != sender {
+        if header[TOKEN_ID_AT] != TOKEN_ID || header[FLAGS_AT] & SENT_BY_ACCEPTOR != sender {
             return None;
         }
-        let [extra, rotation] = [4, 6].map(|at| usize::from(u16::from_be_bytes([header[at], header[at + 1]])));
+
         // Windows moves the checksum to the front.
-        let rotation = rotation.checked_rem(body.len())?;
+        let rotation = count_at(&header, ROTATION_AT).checked_rem(body.len())?;
         body.rotate_left(rotation);
-        header[6..8].fill(0);
-        if header[2] & SEALED != 0 {
+        header[ROTATION_AT].fill(0);
+
+        // An encrypted body holds the message, the padding, and a copy of the header.
+        if header[FLAGS_AT] & SEALED != 0 {
             let plain = self.key.decrypt(usage, &body)?;
             let padded = plain.strip_suffix(&header)?;
-            return Some(padded[..padded.len().checked_sub(extra)?].to_vec());
+            let length = padded.len().checked_sub(count_at(&header, EXTRA_COUNT_AT))?;
+            return Some(padded[..length].to_vec());
         }
-        header[4..6].fill(0);
+
+        // A signed body holds the message and the checksum.
+        header[EXTRA_COUNT_AT].fill(0);
         let checksum = body.split_off(body.len().checked_sub(self.key.kind().checksum_bytes())?);
-        bool::from(self.key.checksum(usage, &[&body, &header]).ct_eq(&checksum)).then_some(body)
+        let is_authentic = bool::from(self.key.checksum(usage, &[&body, &header]).ct_eq(&checksum));
+        is_authentic.then_some(body)
     }
+}
+
+fn count_at(header: &[u8; HEADER], field: Range<usize>) -> usize {
+    u16::from_be_bytes([header[field.start], header[field.start + 1]]).into()
 }

@@ -21,6 +21,7 @@ const TRUNCATED: Malformed = Malformed("an ASN.1 value is truncated");
 /// Removes the first value from `input`, and returns its tag and content.
 fn take_any<'a>(input: &mut &'a [u8]) -> Result<(u8, &'a [u8]), Malformed> {
     let (&[tag, first], rest) = input.split_first_chunk().ok_or(TRUNCATED)?;
+    // A length below 128 is one byte. Otherwise the low bits of that byte say how many bytes the length has.
     let (length, rest) = match first {
         0..=0x7f => (usize::from(first), rest),
         0x81..=0x84 => {
@@ -29,6 +30,7 @@ fn take_any<'a>(input: &mut &'a [u8]) -> Result<(u8, &'a [u8]), Malformed> {
         }
         _ => return Err(Malformed("an ASN.1 value has an invalid length")),
     };
+
     let (content, rest) = rest.split_at_checked(length).ok_or(TRUNCATED)?;
     *input = rest;
     Ok((tag, content))
@@ -49,7 +51,8 @@ pub(crate) struct Fields<'a>(&'a [u8]);
 impl<'a> Fields<'a> {
     /// Reads the fields of a message of the type `[APPLICATION number] SEQUENCE`.
     pub(crate) fn of_message(mut input: &'a [u8], number: u8) -> Result<Self, Malformed> {
-        take(&mut take(&mut input, APPLICATION + number)?, SEQUENCE).map(Self)
+        let mut message = take(&mut input, APPLICATION + number)?;
+        take(&mut message, SEQUENCE).map(Self)
     }
 
     fn find(self, number: u8) -> Result<Option<&'a [u8]>, Malformed> {
@@ -69,7 +72,10 @@ impl<'a> Fields<'a> {
         number: u8,
         read: impl FnOnce(Self, u8) -> Result<T, Malformed>,
     ) -> Result<Option<T>, Malformed> {
-        self.find(number)?.map(|_| read(self, number)).transpose()
+        if self.find(number)?.is_none() {
+            return Ok(None);
+        }
+        read(self, number).map(Some)
     }
 
     /// The field's value with its tag.
@@ -99,6 +105,7 @@ impl<'a> Fields<'a> {
     /// The first 32 flags; flag 0 is the highest bit.
     pub(crate) fn flags(self, number: u8) -> Result<u32, Malformed> {
         let bytes = self.content(number, BIT_STRING)?;
+        // The first byte of a bit string only counts its unused bits.
         Ok(u32::from_be_bytes(std::array::from_fn(|at| bytes.get(1 + at).copied().unwrap_or(0))))
     }
 
@@ -108,7 +115,11 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn strings(self, number: u8) -> Result<Vec<String>, Malformed> {
         let mut rest = self.content(number, SEQUENCE)?;
-        std::iter::from_fn(|| (!rest.is_empty()).then(|| take_string(&mut rest))).collect()
+        let mut strings = Vec::new();
+        while !rest.is_empty() {
+            strings.push(take_string(&mut rest)?);
+        }
+        Ok(strings)
     }
 
     /// Reads a time, in milliseconds since 1970.
@@ -122,8 +133,11 @@ fn take_string(input: &mut &[u8]) -> Result<String, Malformed> {
 }
 
 fn parse_time(text: &[u8]) -> Option<i64> {
-    let digits =
-        text.strip_suffix(b"Z").filter(|digits| digits.len() == 14 && digits.iter().all(u8::is_ascii_digit))?;
+    let digits = text.strip_suffix(b"Z")?;
+    if digits.len() != "YYYYMMDDHHMMSS".len() || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+
     let [century, year, month, day, hour, minute, second] =
         std::array::from_fn(|at| (digits[2 * at] - b'0') * 10 + (digits[2 * at + 1] - b'0'));
     let year = i32::from(century) * 100 + i32::from(year);

@@ -78,14 +78,19 @@ impl Keytab {
         if EncryptionType::from_number(number).is_none() {
             return Err(Cause::UnsupportedType { what: "the ticket", number });
         }
+
         // Other versions are tried, too: keytabs for Active Directory are often written with a guessed one.
         let has_version = |entry: &Entry| ticket.version.is_none_or(|version| version == entry.version);
         entries.sort_by_key(|entry| !has_version(entry));
         for entry in entries.iter().copied().filter(|entry| entry.type_number == number) {
-            if let Some(plain) = entry.key.as_ref().and_then(|key| key.decrypt(Usage::Ticket, ticket.cipher)) {
+            if let Some(key) = &entry.key
+                && let Some(plain) = key.decrypt(Usage::Ticket, ticket.cipher)
+            {
                 return Ok((plain, &entry.name));
             }
         }
+
+        // No key fits, so find out why.
         let service = service.clone();
         let known = versions(entries.iter().copied());
         Err(match ticket.version {
@@ -118,6 +123,7 @@ fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, InvalidKeytab> {
     if file.len() > KEYTAB_BYTES {
         return Err(InvalidKeytab::TooLarge);
     }
+
     let mut entries = Vec::new();
     while !rest.is_empty() {
         let offset = file.len() - rest.len();
@@ -139,6 +145,7 @@ fn parse_entry(mut record: &[u8]) -> Option<Entry> {
     let mut text = || take_counted(input).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     let realm = text()?;
     let components = (0..count).map(|_| text()).collect::<Option<_>>()?;
+
     let _name_type_and_timestamp: [u8; 8] = take(input)?;
     let [short_version] = take(input)?;
     let type_number = i32::from(i16::from_be_bytes(take(input)?));
@@ -147,7 +154,12 @@ fn parse_entry(mut record: &[u8]) -> Option<Entry> {
         Some(kind) => Some(Key::new(kind, bytes)?),
         None => None,
     };
-    let version = take(input).map(u32::from_be_bytes).filter(|version| *version != 0).unwrap_or(short_version.into());
+
+    // An entry may end with a version of 32 bits, which replaces the short one.
+    let version = match take(input).map(u32::from_be_bytes) {
+        None | Some(0) => short_version.into(),
+        Some(version) => version,
+    };
     Some(Entry { name: Name { components, realm }, version, type_number, key })
 }
 

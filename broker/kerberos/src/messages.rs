@@ -1,4 +1,6 @@
 //! The messages that a service receives and sends (RFC 4120, section 5), in their GSS-API frame (RFC 4121, section 4.1).
+//!
+//! The numbers passed to [`Fields`] are the field numbers in the RFC's ASN.1 definitions.
 
 use crate::crypto::{EncryptionType, Key, Usage};
 use crate::der::{self, APPLICATION, Fields, OBJECT_IDENTIFIER, OCTET_STRING};
@@ -18,6 +20,7 @@ pub(crate) const AP_REQ: u8 = 14;
 const AP_REP: u8 = 15;
 const ENC_AP_REP_PART: u8 = 27;
 
+// The RFC counts flags from the highest bit.
 const OPTION_MUTUAL_REQUIRED: u32 = 1 << (31 - 2);
 pub(crate) const FLAG_INVALID: u32 = 1 << (31 - 7);
 pub(crate) const FLAG_TRANSITED_POLICY_CHECKED: u32 = 1 << (31 - 12);
@@ -66,11 +69,13 @@ impl<'a> Request<'a> {
         if der::take(&mut content, OBJECT_IDENTIFIER)? != KERBEROS_OID {
             return Err(Malformed("the token is of another mechanism than Kerberos 5, such as SPNEGO"));
         }
+
         let message = content.strip_prefix(&REQUEST_TOKEN).ok_or(Malformed("the token is not an AP-REQ"))?;
         let fields = Fields::of_message(message, AP_REQ)?;
         if fields.integer(0)? != PROTOCOL_VERSION {
             return Err(Malformed("the version of Kerberos is not 5"));
         }
+
         let ticket = Fields::of_message(fields.value(3)?, TICKET)?;
         Ok(Self {
             wants_reply: fields.flags(2)? & OPTION_MUTUAL_REQUIRED != 0,
@@ -100,6 +105,7 @@ impl<'a> Ticket<'a> {
             key: fields.sequence(1)?,
             client: name(fields, 2)?,
             has_transited: !fields.sequence(4)?.content(1, OCTET_STRING)?.is_empty(),
+            // Without a start time, the ticket is valid from the time of the authentication.
             starts_ms: fields.optional(6, Fields::time)?.unwrap_or(fields.time(5)?),
             ends_ms: fields.time(7)?,
         })
@@ -127,8 +133,11 @@ impl<'a> Authenticator<'a> {
         let fields = Fields::of_message(plain, AUTHENTICATOR)?;
         let checksum = fields.sequence(3)?;
         let is_gss = checksum.integer(0)? == GSS_CHECKSUM;
-        let flags = checksum.content(1, OCTET_STRING)?.get(GSS_FLAGS_OFFSET).filter(|_| is_gss);
-        let flags = flags.ok_or(Malformed("the authenticator was not made for GSS-API"))?;
+        let flags = match checksum.content(1, OCTET_STRING)?.get(GSS_FLAGS_OFFSET) {
+            Some(flags) if is_gss => flags,
+            _ => return Err(Malformed("the authenticator was not made for GSS-API")),
+        };
+
         let microseconds = fields.integer(4)?;
         Ok(Self {
             client: name(fields, 1)?,
@@ -153,6 +162,7 @@ impl<'a> Authenticator<'a> {
             (3, der::encode_integer(self.sequence)),
         ];
         let cipher = session_key.encrypt(Usage::Reply, &der::encode_message(ENC_AP_REP_PART, &fields));
+
         let encrypted = [(0, der::encode_integer(session_key.kind() as u32)), (2, der::encode(OCTET_STRING, &cipher))];
         let fields = [
             (0, der::encode_integer(PROTOCOL_VERSION)),

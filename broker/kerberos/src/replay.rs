@@ -36,12 +36,13 @@ impl ReplayCache {
     /// Those from before `oldest_us` are refused for their time, and need no entry.
     pub(crate) fn insert(&mut self, client: &Name, time_us: i64, cipher: &[u8], oldest_us: i64) -> Result<(), Cause> {
         self.sweep(oldest_us);
-        let hash = digest::digest(&digest::SHA256, cipher);
-        let entry: Entry = (time_us, std::array::from_fn(|at| hash.as_ref()[at]));
         let is_full = self.count >= self.max_count;
         if is_full && !self.clients.contains_key(client) {
             return Err(Cause::ReplayCacheFull);
         }
+
+        let hash = digest::digest(&digest::SHA256, cipher);
+        let entry: Entry = (time_us, std::array::from_fn(|at| hash.as_ref()[at]));
         let known = self.clients.entry(client.clone()).or_default();
         if known.forgotten.is_some_and(|forgotten| entry <= forgotten) {
             return Err(Cause::Forgotten);
@@ -49,6 +50,8 @@ impl ReplayCache {
         if !known.entries.insert(entry) {
             return Err(Cause::Replay);
         }
+
+        // Without space, the client's oldest entry makes room for the new one.
         if is_full || known.entries.len() > self.max_per_client {
             known.forgotten = known.entries.pop_first();
         } else {
@@ -61,6 +64,7 @@ impl ReplayCache {
         if oldest_us.abs_diff(self.swept_us) < SWEEP_US {
             return;
         }
+
         self.swept_us = oldest_us;
         self.clients.retain(|_, known| {
             known.entries = known.entries.split_off(&(oldest_us, [0; 16]));

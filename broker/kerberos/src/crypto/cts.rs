@@ -36,15 +36,17 @@ impl Aes {
         block.into()
     }
 
-    /// CBC of the text padded with zeros; then the last two blocks are swapped, and the result is cut to the text's length.
+    /// Encrypts the text, padded with zeros, in CBC mode. Then swaps the last two blocks, and cuts the result to the text's length.
     pub(super) fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
         assert!(plain.len() >= BLOCK, "a message begins with its confounder");
+
         let mut previous = [0; BLOCK];
         let mut blocks = Vec::new();
         for chunk in plain.chunks(BLOCK) {
             previous = self.encrypt_block(xor(previous, chunk));
             blocks.push(previous);
         }
+
         if let [.., before_last, last] = blocks.as_mut_slice() {
             std::mem::swap(before_last, last);
         }
@@ -53,6 +55,8 @@ impl Aes {
 
     pub(super) fn decrypt(&self, cipher: &[u8]) -> Vec<u8> {
         assert!(cipher.len() >= BLOCK, "a message begins with its confounder");
+
+        // Undo the cut and the swap, which leaves plain CBC. The XOR with zeros only pads the last chunk.
         let mut blocks: Vec<_> = cipher.chunks(BLOCK).map(|chunk| xor([0; BLOCK], chunk)).collect();
         let kept = cipher.len() - (blocks.len() - 1) * BLOCK;
         if let [.., last, cut] = blocks.as_mut_slice() {
@@ -60,6 +64,7 @@ impl Aes {
             cut[kept..].copy_from_slice(&self.decrypt_block(*last)[kept..]);
             std::mem::swap(last, cut);
         }
+
         let mut previous = [0; BLOCK];
         let mut plain = Vec::with_capacity(blocks.len() * BLOCK);
         for block in blocks {

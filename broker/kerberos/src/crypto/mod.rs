@@ -127,10 +127,16 @@ impl Key {
 
     /// Returns `None` if the message was encrypted with another key, or was changed.
     pub(crate) fn decrypt(&self, usage: Usage, message: &[u8]) -> Option<Vec<u8>> {
-        let length = message.len().checked_sub(self.kind.checksum_bytes()).filter(|length| *length >= BLOCK)?;
+        let length = message.len().checked_sub(self.kind.checksum_bytes())?;
+        if length < BLOCK {
+            return None;
+        }
+
         let (cipher, tag) = message.split_at(length);
         let mut plain = Aes::new(&self.derive(usage, Purpose::Encryption)).decrypt(cipher);
-        bool::from(self.integrity_tag(usage, &plain, cipher).ct_eq(tag)).then(|| plain.split_off(BLOCK))
+        let is_authentic = bool::from(self.integrity_tag(usage, &plain, cipher).ct_eq(tag));
+        // The first block is the random confounder.
+        is_authentic.then(|| plain.split_off(BLOCK))
     }
 
     pub(crate) fn checksum(&self, usage: Usage, parts: &[&[u8]]) -> Vec<u8> {
@@ -138,6 +144,7 @@ impl Key {
     }
 
     fn integrity_tag(&self, usage: Usage, plain: &[u8], cipher: &[u8]) -> Vec<u8> {
+        // With SHA-1 the tag covers the plain text. With SHA-2 it covers the zero IV and the ciphertext.
         let parts: [&[u8]; 2] = if self.kind.has_sha1() { [&[], plain] } else { [&[0; BLOCK], cipher] };
         self.kind.hmac(&self.derive(usage, Purpose::Integrity), &parts, self.kind.checksum_bytes())
     }
@@ -147,6 +154,8 @@ impl Key {
         if self.kind.has_sha1() {
             return self.derive_with_aes(&label);
         }
+
+        // RFC 8009 hashes the counter 1, the label, a zero byte, and the key's length in bits.
         let length = if purpose == Purpose::Encryption { self.kind.key_bytes() } else { self.kind.checksum_bytes() };
         let bits = (8 * length as u32).to_be_bytes();
         self.kind.hmac(&self.bytes, &[&1_u32.to_be_bytes(), &label, &[0], &bits], length)
@@ -163,15 +172,19 @@ impl Key {
 /// RFC 3961's n-fold to one block: copies of the input, each rotated by 13 more bits, are added up in ones' complement.
 fn fold(input: &[u8]) -> [u8; BLOCK] {
     let bits = 8 * input.len();
+    // Returns one bit of the endless row of rotated copies.
     let bit = |at: usize| {
-        let source = (at % bits + bits - (13 * (at / bits)) % bits) % bits;
+        let rotation = (13 * (at / bits)) % bits;
+        let source = (at % bits + bits - rotation) % bits;
         u128::from((input[source / 8] >> (7 - source % 8)) & 1)
     };
+
     let mut sum = 0_u128;
     for end in (128..).step_by(128) {
         let block = (end - 128..end).fold(0_u128, |block, at| (block << 1) | bit(at));
         let (low, carry) = sum.overflowing_add(block);
         sum = low + u128::from(carry);
+        // The row ends where a block and a copy end together.
         if usize::is_multiple_of(end, bits) {
             break;
         }
