@@ -31,20 +31,29 @@ impl CgroupMemory {
             Some(path) => (root.join("memory"), path),
             None => (root.to_owned(), path_of("")?),
         };
+
         // A container may have its own group at the root, and no folders for the rest of the path.
         let limited = path.ancestors().filter_map(|group| Self::of_group(&root.join(group)));
-        limited.reduce(|one, two| Self { limit: one.limit.min(two.limit), available: one.available.min(two.available) })
+        limited.reduce(|inner, outer| Self {
+            limit: inner.limit.min(outer.limit),
+            available: inner.available.min(outer.available),
+        })
     }
 
     fn of_group(folder: &Path) -> Option<Self> {
         let number = |file: &str| fs::read_to_string(folder.join(file)).ok()?.trim().parse::<u64>().ok();
         let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
         let field = |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+
         let limit = number("memory.max").or_else(|| field("hierarchical_memory_limit"))?;
+        if limit >= NO_LIMIT {
+            return None;
+        }
         let used = number("memory.current").or_else(|| number("memory.usage_in_bytes"))?;
+
         let total = |name: &str| field(&format!("total_{name}")).or_else(|| field(name)).unwrap_or(0);
         let cache = total("active_file") + total("inactive_file");
-        (limit < NO_LIMIT).then_some(Self { limit, available: limit.saturating_sub(used.saturating_sub(cache)) })
+        Some(Self { limit, available: limit.saturating_sub(used.saturating_sub(cache)) })
     }
 }
 

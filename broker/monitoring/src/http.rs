@@ -106,6 +106,7 @@ impl MetricsToken {
                 tokio::task::spawn_blocking(move || lockgate_common::text::read(&path)).await??
             }
         };
+
         let token = token.trim().as_bytes();
         let given = request.headers().get(AUTHORIZATION).map_or(&b""[..], HeaderValue::as_bytes);
         let given = given.strip_prefix(b"Bearer ").unwrap_or_default();
@@ -171,6 +172,7 @@ impl OperationsListener {
                     continue;
                 }
             };
+
             // The oldest connection is closed when there are too many. Health checks are short, so clients that only
             // keep connections open cannot block them.
             open.retain(|stop| !stop.is_cancelled());
@@ -181,6 +183,7 @@ impl OperationsListener {
             }
             let connection_stop = CancellationToken::new();
             open.push_back(connection_stop.clone());
+
             let tls = tls.clone();
             let operations = Arc::clone(&operations);
             let stop = stop.clone();
@@ -199,11 +202,13 @@ impl OperationsListener {
 /// Takes a header of the PROXY protocol from a connection that otherwise begins with TLS. It is not validated.
 pub async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     const LONGEST_LINE: usize = 107;
+
     let mut header = vec![0; 16];
-    // A TCP probe lacks no header, since it sends nothing at all.
+    // A TCP probe closes without sending anything, which must not count as a missing header.
     if stream.peek(&mut header[..1]).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
+
     // Version 1 is a line of text. What follows it has to stay in the socket.
     if header[0] == b'P' {
         header.clear();
@@ -212,9 +217,12 @@ pub async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<Vec<
         }
         return Ok(Some(header));
     }
+
+    // Version 2 begins with 16 bytes, of which the last two are the length of the rest.
     if header[0] != b'\r' {
         return Ok(None);
     }
+
     stream.read_exact(&mut header).await?;
     let length = u16::from_be_bytes([header[14], header[15]]);
     stream.take(length.into()).read_to_end(&mut header).await?;
@@ -229,6 +237,7 @@ async fn serve_connection(
 ) {
     let Ok(host) = stream.peer_addr().map(|address| address.ip().to_canonical()) else { return };
     let Some(tls) = tls else { return serve_http(stream, host, operations, stop).await };
+
     let time_limit = Duration::from_secs(limits::HTTP_HEADER_SECONDS);
     let accepting = async {
         // Health checks of a load balancer have a PROXY header if its clients' connections do. The addresses in it are not trusted.
@@ -248,12 +257,18 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin>(
     operations: Arc<OperationsSources>,
     stop: CancellationToken,
 ) {
-    let respond = move |request| {
-        let operations = Arc::clone(&operations);
-        async move { respond(&operations, request, host).await }
-    };
-    serve_requests(stream, respond, Duration::from_secs(limits::HTTP_HEADER_SECONDS), limits::HTTP_HEADER_BYTES, stop)
-        .await;
+    let idle_timeout = Duration::from_secs(limits::HTTP_HEADER_SECONDS);
+    serve_requests(
+        stream,
+        move |request| {
+            let operations = Arc::clone(&operations);
+            async move { respond(&operations, request, host).await }
+        },
+        idle_timeout,
+        limits::HTTP_HEADER_BYTES,
+        stop,
+    )
+    .await;
 }
 
 /// Serves HTTP/1 until `stop`, or until the headers of the next request take longer than `idle_timeout`.
@@ -271,6 +286,7 @@ pub async fn serve_requests<F: Future<Output = HttpResponse>>(
         .max_buf_size(header_bytes)
         .max_headers(limits::HTTP_HEADERS)
         .serve_connection(TokioIo::new(stream), service);
+
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -285,12 +301,15 @@ pub async fn serve_requests<F: Future<Output = HttpResponse>>(
 }
 
 async fn respond(operations: &Arc<OperationsSources>, request: Request<Incoming>, host: IpAddr) -> HttpResponse {
-    if let Some(console) = operations.console.as_ref().filter(|console| console.takes(&request, &operations.token)) {
+    if let Some(console) = &operations.console
+        && console.takes(&request, &operations.token)
+    {
         return (console.respond)(request, host).await;
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return text_response(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD\n");
     }
+
     match request.uri().path() {
         "/" if operations.console.is_some() => {
             let mut response = text_response(StatusCode::SEE_OTHER, "");

@@ -33,13 +33,11 @@ impl EntryKind {
     const ALL: [Self; 4] = [Self::Info, Self::Problem, Self::Refusal, Self::Change];
 
     pub(crate) fn of(entry: &LogEntry) -> Self {
-        match (entry.target == AUDIT_TARGET, entry.level >= LogLevel::Warn) {
-            (true, _) if entry.message == "logged in" => Self::Refusal,
-            (false, false) => Self::Info,
-            (false, true) => Self::Problem,
-            (true, true) => Self::Refusal,
-            (true, false) => Self::Change,
+        let is_problem = entry.level >= LogLevel::Warn;
+        if entry.target != AUDIT_TARGET {
+            return if is_problem { Self::Problem } else { Self::Info };
         }
+        if is_problem || entry.message == "logged in" { Self::Refusal } else { Self::Change }
     }
 
     fn name(self) -> &'static str {
@@ -68,7 +66,9 @@ impl BytesByKind {
     }
 
     fn has_room(&self, kind: EntryKind, bytes: usize, limit: usize) -> bool {
-        self.total() + bytes <= limit && (kind == EntryKind::Change || self.0[kind as usize] + bytes <= limit / KINDS)
+        let fits_in_total = self.total() + bytes <= limit;
+        let fits_in_share = self.0[kind as usize] + bytes <= limit / KINDS;
+        fits_in_total && (fits_in_share || kind == EntryKind::Change)
     }
 }
 
@@ -121,18 +121,22 @@ impl LogBuffer {
         let time_ms = self.clock.now_ms();
         let kind = EntryKind::of(&entry);
         let line = encode_line(&LogEntry { time_ms, ..entry });
+
         let mut state = self.state.lock();
         // A thread may arrive late with a time of the previous minute, which must not renew the limit.
-        if !(0..=1).contains(&(state.minute - time_ms / MINUTE_MS)) {
-            state.minute = time_ms / MINUTE_MS;
+        let minute = time_ms / MINUTE_MS;
+        if minute != state.minute && minute != state.minute - 1 {
+            state.minute = minute;
             state.in_minute = BytesByKind::default();
         }
+
         if state.in_minute.has_room(kind, line.len(), self.bytes_per_minute)
             && state.pending.has_room(kind, line.len(), LOG_BUFFER_BYTES)
         {
             state.in_minute.0[kind as usize] += line.len();
             state.pending.0[kind as usize] += line.len();
-            self.append(&mut state, kind.stream(), time_ms, &line).reserved.0[kind as usize] += line.len();
+            let batch = self.append(&mut state, kind.stream(), time_ms, &line);
+            batch.reserved.0[kind as usize] += line.len();
         } else {
             let dropped = &mut state.dropped[kind as usize];
             dropped.total += 1;
@@ -141,12 +145,14 @@ impl LogBuffer {
         }
     }
 
+    /// Adds a line to the stream's last batch, or to a new one if that is full or belongs to another hour.
     fn append<'a>(&self, state: &'a mut BufferState, stream: LogStream, time_ms: i64, line: &[u8]) -> &'a mut Batch {
         let last = state.batches.iter().rposition(|batch| batch.stream == stream);
         let open = last.filter(|&index| {
             let batch = &state.batches[index];
             batch.name.first_ms / HOUR_MS == time_ms / HOUR_MS && batch.lines.len() + line.len() <= LOG_OBJECT_BYTES
         });
+
         let index = open.unwrap_or_else(|| {
             if let Some(full) = last {
                 state.batches[full].lines.shrink_to_fit();
@@ -157,6 +163,7 @@ impl LogBuffer {
             state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
             state.batches.len() - 1
         });
+
         let batch = &mut state.batches[index];
         batch.name.first_ms = batch.name.first_ms.min(time_ms);
         batch.name.last_ms = batch.name.last_ms.max(time_ms);

@@ -40,6 +40,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogLayer {
                 fields.inherit(of_span);
             }
         }
+
         let level = match *event.metadata().level() {
             Level::ERROR => LogLevel::Error,
             Level::WARN => LogLevel::Warn,
@@ -76,8 +77,10 @@ impl EntryFields {
     /// Adds the fields of a span that are not set yet.
     fn inherit(&mut self, span: &Self) {
         for (name, value) in &span.values {
+            if self.values.iter().any(|(known, _)| known == name) {
+                continue;
+            }
             match value {
-                _ if self.values.iter().any(|(known, _)| known == name) => {}
                 LogValue::Text(text) => self.set_text(name, text),
                 other => self.set(name, other.clone()),
             }
@@ -130,7 +133,9 @@ impl Write for CutText {
             let kept = part.floor_char_boundary(self.room - self.text.len());
             self.text.push_str(&part[..kept]);
             self.is_cut = kept < part.len();
-            self.text.extend(self.is_cut.then_some('…'));
+            if self.is_cut {
+                self.text.push('…');
+            }
         }
         Ok(())
     }

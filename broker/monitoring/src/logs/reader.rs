@@ -50,8 +50,13 @@ impl LogReader {
             let _permit = self.queries.acquire().await;
             self.read_page(query).await
         };
-        async move { Ok(tokio::time::timeout(LOG_PAGE_TIMEOUT, page).await.map_err(|_| LogReadError::TimedOut)??) }
-            .boxed()
+        async move {
+            match tokio::time::timeout(LOG_PAGE_TIMEOUT, page).await {
+                Ok(page) => Ok(page?),
+                Err(_) => Err(LogReadError::TimedOut),
+            }
+        }
+        .boxed()
     }
 
     async fn read_page(&self, query: &LogQuery) -> object_store::Result<LogPage> {
@@ -59,13 +64,16 @@ impl LogReader {
         let filter = EntryFilter { query, lowercase_text: query.text.as_deref().map(str::to_lowercase) };
         let mut page = PageEntries { entries: BTreeMap::new(), bytes: 0, end };
         let mut damaged = None;
-        let read = |name: ObjectName| async move { (name, self.read(&name.path(query.stream)).await) };
-        let mut objects = stream::iter(names).map(read).buffered(PARALLEL_READS);
+
+        let mut objects = stream::iter(names)
+            .map(|name| async move { (name, self.read(&name.path(query.stream)).await) })
+            .buffered(PARALLEL_READS);
         while let Some((name, content)) = objects.next().await {
             if page.end.is_some_and(|end| end <= LogPosition::at(name.first_ms)) {
                 break;
             }
             let Some(content) = content? else { continue };
+
             for (line, decoded) in (0..).zip(decode(&content)) {
                 let Some((entry, bytes)) = decoded else {
                     damaged.get_or_insert_with(|| self.bucket.object_url(&name.path(query.stream)));
@@ -76,9 +84,11 @@ impl LogReader {
                     page.insert(position, entry, bytes);
                 }
             }
+
             // Other requests share this thread, and the next objects may have arrived already.
             tokio::task::yield_now().await;
         }
+
         let entries = page.entries.into_values().map(|(entry, _)| entry).collect();
         Ok(LogPage { entries, next: page.end, damaged, is_enabled: self.is_enabled })
     }
@@ -87,11 +97,13 @@ impl LogReader {
     async fn list(&self, query: &LogQuery) -> object_store::Result<(Vec<ObjectName>, Option<LogPosition>)> {
         let from_ms = query.from.time_ms;
         let until_ms = query.until_ms.unwrap_or(i64::MAX);
+
         let folder = self.bucket.path(stream_folder(query.stream));
         let mut hours = self.bucket.store.list_with_delimiter(Some(&folder)).await?.common_prefixes;
         let wanted = hour_folder(from_ms)..=hour_folder(until_ms);
         hours.retain(|hour| hour.filename().is_some_and(|name| wanted.contains(&name.to_owned())));
         hours.sort();
+
         // Objects that span the start are all read, so that the end lies after the start. Each broker has few of them.
         let mut spanning = BTreeSet::new();
         let mut later = BTreeSet::new();
@@ -99,21 +111,30 @@ impl LogReader {
         for (listed, hour) in (1..).zip(&hours) {
             let mut listing = self.bucket.store.list(Some(hour));
             while let Some(object) = listing.try_next().await? {
-                let name = object.location.filename().and_then(ObjectName::parse);
-                let Some(name) = name.filter(|name| name.last_ms >= from_ms && name.first_ms < until_ms) else {
+                let Some(name) = object.location.filename().and_then(ObjectName::parse) else { continue };
+                if name.last_ms < from_ms || name.first_ms >= until_ms {
                     continue;
-                };
-                let names = if name.first_ms <= from_ms { &mut spanning } else { &mut later };
-                names.insert(name);
+                }
+
+                if name.first_ms <= from_ms {
+                    spanning.insert(name);
+                } else {
+                    later.insert(name);
+                }
+                // One more than the limit is kept, because the first unread object marks the page's end.
                 if later.len() > LOG_PAGE_OBJECTS + 1 {
                     later.pop_last();
                 }
             }
-            if later.len() > LOG_PAGE_OBJECTS || listed >= LOG_PAGE_HOURS && !later.is_empty() {
+
+            let has_enough_objects = later.len() > LOG_PAGE_OBJECTS;
+            let has_enough_hours = listed >= LOG_PAGE_HOURS && !later.is_empty();
+            if has_enough_objects || has_enough_hours {
                 end = later.pop_last().map(|unread| LogPosition::at(unread.first_ms));
                 break;
             }
         }
+
         Ok((spanning.into_iter().chain(later).collect(), end))
     }
 

@@ -8,7 +8,6 @@ use futures_util::{StreamExt, TryStreamExt};
 use lockgate_bucket::{Bucket, store_error_reason};
 use lockgate_common::clock::Clock;
 use lockgate_common::extensions::LogStream;
-use object_store::ObjectMeta;
 
 use crate::logs::object::{HOUR_MS, ObjectName, stream_folder};
 
@@ -31,15 +30,18 @@ pub async fn run_retention(bucket: Bucket, days: impl Fn() -> u32, clock: Arc<dy
 
 /// Deletes the objects whose entries are all older than this time.
 pub(crate) async fn delete_before(bucket: &Bucket, stream: LogStream, before_ms: i64) -> object_store::Result<()> {
-    let name_of = |object: &ObjectMeta| object.location.filename().and_then(ObjectName::parse);
     // Buckets list by name, so the listing ends at the first newer object. A folder on a disk has no order.
     let is_sorted = !bucket.local;
     let expired = bucket
         .store
         .list(Some(&bucket.path(stream_folder(stream))))
-        .try_filter_map(move |object| ready(Ok(name_of(&object).map(|name| (name, object.location)))))
+        .try_filter_map(|object| {
+            let name = object.location.filename().and_then(ObjectName::parse);
+            ready(Ok(name.map(|name| (name, object.location))))
+        })
         .try_take_while(move |(name, _)| ready(Ok(!is_sorted || name.first_ms < before_ms)))
         .try_filter_map(move |(name, location)| ready(Ok((name.last_ms < before_ms).then_some(location))));
+
     let mut deletions = bucket.store.delete_stream(expired.boxed());
     while let Some(deletion) = deletions.next().await {
         match deletion {

@@ -53,12 +53,15 @@ impl UploadContext {
     }
 
     pub(crate) fn follow_broker_id(&self, id: BrokerIdSource) {
-        *self.last_id.lock() = self.broker_id.get_or_init(|| id)();
+        let current_id = self.broker_id.get_or_init(|| id);
+        *self.last_id.lock() = current_id();
     }
 
     fn source(&self) -> LogSource {
         let mut last_id = self.last_id.lock();
-        *last_id = self.broker_id.get().and_then(|id| id()).or(*last_id);
+        if let Some(id) = self.broker_id.get().and_then(|current_id| current_id()) {
+            *last_id = Some(id);
+        }
         LogSource { host: self.host.clone(), broker: *last_id }
     }
 }
@@ -78,6 +81,7 @@ impl LogUploader {
     ) -> io::Result<Self> {
         let context = UploadContext::new(buffer, host);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
         let (ending, ended) = mpsc::channel();
         let shared = context.clone();
         thread::Builder::new().name("log-upload".to_owned()).spawn(move || {
@@ -108,6 +112,7 @@ impl LogUploader {
             if let Some(location) = panic.location() {
                 fields.set_text("location", location);
             }
+
             context.buffer.add(fields.into_entry(LogLevel::Error, "lockgate::panic"));
             context.upload_early.notify_one();
             print(panic);
@@ -118,6 +123,7 @@ impl LogUploader {
     pub fn stop(self) {
         self.context.is_stopping.store(true, Ordering::SeqCst);
         self.context.stop.notify_one();
+
         // The sender is only ever dropped.
         let _ = self.ended.recv_timeout(LOG_STOP_TIMEOUT);
         let bytes = self.context.buffer.observe().pending_bytes;
@@ -154,6 +160,7 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
                 () = context.stop.notified() => Duration::ZERO,
                 () = early => EARLY_UPLOAD_PAUSE,
             };
+
             let is_last = context.is_stopping.load(Ordering::SeqCst);
             self.upload().await;
             if is_last {
@@ -167,18 +174,22 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
         // After a failure new entries stay in the buffer, where they fill few objects.
         let mut result = self.upload_queue().await;
         if result.is_ok() {
-            if std::mem::take(&mut self.is_failing) {
+            if self.is_failing {
+                self.is_failing = false;
                 tracing::info!("log upload works again");
             }
+
             let mut batches = self.context.buffer.take();
             // Audit entries go first, because a stop may leave time for only some batches.
             batches.sort_by_key(|batch| batch.stream != LogStream::Audit);
             self.queue = batches.into();
             result = self.upload_queue().await;
         }
+
         if let Err(error) = result {
             self.context.buffer.count_failed_upload();
-            if !std::mem::replace(&mut self.is_failing, true) {
+            if !self.is_failing {
+                self.is_failing = true;
                 tracing::warn!(%error, "log upload failed: keeping entries in memory and retrying");
             }
         }
@@ -190,9 +201,11 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
                 Some(bucket) => bucket,
                 closed => closed.insert((self.open)().await?),
             };
+
             let mut content = encode_line(&self.context.source());
             content.extend_from_slice(&batch.lines);
             bucket.store.put(&bucket.path(&batch.name.path(batch.stream)), content.into()).await?;
+
             self.context.buffer.release(batch);
             self.queue.pop_front();
         }

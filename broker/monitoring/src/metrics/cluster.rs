@@ -53,28 +53,34 @@ impl ObservedCluster {
     }
 }
 
-/// Each kind of damage, with the name and description of its gauge.
-const DAMAGE_GAUGES: [(&str, &str, &str); 4] = [
-    (
-        NoticedDamage::OFFLINE,
-        "lockgate_shards_damaged",
-        "Shards that this broker could not open because they are damaged",
-    ),
-    (
-        NoticedDamage::MISSING_OBJECTS,
-        "lockgate_bucket_missing_objects",
-        "Objects that this broker's shards need and the bucket lacks",
-    ),
-    (
-        NoticedDamage::UNREADABLE,
-        "lockgate_partitions_unreadable",
-        "Partitions in which a read has met missing or corrupt records",
-    ),
-    (
-        NoticedDamage::FAILING_MERGES,
-        "lockgate_merges_failing",
-        "Merges of files that keep failing in this broker's shards",
-    ),
+/// The gauge that counts one kind of damage.
+struct DamageGauge {
+    kind: &'static str,
+    name: &'static str,
+    help: &'static str,
+}
+
+const DAMAGE_GAUGES: [DamageGauge; 4] = [
+    DamageGauge {
+        kind: NoticedDamage::OFFLINE,
+        name: "lockgate_shards_damaged",
+        help: "Shards that this broker could not open because they are damaged",
+    },
+    DamageGauge {
+        kind: NoticedDamage::MISSING_OBJECTS,
+        name: "lockgate_bucket_missing_objects",
+        help: "Objects that this broker's shards need and the bucket lacks",
+    },
+    DamageGauge {
+        kind: NoticedDamage::UNREADABLE,
+        name: "lockgate_partitions_unreadable",
+        help: "Partitions in which a read has met missing or corrupt records",
+    },
+    DamageGauge {
+        kind: NoticedDamage::FAILING_MERGES,
+        name: "lockgate_merges_failing",
+        help: "Merges of files that keep failing in this broker's shards",
+    },
 ];
 
 /// A shard that this broker owns.
@@ -113,60 +119,133 @@ impl Default for ObservedCluster {
 impl ObservedCluster {
     pub(super) fn write(&self, scrape: &mut Scrape) {
         scrape.single("lockgate_cluster_brokers", "Registered brokers, as seen by this broker", self.brokers);
-        let help = "1 when this broker is the controller";
-        scrape.single("lockgate_cluster_controller", help, u8::from(self.is_controller));
-        let help = "How far the cluster's time is ahead of this broker's clock";
-        scrape.single("lockgate_cluster_clock_skew_seconds", help, self.skew_seconds);
-        let help = "1 while this broker's catalog lease from the controller is valid";
-        scrape.single("lockgate_catalog_trusted", help, u8::from(self.catalog_trusted));
-        let help = "Shards that no broker serves, as seen by the controller; 0 on other brokers";
-        scrape.single("lockgate_cluster_shards_unserved", help, self.unserved_shards);
-        let help = "Memory of the writes that this broker keeps as a journal member";
-        scrape.single("lockgate_journal_bytes", help, self.journal_bytes);
-        let help = "Shards opened here since the start although the owner and all journal members had failed";
-        scrape.single("lockgate_journals_lost", help, self.journals_lost);
-        let help =
-            "Memberships since the start that could not be written to the journal folder, or not be read from it";
-        scrape.single("lockgate_journal_folder_failures", help, self.journal_folder_failures);
-        let help = "Usable restore points, as seen by the controller; 0 on other brokers";
-        scrape.single("lockgate_restore_points", help, self.restore_points.count);
-        let help = "Age of the newest usable restore point, or else time since the controller has looked for one";
-        scrape.single("lockgate_restore_point_age_seconds", help, self.restore_points.age_seconds);
-        let help = "The controller's cluster.backup_interval_ms";
-        scrape.single("lockgate_restore_point_interval_seconds", help, self.restore_points.interval_seconds);
-        let help =
-            "Age of the restore point that was last copied, or else time since the controller has looked for one";
-        scrape.single("lockgate_backup_copy_age_seconds", help, self.restore_points.copy_age_seconds);
-        let help = "The controller's cluster.backup_copy_max_age_ms";
-        scrape.single("lockgate_backup_copy_max_age_seconds", help, self.restore_points.copy_max_age_seconds);
-        let help = "1 for each cluster-wide setting that differs between brokers";
-        scrape.by_label("lockgate_setting_differs", help, "setting", self.differing_settings.iter().map(|it| (it, 1)));
-        let help = "Features that wait for lockgate cluster finalize";
-        scrape.single("lockgate_features_held", help, self.held_features);
-        for (kind, name, help) in DAMAGE_GAUGES {
-            scrape.single(name, help, self.count_damage(kind));
+        scrape.single(
+            "lockgate_cluster_controller",
+            "1 when this broker is the controller",
+            u8::from(self.is_controller),
+        );
+        scrape.single(
+            "lockgate_cluster_clock_skew_seconds",
+            "How far the cluster's time is ahead of this broker's clock",
+            self.skew_seconds,
+        );
+        scrape.single(
+            "lockgate_catalog_trusted",
+            "1 while this broker's catalog lease from the controller is valid",
+            u8::from(self.catalog_trusted),
+        );
+        scrape.single(
+            "lockgate_cluster_shards_unserved",
+            "Shards that no broker serves, as seen by the controller; 0 on other brokers",
+            self.unserved_shards,
+        );
+
+        scrape.by_label(
+            "lockgate_setting_differs",
+            "1 for each cluster-wide setting that differs between brokers",
+            "setting",
+            self.differing_settings.iter().map(|it| (it, 1)),
+        );
+        scrape.single("lockgate_features_held", "Features that wait for lockgate cluster finalize", self.held_features);
+
+        for gauge in DAMAGE_GAUGES {
+            scrape.single(gauge.name, gauge.help, self.count_damage(gauge.kind));
         }
+
+        self.write_journal(scrape);
+        self.write_restore_points(scrape);
         self.write_shards(scrape);
         self.moves.write(scrape);
     }
 
+    fn write_journal(&self, scrape: &mut Scrape) {
+        scrape.single(
+            "lockgate_journal_bytes",
+            "Memory of the writes that this broker keeps as a journal member",
+            self.journal_bytes,
+        );
+        scrape.single(
+            "lockgate_journals_lost",
+            "Shards opened here since the start although the owner and all journal members had failed",
+            self.journals_lost,
+        );
+        scrape.single(
+            "lockgate_journal_folder_failures",
+            "Memberships since the start that could not be written to the journal folder, or not be read from it",
+            self.journal_folder_failures,
+        );
+    }
+
+    fn write_restore_points(&self, scrape: &mut Scrape) {
+        scrape.single(
+            "lockgate_restore_points",
+            "Usable restore points, as seen by the controller; 0 on other brokers",
+            self.restore_points.count,
+        );
+        scrape.single(
+            "lockgate_restore_point_age_seconds",
+            "Age of the newest usable restore point, or else time since the controller has looked for one",
+            self.restore_points.age_seconds,
+        );
+        scrape.single(
+            "lockgate_restore_point_interval_seconds",
+            "The controller's cluster.backup_interval_ms",
+            self.restore_points.interval_seconds,
+        );
+        scrape.single(
+            "lockgate_backup_copy_age_seconds",
+            "Age of the restore point that was last copied, or else time since the controller has looked for one",
+            self.restore_points.copy_age_seconds,
+        );
+        scrape.single(
+            "lockgate_backup_copy_max_age_seconds",
+            "The controller's cluster.backup_copy_max_age_ms",
+            self.restore_points.copy_max_age_seconds,
+        );
+    }
+
     fn write_shards(&self, scrape: &mut Scrape) {
         scrape.single("lockgate_shards", "Shards that this broker serves", self.shards.len());
+
         let epochs = self.shards.iter().map(|it| (it.shard, it.epoch));
-        let help = "Leader epoch of a shard that this broker serves";
-        scrape.by_label("lockgate_shard_leader_epoch", help, "shard", epochs);
+        scrape.by_label(
+            "lockgate_shard_leader_epoch",
+            "Leader epoch of a shard that this broker serves",
+            "shard",
+            epochs,
+        );
+
         let leases = self.shards.iter().map(|it| (it.shard, seconds(it.lease_ms)));
-        let help = "Remaining time of this broker's read lease on a shard";
-        scrape.by_label("lockgate_shard_lease_seconds", help, "shard", leases);
+        scrape.by_label(
+            "lockgate_shard_lease_seconds",
+            "Remaining time of this broker's read lease on a shard",
+            "shard",
+            leases,
+        );
+
         let ages = self.shards.iter().map(|it| (it.shard, seconds(it.undurable_ms)));
-        let help = "Age of the oldest write of a shard that is not durable yet";
-        scrape.by_label("lockgate_shard_undurable_seconds", help, "shard", ages);
+        scrape.by_label(
+            "lockgate_shard_undurable_seconds",
+            "Age of the oldest write of a shard that is not durable yet",
+            "shard",
+            ages,
+        );
+
         let kept = self.shards.iter().filter_map(|it| Some((it.shard, it.journal_copies?.kept)));
-        let help = "Brokers that have a write of a shard before it is acknowledged; with 1, the bucket acknowledges";
-        scrape.by_label("lockgate_shard_journal_copies", help, "shard", kept);
+        scrape.by_label(
+            "lockgate_shard_journal_copies",
+            "Brokers that have a write of a shard before it is acknowledged; with 1, the bucket acknowledges",
+            "shard",
+            kept,
+        );
+
         let wanted = self.shards.iter().filter_map(|it| Some((it.shard, it.journal_copies?.wanted)));
-        let help = "Journal copies of a shard that the cluster's brokers allow";
-        scrape.by_label("lockgate_shard_journal_copies_wanted", help, "shard", wanted);
+        scrape.by_label(
+            "lockgate_shard_journal_copies_wanted",
+            "Journal copies of a shard that the cluster's brokers allow",
+            "shard",
+            wanted,
+        );
     }
 }
 

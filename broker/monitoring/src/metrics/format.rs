@@ -10,8 +10,12 @@ pub enum MetricsFormat {
     Prometheus,
 }
 
-/// How well a format matches an `Accept` header: quality in thousandths, then exactness of the media range.
-type MatchQuality = (u16, u8);
+/// How well a format matches an `Accept` header. The exactness of the media range decides between equal qualities.
+#[derive(Default, PartialEq, PartialOrd)]
+struct MatchQuality {
+    quality: u16,
+    exactness: u8,
+}
 
 impl MetricsFormat {
     /// The format that the `Accept` headers of a request prefer. OpenMetrics if they accept both equally, or neither.
@@ -42,7 +46,10 @@ impl MetricsFormat {
     /// The match of the most exact media range, as RFC 9110 requires.
     fn match_quality(self, ranges: &[MediaRange<'_>]) -> MatchQuality {
         let fits = ranges.iter().filter_map(|range| Some((range.exactness(self)?, range.quality)));
-        fits.max().map_or((0, 0), |(exactness, quality)| (quality, exactness))
+        match fits.max() {
+            Some((exactness, quality)) => MatchQuality { quality, exactness },
+            None => MatchQuality::default(),
+        }
     }
 }
 
@@ -59,6 +66,7 @@ impl<'a> MediaRange<'a> {
         let mut parts = text.split(';').map(str::trim);
         let media = parts.next().filter(|media| media.contains('/'))?;
         let mut range = Self { media, version: None, quality: 1_000 };
+
         for (name, value) in parts.filter_map(|part| part.split_once('=')) {
             match name.trim() {
                 name if name.eq_ignore_ascii_case("version") => range.version = Some(value.trim().trim_matches('"')),
@@ -84,12 +92,15 @@ impl<'a> MediaRange<'a> {
             // Later versions are supersets.
             MetricsFormat::Prometheus => ("text/plain", "text/*"),
         };
+
         if is(media) {
             Some(2)
         } else if is(family) {
             Some(1)
+        } else if is("*/*") {
+            Some(0)
         } else {
-            is("*/*").then_some(0)
+            None
         }
     }
 }
@@ -110,6 +121,7 @@ fn prometheus_text(open_metrics: &str) -> String {
                 "unknown" => ("", "untyped"),
                 _ => ("", kind),
             };
+
             if let Some(help) = help.take() {
                 text.extend(["# HELP ", name, suffix, " ", help, "\n"]);
             }

@@ -1,9 +1,8 @@
 //! How far groups are behind, and what the alerts need to know to tell a fault from a healthy day.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::scrape::Scrape;
+use super::scrape::{Scrape, Value};
 
 /// A consumer group with its own series.
 #[derive(Clone, Debug, Default)]
@@ -60,20 +59,27 @@ pub struct Stall {
 }
 
 pub(super) fn write(scrape: &mut Scrape, groups: &[ObservedGroup]) {
-    let help = "Records between a group's committed offset and the high watermark, by partition";
-    scrape.family("lockgate_group_lag", help);
+    scrape.family(
+        "lockgate_group_lag",
+        "Records between a group's committed offset and the high watermark, by partition",
+    );
     write_partitions(scrape, groups, |it| (!it.is_uncommitted).then_some(it.lag), i64::saturating_add);
+
     scrape.family("lockgate_group_uncommitted_lag", "Records in an assigned partition without a committed offset");
     write_partitions(scrape, groups, |it| it.is_uncommitted.then_some(it.lag), i64::saturating_add);
+
     scrape.family("lockgate_group_lag_seconds", "Age of the oldest record that a group has not committed");
     write_partitions(scrape, groups, |it| it.seconds, u64::max);
 
     scrape.family("lockgate_group_retention_used_ratio", "Share of the retention that this record has used up");
     write_topics(scrape, groups, |it| Some(it.retention_used), f64::max);
+
     scrape.family("lockgate_group_lost_records_total", "Records deleted before a group had committed them");
     write_topics(scrape, groups, |it| it.lost, i64::max);
+
     scrape.family("lockgate_group_reading", "1 if a member of the group has a partition of the topic");
     write_topics(scrape, groups, |it| it.has_member.then_some(1), u8::max);
+
     scrape.family(
         "lockgate_group_catching_up",
         "1 if the group gains in all partitions in which it is near the retention",
@@ -81,8 +87,10 @@ pub(super) fn write(scrape: &mut Scrape, groups: &[ObservedGroup]) {
     write_topics(scrape, groups, |it| it.is_near_retention().then_some(u8::from(it.is_catching_up)), u8::min);
 
     write_stalls(scrape, groups);
+
     let limits = groups.iter().filter_map(|it| Some((&it.group, it.max_lag_seconds?)));
     scrape.by_label("lockgate_group_max_lag_seconds", "The group's config alert.max.lag.ms", "group", limits);
+
     scrape.family("lockgate_group_exempt", "1 for the alerts that a group does not raise");
     for ObservedGroup { group, exemption, .. } in groups {
         match exemption {
@@ -108,20 +116,23 @@ fn write_stalls(scrape: &mut Scrape, groups: &[ObservedGroup]) {
         "Time for which members have had unread records and committed no progress",
     );
     for ObservedGroup { group, lags, has_only_sums, .. } in groups {
+        // A group with only sums gets one series for each topic, and the others one for each partition.
         for lags in lags.chunk_by(|a, b| *has_only_sums && a.topic == b.topic) {
             let longest = lags.iter().filter_map(|lag| lag.stall.as_ref()).max_by_key(|stall| stall.seconds);
             let Some(Stall { member, seconds }) = longest else { continue };
+
             // Prometheus takes an empty label for a missing one.
             let partition = if *has_only_sums { String::new() } else { lags[0].partition.to_string() };
             scrape.sample(
                 &[("group", group), ("topic", &lags[0].topic), ("partition", &partition), ("member", member)],
-                seconds,
+                *seconds,
             );
         }
     }
 }
 
-fn write_partitions<T: Debug>(
+/// Writes a sample for each partition that has a value. For a group with only sums, `merge` combines those of a topic.
+fn write_partitions<T: Into<Value>>(
     scrape: &mut Scrape,
     groups: &[ObservedGroup],
     value_of: fn(&PartitionLag) -> Option<T>,
@@ -141,7 +152,8 @@ fn write_partitions<T: Debug>(
     }
 }
 
-fn write_topics<T: Debug>(
+/// Writes a sample for each topic of each group. `merge` combines the values of the topic's partitions.
+fn write_topics<T: Into<Value>>(
     scrape: &mut Scrape,
     groups: &[ObservedGroup],
     value_of: fn(&PartitionLag) -> Option<T>,

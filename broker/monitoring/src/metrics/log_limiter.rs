@@ -38,14 +38,17 @@ impl<K: Eq + Hash> LogLimiter<K> {
             *admitted = now;
             return Some(std::mem::take(omitted));
         }
+
         if state.keys.len() >= self.max_keys && state.next_expiry.is_none_or(|expiry| expiry <= now) {
             state.keys.retain(|_, (admitted, _)| now < *admitted + self.interval);
             state.next_expiry = state.keys.values().map(|(admitted, _)| *admitted + self.interval).min();
         }
-        (state.keys.len() < self.max_keys).then(|| {
-            state.keys.insert(key, (now, 0));
-            0
-        })
+        if state.keys.len() >= self.max_keys {
+            return None;
+        }
+
+        state.keys.insert(key, (now, 0));
+        Some(0)
     }
 }
 

@@ -24,18 +24,30 @@ impl Metrics {
 
     pub(super) fn write_logs(&self, scrape: &mut Scrape) {
         let Some(logs) = self.logs.get().map(|source| source()) else { return };
+
         scrape.single("lockgate_log_uploads_total", "Objects that were written under logs/", logs.uploads);
         scrape.single(
             "lockgate_log_upload_failures_total",
             "Failed attempts to write under logs/",
             logs.failed_uploads,
         );
-        let help = "Bytes of log entries that were written under logs/";
-        scrape.single("lockgate_log_uploaded_bytes_total", help, logs.uploaded_bytes);
-        let help = "Bytes of log entries that wait for their upload";
-        scrape.single("lockgate_log_pending_bytes", help, logs.pending_bytes);
-        let help = "Log entries that the bucket does not get because a limit was reached, by kind";
-        scrape.by_label("lockgate_log_dropped_entries_total", help, "kind", logs.dropped);
+        scrape.single(
+            "lockgate_log_uploaded_bytes_total",
+            "Bytes of log entries that were written under logs/",
+            logs.uploaded_bytes,
+        );
+
+        scrape.single(
+            "lockgate_log_pending_bytes",
+            "Bytes of log entries that wait for their upload",
+            logs.pending_bytes,
+        );
+        scrape.by_label(
+            "lockgate_log_dropped_entries_total",
+            "Log entries that the bucket does not get because a limit was reached, by kind",
+            "kind",
+            logs.dropped,
+        );
     }
 }
 

@@ -8,12 +8,13 @@ use crate::cgroup::CgroupMemory;
 pub(super) fn write(scrape: &mut Scrape) {
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let (available, size) = memory(&meminfo).unwrap_or_default();
-    let help = "Memory of the machine that programs can use";
-    scrape.single("lockgate_machine_memory_available_bytes", help, available);
+    scrape.single("lockgate_machine_memory_available_bytes", "Memory of the machine that programs can use", available);
     scrape.single("lockgate_machine_memory_size_bytes", "Memory of the machine", size);
+
     let cgroup = CgroupMemory::read().unwrap_or_default();
     scrape.single("lockgate_cgroup_memory_available_bytes", "Memory left in the control group", cgroup.available);
     scrape.single("lockgate_cgroup_memory_limit_bytes", "Memory limit of the control group", cgroup.limit);
+
     let (free, size) = root_volume().unwrap_or_default();
     scrape.single("lockgate_machine_root_free_bytes", "Free space of the machine's root volume", free);
     scrape.single("lockgate_machine_root_size_bytes", "Size of the machine's root volume", size);
@@ -46,9 +47,10 @@ mod tests {
     fn free_memory_and_space_are_within_their_sizes() {
         let mut scrape = Scrape::default();
         write(&mut scrape);
+        let text = scrape.into_text();
         let bytes = |name: &str| -> u64 {
             let start = format!("lockgate_machine_{name}_bytes ");
-            scrape.text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok()).expect("a sample")
+            text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok()).expect("a sample")
         };
         assert!((1..bytes("memory_size")).contains(&bytes("memory_available")));
         assert!((1..=bytes("root_size")).contains(&bytes("root_free")));

@@ -34,6 +34,7 @@ impl Metrics {
 
     pub(super) fn write_mirrors(&self, scrape: &mut Scrape) {
         let mirrors = self.mirrors.get().map_or_else(Vec::new, |source| source());
+
         let mut by_topic = |name, help, value: fn(&ObservedMirrorTopic) -> Option<i64>| {
             scrape.family(name, help);
             for mirror in &mirrors {
@@ -44,32 +45,56 @@ impl Metrics {
                 }
             }
         };
-        let help = "Offsets that the source has and the mirrored topic lacks, as the sum of this broker's partitions";
-        by_topic("lockgate_mirror_lag_records", help, |topic| topic.lag_records);
-        let help =
-            "Time since a mirrored topic had all that the source had, as the maximum of this broker's partitions";
-        by_topic("lockgate_mirror_lag_seconds", help, |topic| Some(topic.lag_seconds as i64));
+        by_topic(
+            "lockgate_mirror_lag_records",
+            "Offsets that the source has and the mirrored topic lacks, as the sum of this broker's partitions",
+            |topic| topic.lag_records,
+        );
+        by_topic(
+            "lockgate_mirror_lag_seconds",
+            "Time since a mirrored topic had all that the source had, as the maximum of this broker's partitions",
+            |topic| Some(topic.lag_seconds as i64),
+        );
+
         let mut by_label = |name, help, label, counts: fn(&ObservedMirror) -> &[(&'static str, u64)]| {
             scrape.family(name, help);
             for mirror in &mirrors {
                 for (value, count) in counts(mirror) {
-                    scrape.sample(&[("mirror", &mirror.name), (label, value)], count);
+                    scrape.sample(&[("mirror", &mirror.name), (label, value)], *count);
                 }
             }
         };
-        let help = "Mirrored partitions that this broker leads, by state";
-        by_label("lockgate_mirror_partitions", help, "state", |mirror| &mirror.partitions);
-        let help = "Problems for which a promotion would be refused, by reason; only on the controller";
-        by_label("lockgate_mirror_problems", help, "reason", |mirror| &mirror.problems);
+        by_label(
+            "lockgate_mirror_partitions",
+            "Mirrored partitions that this broker leads, by state",
+            "state",
+            |mirror| &mirror.partitions,
+        );
+        by_label(
+            "lockgate_mirror_problems",
+            "Problems for which a promotion would be refused, by reason; only on the controller",
+            "reason",
+            |mirror| &mirror.problems,
+        );
+
         let mut by_mirror = |name, help, total: fn(&ObservedMirror) -> u64| {
             scrape.by_label(name, help, "mirror", mirrors.iter().map(|mirror| (&mirror.name, total(mirror))));
         };
-        let help = "Bytes of record batches fetched from a mirror's source";
-        by_mirror("lockgate_mirror_fetched_bytes_total", help, |mirror| mirror.fetched_bytes);
-        let help = "Failed attempts to mirror a partition, also because its leader has changed";
-        by_mirror("lockgate_mirror_errors_total", help, |mirror| mirror.errors);
-        let help = "Offsets that the source deleted before they were mirrored";
-        by_mirror("lockgate_mirror_lost_offsets_total", help, |mirror| mirror.lost_offsets);
+        by_mirror(
+            "lockgate_mirror_fetched_bytes_total",
+            "Bytes of record batches fetched from a mirror's source",
+            |mirror| mirror.fetched_bytes,
+        );
+        by_mirror(
+            "lockgate_mirror_errors_total",
+            "Failed attempts to mirror a partition, also because its leader has changed",
+            |mirror| mirror.errors,
+        );
+        by_mirror(
+            "lockgate_mirror_lost_offsets_total",
+            "Offsets that the source deleted before they were mirrored",
+            |mirror| mirror.lost_offsets,
+        );
     }
 }
 

@@ -297,6 +297,7 @@ impl Metrics {
             shares: Default::default(),
             counters: Default::default(),
         };
+
         metrics.register_process(started_ms);
         metrics
     }
@@ -317,6 +318,7 @@ impl Metrics {
             self.counters.produce_requests.inc();
             self.counters.produce_micros.inc_by(took.as_micros() as u64);
         }
+
         let api = ApiLabel(api);
         self.requests.get_or_create(&RequestLabels { api, outcome }).inc();
         self.request_seconds.get_or_create(&ApiLabels { api }).observe(took.as_secs_f64());
@@ -402,8 +404,9 @@ impl Metrics {
         self.write_logs(&mut scrape);
         self.write_mirrors(&mut scrape);
         self.shares.write(&mut scrape);
+
         self.remove_deleted_topics(observed);
-        let mut text = scrape.text;
+        let mut text = scrape.into_text();
         prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("writing to a string cannot fail");
         text
     }

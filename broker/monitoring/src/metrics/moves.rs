@@ -15,13 +15,28 @@ pub struct ObservedMoves {
 
 impl ObservedMoves {
     pub(super) fn write(&self, scrape: &mut Scrape) {
-        let help = "Moves of partitions that have finished while this broker was the controller, by who asked for them";
-        scrape.by_label("lockgate_partition_moves_total", help, "cause", self.finished.clone());
-        let help = "Partitions that are being moved, as seen by the controller; 0 on other brokers";
-        scrape.single("lockgate_partition_moves_in_progress", help, self.in_progress);
-        let help = "Moves that this broker has started as the controller for balance, by reason";
-        scrape.by_label("lockgate_balancer_moves_total", help, "reason", self.started.clone());
-        let help = "Shards that this broker has added as the controller for balance";
-        scrape.single("lockgate_balancer_shards_added_total", help, self.added_shards);
+        scrape.by_label(
+            "lockgate_partition_moves_total",
+            "Moves of partitions that have finished while this broker was the controller, by who asked for them",
+            "cause",
+            self.finished.clone(),
+        );
+        scrape.single(
+            "lockgate_partition_moves_in_progress",
+            "Partitions that are being moved, as seen by the controller; 0 on other brokers",
+            self.in_progress,
+        );
+
+        scrape.by_label(
+            "lockgate_balancer_moves_total",
+            "Moves that this broker has started as the controller for balance, by reason",
+            "reason",
+            self.started.clone(),
+        );
+        scrape.single(
+            "lockgate_balancer_shards_added_total",
+            "Shards that this broker has added as the controller for balance",
+            self.added_shards,
+        );
     }
 }

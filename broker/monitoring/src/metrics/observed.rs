@@ -89,16 +89,27 @@ pub struct ObservedState {
 
 impl ObservedState {
     pub(super) fn write(&self, scrape: &mut Scrape) {
-        let help = "Subjects in the schema registry, with soft-deleted ones";
-        scrape.single("lockgate_schema_registry_subjects", help, self.schemas.0);
-        let help = "Versions of all subjects in the schema registry, with soft-deleted ones";
-        scrape.single("lockgate_schema_registry_versions", help, self.schemas.1);
-        let help = "Version of the catalog that this broker has";
-        scrape.single("lockgate_catalog_version", help, self.catalog_version);
+        scrape.single(
+            "lockgate_schema_registry_subjects",
+            "Subjects in the schema registry, with soft-deleted ones",
+            self.schemas.0,
+        );
+        scrape.single(
+            "lockgate_schema_registry_versions",
+            "Versions of all subjects in the schema registry, with soft-deleted ones",
+            self.schemas.1,
+        );
+        scrape.single("lockgate_catalog_version", "Version of the catalog that this broker has", self.catalog_version);
+
         let kinds: BTreeMap<_, _> = self.problems.iter().map(|problem| (&problem.kind, 1)).collect();
         scrape.by_label("lockgate_broker_problem", "1 for each kind of problem that the broker has", "kind", kinds);
-        let help = "Time for which the broker has been unable to use the bucket, by HTTP status and code";
-        scrape.by_label("lockgate_bucket_outage_seconds", help, "error", self.bucket_outage.clone());
+        scrape.by_label(
+            "lockgate_bucket_outage_seconds",
+            "Time for which the broker has been unable to use the bucket, by HTTP status and code",
+            "error",
+            self.bucket_outage.clone(),
+        );
+
         self.write_storage(scrape);
         self.write_security(scrape);
         self.write_groups(scrape);
@@ -116,55 +127,103 @@ impl ObservedState {
         let led_topics = self.topic_bytes.iter().filter_map(|(topic, bytes)| Some((topic.clone(), (*bytes)?)));
         scrape.by_label("lockgate_topic_size_bytes", "Stored bytes, by topic", "topic", led_topics);
         scrape.single("lockgate_partitions", "Open partitions", self.partitions);
-        let help = "Partitions that cannot be used, because their data is damaged or cannot be read";
-        scrape.single("lockgate_partitions_offline", help, self.partitions_offline);
-        let help = "Bytes of closed segments read in the background to find damage";
-        scrape.single("lockgate_scrubbed_bytes_total", help, self.scrubbed_bytes);
-        let help = "Closed segments that are stored and damaged, as far as they were read";
-        scrape.single("lockgate_segments_damaged", help, self.damaged_segments);
+        scrape.single(
+            "lockgate_partitions_offline",
+            "Partitions that cannot be used, because their data is damaged or cannot be read",
+            self.partitions_offline,
+        );
+
+        scrape.single(
+            "lockgate_scrubbed_bytes_total",
+            "Bytes of closed segments read in the background to find damage",
+            self.scrubbed_bytes,
+        );
+        scrape.single(
+            "lockgate_segments_damaged",
+            "Closed segments that are stored and damaged, as far as they were read",
+            self.damaged_segments,
+        );
+
         scrape.single("lockgate_volume_free_bytes", "Free space of the data volume", gauge(self.volume.0));
-        let help = "Free space of the data volume below which client records are refused";
-        scrape.single("lockgate_volume_reserve_bytes", help, self.volume_reserve);
+        scrape.single(
+            "lockgate_volume_reserve_bytes",
+            "Free space of the data volume below which client records are refused",
+            self.volume_reserve,
+        );
         scrape.single("lockgate_volume_size_bytes", "Size of the data volume", gauge(self.volume.1));
     }
 
     fn write_security(&self, scrape: &mut Scrape) {
         // A listener may have the name of an internal one, and a series must not be written twice.
         let certificates = BTreeMap::from_iter(self.certificates.clone());
-        let help = "Expiry of a listener's certificate, seconds since 1970";
-        scrape.by_label("lockgate_certificate_expiry_timestamp_seconds", help, "listener", certificates);
-        let help = "Earliest expiry of the CA of the broker's own certificates and its issuers, seconds since 1970";
-        scrape.single("lockgate_authority_expiry_timestamp_seconds", help, self.authority_validity.1);
-        let help = "Start of validity of that CA and its issuers, seconds since 1970";
-        scrape.single("lockgate_authority_valid_from_timestamp_seconds", help, self.authority_validity.0);
+        scrape.by_label(
+            "lockgate_certificate_expiry_timestamp_seconds",
+            "Expiry of a listener's certificate, seconds since 1970",
+            "listener",
+            certificates,
+        );
+        scrape.single(
+            "lockgate_authority_expiry_timestamp_seconds",
+            "Earliest expiry of the CA of the broker's own certificates and its issuers, seconds since 1970",
+            self.authority_validity.1,
+        );
+        scrape.single(
+            "lockgate_authority_valid_from_timestamp_seconds",
+            "Start of validity of that CA and its issuers, seconds since 1970",
+            self.authority_validity.0,
+        );
+
         let requests = self.throttled.iter().map(|it| (it.quota, it.requests));
-        let help = "Throttled requests and connections, by quota key";
-        scrape.by_label("lockgate_throttled_requests_total", help, "quota", requests);
+        scrape.by_label(
+            "lockgate_throttled_requests_total",
+            "Throttled requests and connections, by quota key",
+            "quota",
+            requests,
+        );
         let seconds = self.throttled.iter().map(|it| (it.quota, it.milliseconds as f64 / 1_000.0));
         scrape.by_label("lockgate_throttle_seconds_total", "Throttle time of clients, by quota key", "quota", seconds);
-        let help = "Users, client ids and addresses whose use of a quota is counted now";
-        scrape.single("lockgate_quota_clients", help, self.quota_clients);
-        let help = "When the token issuer's keys were last read, seconds since 1970; 0 when never";
-        scrape.single("lockgate_token_keys_read_timestamp_seconds", help, self.token_keys.unwrap_or(0));
+        scrape.single(
+            "lockgate_quota_clients",
+            "Users, client ids and addresses whose use of a quota is counted now",
+            self.quota_clients,
+        );
+
+        scrape.single(
+            "lockgate_token_keys_read_timestamp_seconds",
+            "When the token issuer's keys were last read, seconds since 1970; 0 when never",
+            self.token_keys.unwrap_or(0),
+        );
         let keys = self.expiring_token_keys.iter().map(|(issuer, left)| (issuer, left.unsigned_abs()));
-        let help = "Time for which an issuer's cached keys stay valid, while its keys cannot be read";
-        scrape.by_label("lockgate_token_keys_left_seconds", help, "issuer", keys);
-        let help = "Failed authentications";
-        scrape.single("lockgate_authentication_failures_total", help, self.authentication_failures);
+        scrape.by_label(
+            "lockgate_token_keys_left_seconds",
+            "Time for which an issuer's cached keys stay valid, while its keys cannot be read",
+            "issuer",
+            keys,
+        );
+
+        scrape.single("lockgate_authentication_failures_total", "Failed authentications", self.authentication_failures);
         scrape.single("lockgate_denied_operations_total", "Operations denied by ACLs", self.denied_operations);
     }
 
     fn write_groups(&self, scrape: &mut Scrape) {
         scrape.by_label("lockgate_groups", "Consumer groups, by state", "state", self.groups.clone());
         scrape.single("lockgate_members", "Members of all groups", self.group_members);
-        let help = "Approximate memory of the members and committed offsets of all groups";
-        scrape.single("lockgate_group_memory_bytes", help, self.group_memory);
-        let help = "Per-group series omitted because the limit was reached";
-        scrape.single("lockgate_group_series_omitted", help, self.group_series_omitted);
+        scrape.single(
+            "lockgate_group_memory_bytes",
+            "Approximate memory of the members and committed offsets of all groups",
+            self.group_memory,
+        );
+        scrape.single(
+            "lockgate_group_series_omitted",
+            "Per-group series omitted because the limit was reached",
+            self.group_series_omitted,
+        );
+
         let members = self.single_groups.iter().map(|it| (&it.group, it.members));
         scrape.by_label("lockgate_group_members", "Members, by group", "group", members);
         let rebalances = self.single_groups.iter().map(|it| (&it.group, it.rebalances));
         scrape.by_label("lockgate_group_rebalances_total", "Rebalances, by group", "group", rebalances);
+
         scrape.family("lockgate_group_state", "1 for the state that a group is in");
         for ObservedGroup { group, state, .. } in &self.single_groups {
             scrape.sample(&[("group", group), ("state", state)], 1);
@@ -172,21 +231,36 @@ impl ObservedState {
     }
 
     fn write_transactions(&self, scrape: &mut Scrape) {
-        let help = "Age of the oldest open transaction that this broker coordinates";
-        scrape.single("lockgate_oldest_open_transaction_seconds", help, self.oldest_transaction_seconds);
-        let help = "Transactional ids, by the state of their last transaction";
-        scrape.by_label("lockgate_transactions", help, "state", self.transactions.clone());
-        let help = "Transactions aborted because they timed out";
-        scrape.single("lockgate_transactions_timed_out_total", help, self.timed_out_transactions);
+        scrape.single(
+            "lockgate_oldest_open_transaction_seconds",
+            "Age of the oldest open transaction that this broker coordinates",
+            self.oldest_transaction_seconds,
+        );
+        scrape.by_label(
+            "lockgate_transactions",
+            "Transactional ids, by the state of their last transaction",
+            "state",
+            self.transactions.clone(),
+        );
+        scrape.single(
+            "lockgate_transactions_timed_out_total",
+            "Transactions aborted because they timed out",
+            self.timed_out_transactions,
+        );
     }
 
     fn write_process(&self, scrape: &mut Scrape) {
-        let help = "The broker's clock, seconds since 1970";
-        scrape.single("lockgate_clock_timestamp_seconds", help, self.clock_ms as f64 / 1_000.0);
+        scrape.single(
+            "lockgate_clock_timestamp_seconds",
+            "The broker's clock, seconds since 1970",
+            self.clock_ms as f64 / 1_000.0,
+        );
+
         let process = ProcessUsage::read();
         scrape.single("process_cpu_seconds_total", "CPU time of the process", process.cpu_seconds);
         scrape.single("process_resident_memory_bytes", "Resident memory of the process", process.resident_bytes);
         scrape.single("process_open_fds", "Open file descriptors", process.open_files);
+
         let tasks = tokio::runtime::Handle::try_current().map_or(0, |runtime| runtime.metrics().num_alive_tasks());
         scrape.single("lockgate_tasks", "Asynchronous tasks of the broker", tasks);
     }

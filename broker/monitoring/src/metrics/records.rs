@@ -29,32 +29,68 @@ pub struct ObservedRecords {
 impl ObservedRecords {
     pub(super) fn write(&self, scrape: &mut Scrape, advice: &[(String, &'static str)], auto: &[AutoChoice]) {
         let written = [("inline", self.inline_bytes), ("object", self.object_bytes)];
-        let help = "Bytes of record batches written by shards, by the place where they are stored";
-        scrape.by_label("lockgate_batches_written_bytes_total", help, "place", written);
-        let help = "Time for which produce requests have waited for the bucket or its merges before their append";
-        scrape.single("lockgate_back_pressure_seconds_total", help, self.throttled.as_secs_f64());
-        let help = "Memory of the record batches that the bucket does not have yet";
-        scrape.single("lockgate_undurable_bytes", help, self.undurable_bytes);
-        let help = "Estimated memory of the memtables of all shards";
-        scrape.single("lockgate_memtable_bytes", help, self.memtable_bytes);
-        let help = "Data objects of the shards that this broker serves";
-        scrape.single("lockgate_data_objects", help, self.stored_objects);
+        scrape.by_label(
+            "lockgate_batches_written_bytes_total",
+            "Bytes of record batches written by shards, by the place where they are stored",
+            "place",
+            written,
+        );
+        scrape.single(
+            "lockgate_back_pressure_seconds_total",
+            "Time for which produce requests have waited for the bucket or its merges before their append",
+            self.throttled.as_secs_f64(),
+        );
+
+        scrape.single(
+            "lockgate_undurable_bytes",
+            "Memory of the record batches that the bucket does not have yet",
+            self.undurable_bytes,
+        );
+        scrape.single(
+            "lockgate_memtable_bytes",
+            "Estimated memory of the memtables of all shards",
+            self.memtable_bytes,
+        );
+
+        scrape.single(
+            "lockgate_data_objects",
+            "Data objects of the shards that this broker serves",
+            self.stored_objects,
+        );
         scrape.single("lockgate_data_objects_size_bytes", "Size of these data objects", self.stored_object_bytes);
-        let help = "Bytes of deleted records in data objects that cannot be deleted yet";
-        scrape.single("lockgate_data_objects_dead_bytes", help, self.dead_object_bytes);
-        let help = "Loans in the shards that this broker serves: batches of partitions that have moved away";
-        scrape.single("lockgate_loans", help, self.loans);
+        scrape.single(
+            "lockgate_data_objects_dead_bytes",
+            "Bytes of deleted records in data objects that cannot be deleted yet",
+            self.dead_object_bytes,
+        );
+
+        scrape.single(
+            "lockgate_loans",
+            "Loans in the shards that this broker serves: batches of partitions that have moved away",
+            self.loans,
+        );
         scrape.single("lockgate_loans_size_bytes", "Size of these loans", self.loan_bytes);
-        let help = "1 for a topic that would be faster or cheaper with other settings, by topic and advice";
-        scrape.family("lockgate_topic_advice", help);
+
+        scrape.family(
+            "lockgate_topic_advice",
+            "1 for a topic that would be faster or cheaper with other settings, by topic and advice",
+        );
         for (topic, advice) in advice.iter().take(MAX_ADVICE_SERIES) {
             scrape.sample(&[("topic", topic), ("advice", advice)], 1);
         }
-        let help = "Series with advice omitted because the limit was reached";
-        scrape.single("lockgate_topic_advice_omitted", help, advice.len().saturating_sub(MAX_ADVICE_SERIES));
+        scrape.single(
+            "lockgate_topic_advice_omitted",
+            "Series with advice omitted because the limit was reached",
+            advice.len().saturating_sub(MAX_ADVICE_SERIES),
+        );
+
         let choices = auto.iter().map(|it| (it.shard, u8::from(it.uses_bucket)));
-        let help = "1 while a topic with acknowledge=auto uses the bucket in this shard, 0 while all use the journal";
-        scrape.by_label("lockgate_shard_auto_uses_bucket", help, "shard", choices);
+        scrape.by_label(
+            "lockgate_shard_auto_uses_bucket",
+            "1 while a topic with acknowledge=auto uses the bucket in this shard, 0 while all use the journal",
+            "shard",
+            choices,
+        );
     }
 }
 

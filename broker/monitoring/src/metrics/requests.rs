@@ -18,18 +18,30 @@ pub struct ObservedRequests {
 }
 
 pub(super) fn write(scrape: &mut Scrape, kinds: &[ObservedRequests]) {
-    let help = "Requests to the cluster's bucket, by kind";
-    scrape.by_label("lockgate_bucket_requests_total", help, "kind", kinds.iter().map(|it| (it.kind, it.requests)));
-    let help = "Failed requests to the cluster's bucket, by kind";
-    scrape.by_label("lockgate_bucket_failed_requests_total", help, "kind", kinds.iter().map(|it| (it.kind, it.failed)));
-    let help = "Bytes of objects that were written to and read from the cluster's bucket, by kind of request";
+    scrape.by_label(
+        "lockgate_bucket_requests_total",
+        "Requests to the cluster's bucket, by kind",
+        "kind",
+        kinds.iter().map(|it| (it.kind, it.requests)),
+    );
+    scrape.by_label(
+        "lockgate_bucket_failed_requests_total",
+        "Failed requests to the cluster's bucket, by kind",
+        "kind",
+        kinds.iter().map(|it| (it.kind, it.failed)),
+    );
     scrape.by_label(
         "lockgate_bucket_transferred_bytes_total",
-        help,
+        "Bytes of objects that were written to and read from the cluster's bucket, by kind of request",
         "kind",
         kinds.iter().map(|it| (it.kind, it.bytes)),
     );
+
     let seconds = kinds.iter().map(|it| (it.kind, it.took.as_secs_f64()));
-    let help = "Duration of requests to the cluster's bucket, by kind";
-    scrape.by_label("lockgate_bucket_request_seconds_total", help, "kind", seconds);
+    scrape.by_label(
+        "lockgate_bucket_request_seconds_total",
+        "Duration of requests to the cluster's bucket, by kind",
+        "kind",
+        seconds,
+    );
 }

@@ -73,12 +73,14 @@ impl Metrics {
 
     /// What a scrape would report.
     pub fn shares(&self) -> Vec<ObservedShare> {
-        self.shares.observe(Instant::now()).0
+        let (shares, _) = self.shares.observe(Instant::now());
+        shares
     }
 
     /// The series of groups and topics in use that a scrape would omit, because there are too many.
     pub fn omitted_share_series(&self) -> usize {
-        self.shares.observe(Instant::now()).1 * SERIES_PER_PAIR
+        let (_, omitted_pairs) = self.shares.observe(Instant::now());
+        omitted_pairs * SERIES_PER_PAIR
     }
 }
 
@@ -88,10 +90,14 @@ impl Shares {
         if pairs.len() >= MAX_SHARE_PAIRS && !pairs.contains_key(&pair) {
             return;
         }
+
         let new = Entry { totals: ShareCounts::default(), used: now, discarded_at: None };
         let Entry { totals, used, discarded_at } = pairs.entry(pair).or_insert(new);
         *used = now;
-        *discarded_at = (counts.discarded > 0).then_some(now).or(*discarded_at);
+        if counts.discarded > 0 {
+            *discarded_at = Some(now);
+        }
+
         totals.discarded += counts.discarded;
         totals.accepted += counts.accepted;
         totals.rejected += counts.rejected;
@@ -101,8 +107,8 @@ impl Shares {
         totals.dead_letters += counts.dead_letters;
     }
 
-    /// Returns the pairs of group and topic that have series, and the number of pairs in use that have no room.
-    fn observe(&self, now: Instant) -> (Vec<ObservedShare>, usize) {
+    /// Sums the open records of the partitions in use, by group and topic.
+    fn open_records(&self) -> BTreeMap<(String, String), OpenRecords> {
         let mut live = BTreeMap::<(String, String), OpenRecords>::new();
         if let Some(source) = self.source.get() {
             source(&mut |group, topic, open| {
@@ -113,22 +119,40 @@ impl Shares {
                 sum.oldest = sum.oldest.max(open.oldest);
             });
         }
+        live
+    }
+
+    /// Returns the pairs of group and topic that have series, and the number of pairs in use that have no room.
+    fn observe(&self, now: Instant) -> (Vec<ObservedShare>, usize) {
+        let live = self.open_records();
+
+        // A pair that is no longer in use keeps its series for a while, unless new pairs need the room.
         let mut pairs = self.pairs.lock();
-        let has_room = pairs.len() + live.keys().filter(|pair| !pairs.contains_key(*pair)).count() <= MAX_SHARE_PAIRS;
-        pairs.retain(|pair, entry| live.contains_key(pair) || has_room && now < entry.used + SHARE_SERIES_RETENTION);
+        let new_pairs = live.keys().filter(|pair| !pairs.contains_key(*pair)).count();
+        let has_room = pairs.len() + new_pairs <= MAX_SHARE_PAIRS;
+        pairs.retain(|pair, entry| {
+            let is_recent = now < entry.used + SHARE_SERIES_RETENTION;
+            live.contains_key(pair) || (has_room && is_recent)
+        });
         drop(pairs);
+
         for pair in live.keys() {
             self.add(pair.clone(), ShareCounts::default(), now);
         }
-        let observed = |(pair, entry): (&(String, String), &Entry)| ObservedShare {
-            group: pair.0.clone(),
-            topic: pair.1.clone(),
-            open: live.get(pair).copied().unwrap_or_default(),
-            totals: entry.totals,
-            since_discard: entry.discarded_at.map(|at| now.saturating_duration_since(at)),
-        };
+
         let pairs = self.pairs.lock();
-        (pairs.iter().map(observed).collect(), live.keys().filter(|pair| !pairs.contains_key(*pair)).count())
+        let shares = pairs
+            .iter()
+            .map(|(pair, entry)| ObservedShare {
+                group: pair.0.clone(),
+                topic: pair.1.clone(),
+                open: live.get(pair).copied().unwrap_or_default(),
+                totals: entry.totals,
+                since_discard: entry.discarded_at.map(|at| now.saturating_duration_since(at)),
+            })
+            .collect();
+        let omitted_pairs = live.keys().filter(|pair| !pairs.contains_key(*pair)).count();
+        (shares, omitted_pairs)
     }
 
     pub(super) fn write(&self, scrape: &mut Scrape) {
@@ -139,23 +163,38 @@ impl Shares {
                 scrape.sample(&[("group", &share.group), ("topic", &share.topic)], value(share));
             }
         };
+
         family("lockgate_share_records_in_flight", "Records that members hold", |share| share.open.in_flight);
-        let help = "Records that wait for the backoff before their next delivery";
-        family("lockgate_share_records_delayed", help, |share| share.open.delayed);
-        let help = "Records whose dead letters are not stored yet";
-        family("lockgate_share_dead_letters_pending", help, |share| share.open.awaiting_dead_letter);
-        let help = "Time since the first delivery of the oldest record that is not finished";
-        family("lockgate_share_oldest_open_record_seconds", help, |share| share.open.oldest.as_secs());
+        family(
+            "lockgate_share_records_delayed",
+            "Records that wait for the backoff before their next delivery",
+            |share| share.open.delayed,
+        );
+        family("lockgate_share_dead_letters_pending", "Records whose dead letters are not stored yet", |share| {
+            share.open.awaiting_dead_letter
+        });
+        family(
+            "lockgate_share_oldest_open_record_seconds",
+            "Time since the first delivery of the oldest record that is not finished",
+            |share| share.open.oldest.as_secs(),
+        );
+
         family("lockgate_share_accepted_records_total", "Accepted records", |share| share.totals.accepted);
         family("lockgate_share_rejected_records_total", "Rejected records", |share| share.totals.rejected);
-        let help = "Deliveries after a record's first";
-        family("lockgate_share_redeliveries_total", help, |share| share.totals.redelivered);
-        let help = "Records that reached the delivery limit";
-        family("lockgate_share_exhausted_records_total", help, |share| share.totals.exhausted);
-        let help = "Rejected and exhausted records without a dead letter";
-        family("lockgate_share_discarded_records_total", help, |share| share.totals.discarded);
-        let help = "Records whose lock timed out";
-        family("lockgate_share_lock_timeouts_total", help, |share| share.totals.lock_timeouts);
+        family("lockgate_share_redeliveries_total", "Deliveries after a record's first", |share| {
+            share.totals.redelivered
+        });
+        family("lockgate_share_exhausted_records_total", "Records that reached the delivery limit", |share| {
+            share.totals.exhausted
+        });
+        family(
+            "lockgate_share_discarded_records_total",
+            "Rejected and exhausted records without a dead letter",
+            |share| share.totals.discarded,
+        );
+        family("lockgate_share_lock_timeouts_total", "Records whose lock timed out", |share| {
+            share.totals.lock_timeouts
+        });
         family("lockgate_share_dead_letters_total", "Stored dead letters", |share| share.totals.dead_letters);
     }
 }

@@ -52,10 +52,15 @@ impl Metrics {
 
     /// Produced and fetched bytes of the topics that have had traffic.
     pub fn topic_totals(&self) -> HashMap<String, [u64; 2]> {
-        let topics = self.topics.lock().clone().into_iter().map(|topic| TopicLabels { topic });
-        let totals = |labels: &TopicLabels| {
-            [&self.produced, &self.fetched].map(|family| family.get(labels).map_or(0, |bytes| bytes.get()))
-        };
-        topics.map(|labels| (labels.topic.clone(), totals(&labels))).collect()
+        let topics = self.topics.lock().clone();
+
+        let mut totals = HashMap::new();
+        for topic in topics {
+            let labels = TopicLabels { topic };
+            let produced = self.produced.get(&labels).map_or(0, |bytes| bytes.get());
+            let fetched = self.fetched.get(&labels).map_or(0, |bytes| bytes.get());
+            totals.insert(labels.topic, [produced, fetched]);
+        }
+        totals
     }
 }

@@ -10,25 +10,46 @@ pub(super) fn write(scrape: &mut Scrape, usage: &Usage) {
     scrape.by_label("lockgate_limit_used", "Use of a limit that all principals share", "limit", used);
     let max = usage.limits.iter().filter_map(|it| Some((&it.name, it.max?)));
     scrape.by_label("lockgate_limit_max", "A limit that all principals share, without its reserve", "limit", max);
-    let help = "Partitions, groups, transactional ids and ACLs of a namespace in the whole cluster";
-    scrape.family("lockgate_namespace_used", help);
+
+    scrape.family(
+        "lockgate_namespace_used",
+        "Partitions, groups, transactional ids and ACLs of a namespace in the whole cluster",
+    );
     write_namespace_limits(scrape, usage, |limit| Some(limit.used));
     scrape.family("lockgate_namespace_max", "The limits of a namespace");
     write_namespace_limits(scrape, usage, |limit| limit.max);
+
     let stored = usage.namespaces.iter().map(|it| (&it.prefix, it.stored_bytes));
     scrape.by_label("lockgate_namespace_size_bytes", "Stored bytes, by namespace", "prefix", stored);
     let produced = usage.namespaces.iter().map(|it| (&it.prefix, it.produced_bytes));
-    let help = "Bytes of record batches appended by clients, by namespace";
-    scrape.by_label("lockgate_namespace_produced_bytes_total", help, "prefix", produced);
+    scrape.by_label(
+        "lockgate_namespace_produced_bytes_total",
+        "Bytes of record batches appended by clients, by namespace",
+        "prefix",
+        produced,
+    );
     let fetched = usage.namespaces.iter().map(|it| (&it.prefix, it.fetched_bytes));
-    let help = "Bytes of record batches read by clients, by namespace";
-    scrape.by_label("lockgate_namespace_fetched_bytes_total", help, "prefix", fetched);
+    scrape.by_label(
+        "lockgate_namespace_fetched_bytes_total",
+        "Bytes of record batches read by clients, by namespace",
+        "prefix",
+        fetched,
+    );
+
     let produced = usage.principals.iter().map(|it| (&it.principal, it.produced_bytes));
-    let help = "Bytes of record batches appended by clients, by principal";
-    scrape.by_label("lockgate_principal_produced_bytes_total", help, "principal", produced);
+    scrape.by_label(
+        "lockgate_principal_produced_bytes_total",
+        "Bytes of record batches appended by clients, by principal",
+        "principal",
+        produced,
+    );
     let fetched = usage.principals.iter().map(|it| (&it.principal, it.fetched_bytes));
-    let help = "Bytes of record batches read by clients, by principal";
-    scrape.by_label("lockgate_principal_fetched_bytes_total", help, "principal", fetched);
+    scrape.by_label(
+        "lockgate_principal_fetched_bytes_total",
+        "Bytes of record batches read by clients, by principal",
+        "principal",
+        fetched,
+    );
 }
 
 fn write_namespace_limits(scrape: &mut Scrape, usage: &Usage, value_of: fn(&LimitUsage) -> Option<u64>) {
