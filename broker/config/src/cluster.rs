@@ -22,54 +22,85 @@ pub enum Acknowledgement {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterSettings {
-    /// `s3://bucket/prefix`, `az://account/container/prefix`, `gs://bucket/prefix`, or `file:///path` for tests.
+    /// URL of the cluster: `s3://bucket/prefix`, `az://account/container/prefix`, `gs://bucket/prefix`, or
+    /// `file:///path` to test several brokers on one machine. Without it this is a single broker, which stores its data
+    /// in `data`.
     pub url: Option<String>,
-    /// Whether the broker creates a new cluster if it finds none.
+    /// Whether the broker creates a new cluster if its URL, or a single broker's data folder, has none. Set it to false
+    /// after the first start, so that [an empty cluster never replaces a lost one](backup.md#no-empty-cluster).
     pub create: bool,
-    /// Address of the listener for other brokers.
+    /// Address and port for other brokers. Connections always use TLS with certificates of the cluster's authority.
     pub bind: SocketAddr,
-    /// `host:port` at which other brokers connect, or [`AUTO`](crate::AUTO); by default the address in `bind`.
+    /// `host:port` at which other brokers connect; by default the address in `bind`. Required if `bind` is 0.0.0.0 or
+    /// `[::]`; `auto` uses the address that this machine uses for other networks.
     pub advertised: Option<String>,
-    /// Addresses for the first connection of clients, such as a load balancer's, each as `host:port`.
+    /// Addresses for the first connection of clients, such as a load balancer's, each as `host:port`. All brokers'
+    /// certificates include them. By default clients connect to the brokers directly.
     pub bootstrap_servers: Vec<String>,
     /// Requested id of this broker; by default the lowest free one.
     pub node_id: Option<i32>,
-    /// Availability zone, or [`AUTO`](crate::AUTO). Clients see it as the rack.
+    /// Availability zone. Clients see it as the broker's rack, and partition leaders are spread over the zones. With
+    /// `auto`, the broker reads it from the cloud's metadata service, and hands over its shards when that announces the
+    /// machine's termination.
     pub zone: String,
-    /// The zones of clients by their addresses, for the metrics.
+    /// The zones of clients by their addresses, for the [metric of traffic between zones](zones.md#measure). Each entry
+    /// is an IPv4 or IPv6 subnet with its zone, such as `10.0.1.0/24=eu-central-1a`. The longest prefix wins.
     pub zone_subnets: Vec<ZoneSubnet>,
-    /// EC2 Auto Scaling group of this machine.
+    /// EC2 Auto Scaling group of this machine. The broker completes its lifecycle hooks `ready` and `drained`.
     pub auto_scaling_group: Option<String>,
-    /// Least number of data shards.
+    /// Least number of shards; some may be empty. The controller adds more for brokers that need one, unless `balance`
+    /// is off. The cluster keeps the largest number that it ever had.
     pub shards: u32,
-    /// Whether the controller moves partitions and adds shards by load.
+    /// Whether the controller [moves partitions and adds shards](balancing.md) by load. If not, new partitions are
+    /// spread over all shards and move only on request. Use the same value on all brokers.
     pub balance: bool,
+    /// What producers with `acks=all` wait for. `bucket`: the bucket has the records. `journal`: the bucket has them,
+    /// or the memory of up to three brokers, and the bucket has them about a second later. `auto`: as `journal`, but
+    /// topics use the bucket while that is cheaper and holds no producer back. Set it on all brokers; see
+    /// [Acknowledgement](durability.md#acknowledgement).
     pub acknowledge: Acknowledgement,
-    /// Whether a shard is opened when its owner and all journal members have failed.
+    /// With `acknowledge = "journal"`: whether a shard is opened when its owner and all brokers with its newest writes
+    /// have failed at once, so that acknowledged records of the last second may be missing. With `false` it waits for
+    /// `lockgate broker forget`.
     pub accept_journal_loss: bool,
-    /// Time after which silent journal members count as lost (milliseconds); by default never.
+    /// Time after which journal members that are neither registered nor answer count as lost, so that their shard is
+    /// opened without its newest writes (milliseconds, at least 1000). Needs `accept_journal_loss`. Without it, a shard
+    /// waits for `lockgate broker forget`. Set 120000 unless you have a reason. See
+    /// [Journal loss](durability.md#journal-loss).
     pub journal_wait_ms: Option<u64>,
-    /// Time without a heartbeat after which other brokers begin to open a broker's shards (milliseconds).
+    /// Time without a heartbeat after which other brokers begin to open a broker's shards (milliseconds, from 1500 to
+    /// 6000). The controller gets 0.5 s more, up to 6 s. Raise it if machines pause for seconds. Set it on all brokers;
+    /// see [Failover](cluster-operations.md#failover).
     pub suspect_after_ms: u64,
-    /// Minimum time between two flushes of a shard (milliseconds).
+    /// Minimum time between two flushes of a shard (milliseconds). Each flush is a paid request, and producers wait for
+    /// the next one. A shard with 8 MiB to write does not wait.
     pub flush_interval_ms: u64,
-    /// Size of the cache for data from the bucket, shared by all shards (bytes).
+    /// Size of the cache for data read from the bucket, shared by all shards (bytes).
     pub cache_bytes: u64,
-    /// Memory for records on their way to the bucket and to consumers, shared by all shards (bytes).
+    /// Memory for new records, shared by all shards (bytes): a quarter for those that the bucket lacks, up to a quarter
+    /// for consumers at the end of the log, and half for SlateDB's memtables. When it is full, producers are
+    /// [slowed](bucket.md#back-pressure).
     pub buffer_bytes: usize,
-    /// Memory for the journals of other brokers' shards (bytes).
+    /// Memory for the [journals](durability.md#journal) of other brokers' shards (bytes); the journal folder has a
+    /// copy. When it is full, their producers wait for the bucket.
     pub journal_bytes: usize,
-    /// Time over which `acknowledge = "auto"` averages the load of a shard (milliseconds).
+    /// For experts: time over which [`acknowledge = "auto"`](durability.md#let-the-brokers-choose) averages the load of
+    /// a topic, and for which a new leader stays in the journal (milliseconds).
     pub auto_average_ms: u64,
-    /// Maximum size of the write-ahead log that the next owner of a shard has to replay (bytes).
+    /// For experts: maximum size of the write-ahead log that the next owner of a shard has to replay (bytes). Smaller
+    /// values create more and smaller files.
     pub replay_bytes: usize,
-    /// Age at which unused files in the bucket are deleted (milliseconds).
+    /// For experts: age at which unused files in the bucket are deleted (milliseconds). Values below 60000, the allowed
+    /// difference of clocks, are for tests only.
     pub garbage_age_ms: u64,
-    /// Time between two scheduled restore points (milliseconds); 0 for none.
+    /// Time between two [restore points](backup.md#restore-points) (milliseconds); 0 for no schedule. With one, a point
+    /// is also created before the first broker with another release or `revision` joins. Set it on all brokers.
     pub backup_interval_ms: u64,
-    /// How long a restore point is kept (milliseconds).
+    /// How long a restore point is kept, and with it the records that were deleted since (milliseconds, up to 366 days
+    /// and 80 intervals).
     pub backup_retention_ms: u64,
-    /// Age of the last copied restore point above which an alert fires (milliseconds); 0 for no alert.
+    /// Age of the point that was last [copied](backup.md#copy) with `--notify-cluster`, above which an alert fires
+    /// (milliseconds); 0 for no alert.
     pub backup_copy_max_age_ms: u64,
 }
 

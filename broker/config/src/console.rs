@@ -10,9 +10,16 @@ use super::{Config, Subnet};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ConsoleSettings {
+    /// What each page calls this cluster, such as `production`. By default its id.
     pub cluster_name: Option<String>,
+    /// The console's URL at a [reverse proxy](console.md#behind-a-reverse-proxy), such as
+    /// `https://ops.example.com/kafka`. The operations listener then serves the console under this URL only.
     pub public_url: Option<String>,
+    /// Addresses or subnets of reverse proxies. Only in their requests, the last address of `X-Forwarded-For` is the
+    /// client's.
     pub trusted_proxies: Vec<Subnet>,
+    /// Whether the console accepts a password or single sign-on alone, although the listeners that accept these also
+    /// require a client certificate.
     pub login_without_certificate: bool,
 }
 
@@ -27,17 +34,22 @@ impl ConsoleSettings {
     /// The parsed public URL. `None` if it is not set or not valid.
     pub fn public_url(&self) -> Option<Url> {
         let url = Url::parse(self.public_url.as_deref()?).ok()?;
+
         let is_loopback = match url.host()? {
             Host::Domain(name) => name == "localhost",
             Host::Ipv4(address) => address.is_loopback(),
             Host::Ipv6(address) => address.is_loopback(),
         };
         let is_private = url.scheme() == "https" || (url.scheme() == "http" && is_loopback);
-        let has_more =
-            !url.username().is_empty() || url.password().is_some() || url.query().or(url.fragment()).is_some();
+        let has_login = !url.username().is_empty() || url.password().is_some();
+        let has_parameters = url.query().is_some() || url.fragment().is_some();
         // The path becomes part of links and cookies as it is.
         let is_plain = url.path().bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
-        (is_private && !has_more && is_plain && !url.path().contains("//")).then_some(url)
+
+        if !is_private || has_login || has_parameters || !is_plain || url.path().contains("//") {
+            return None;
+        }
+        Some(url)
     }
 
     pub(super) fn check(&self, found: &mut ConfigProblems) {
@@ -47,14 +59,14 @@ impl ConsoleSettings {
             "must be like https://ops.example.com/kafka: with https (http only on loopback), without user and query, and \
              with only letters, digits and -_. in its path",
         );
-        let is_valid = |name: &str| {
-            (1..=MAX_CLUSTER_NAME_CHARS).contains(&name.chars().count()) && !name.contains(char::is_control)
-        };
-        found.require(
-            self.cluster_name.as_deref().is_none_or(is_valid),
-            "console.cluster_name",
-            format!("must be one line of 1 to {MAX_CLUSTER_NAME_CHARS} characters"),
-        );
+
+        if let Some(name) = &self.cluster_name {
+            found.require(
+                (1..=MAX_CLUSTER_NAME_CHARS).contains(&name.chars().count()) && !name.contains(char::is_control),
+                "console.cluster_name",
+                format!("must be one line of 1 to {MAX_CLUSTER_NAME_CHARS} characters"),
+            );
+        }
     }
 }
 

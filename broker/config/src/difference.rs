@@ -56,15 +56,18 @@ pub fn changed_settings(one: &Config, other: &Config) -> Vec<String> {
 pub fn cluster_wide_settings(config: &Config) -> BTreeMap<String, String> {
     let mut config = config.clone();
     config.topic_defaults.retain(|name, value| topic_config::find(name).is_none_or(|known| known.default != value));
+
     let own = flatten_with_lists(&config);
     let mut names = differing_names(&own, &flatten_with_lists(&Config::default()));
     names.extend(Retention::ALL.map(|retention| retention.setting().to_owned()));
+
     let mut settings = BTreeMap::new();
     for name in names {
         let is_within = |part: &&str| name == *part || name.split('.').next() == Some(*part);
         if PER_BROKER.iter().any(is_within) || PER_BROKER_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
             continue;
         }
+
         let text = match own.get(&name) {
             None => "(not set)".to_owned(),
             Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
@@ -84,6 +87,7 @@ pub fn cluster_wide_settings(config: &Config) -> BTreeMap<String, String> {
 fn flatten_with_lists(config: &Config) -> BTreeMap<String, Value> {
     let mut settings = BTreeMap::new();
     flatten("", serde_json::to_value(config).unwrap_or_default(), &mut settings);
+
     for list in ["listeners", "issuers"] {
         let Some(Value::Array(sections)) = settings.remove(list) else { continue };
         for (index, section) in sections.into_iter().enumerate() {
@@ -103,7 +107,9 @@ fn flatten(name: &str, value: Value, settings: &mut BTreeMap<String, Value>) {
                 flatten(&inner, value, settings);
             }
         }
-        value => _ = settings.insert(name.to_owned(), value),
+        value => {
+            settings.insert(name.to_owned(), value);
+        }
     }
 }
 

@@ -243,7 +243,6 @@ fn protocol(protocol: SecurityProtocol) -> &'static str {
 }
 
 fn mechanisms(config: &Config) -> String {
-    let offered = |mechanism: SaslMechanism| config.listeners.iter().any(|listener| listener.offers(mechanism));
     let all = [
         (SaslMechanism::ScramSha512, "SCRAM-SHA-512"),
         (SaslMechanism::ScramSha256, "SCRAM-SHA-256"),
@@ -251,7 +250,9 @@ fn mechanisms(config: &Config) -> String {
         (SaslMechanism::OauthBearer, "OAUTHBEARER"),
         (SaslMechanism::Gssapi, "GSSAPI"),
     ];
-    joined(all.into_iter().filter(|(mechanism, _)| offered(*mechanism)).map(|(_, name)| name.to_owned()))
+    let offered =
+        all.into_iter().filter(|(mechanism, _)| config.listeners.iter().any(|listener| listener.offers(*mechanism)));
+    joined(offered.map(|(_, name)| name.to_owned()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Documentation and checks of the section `[kerberos]`.
+//! Checks of the section `[kerberos]`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,8 +8,7 @@ use lockgate_auth::kerberos::{CLOCK_SKEW_SECONDS, Keytab, NameRules};
 use super::{AUTO, Config, ListenerSettings, SaslMechanism, host_and_port};
 
 fn kerberos_listeners(config: &Config) -> impl Iterator<Item = &ListenerSettings> {
-    let listeners = config.listeners.iter();
-    listeners.filter(|listener| listener.offers(SaslMechanism::Gssapi))
+    config.listeners.iter().filter(|listener| listener.offers(SaslMechanism::Gssapi))
 }
 
 /// The keys of invalid settings, each with a sentence that says what is wrong with it.
@@ -21,6 +20,7 @@ pub(super) fn problems(config: &Config) -> Vec<(&'static str, String)> {
             problems.push((key, sentence.to_owned()));
         }
     };
+
     let is_offered = kerberos_listeners(config).next().is_some();
     let has_keytab = settings.keytab.is_some();
     require(has_keytab || !is_offered, "kerberos.keytab", "is missing; GSSAPI needs the broker's keys");
@@ -29,51 +29,73 @@ pub(super) fn problems(config: &Config) -> Vec<(&'static str, String)> {
         "kerberos.keytab",
         "has no effect unless a listener's mechanisms include GSSAPI",
     );
+
     let is_part = |text: &str| !text.is_empty() && !text.contains(['/', '@']);
     let sentence = "must be a name without / and @, such as \"kafka\"; hosts and realms come from the keytab";
     require(is_part(&settings.service_name), "kerberos.service_name", sentence);
     let sentence = "must be a realm without / and @, such as \"EXAMPLE.COM\"";
     require(settings.default_realm.as_deref().is_none_or(is_part), "kerberos.default_realm", sentence);
+
     let rules = &settings.principal_to_local_rules;
     let key = "kerberos.principal_to_local_rules";
     require(!rules.is_empty(), key, "must not be empty: a client that matches no rule is refused");
     if let Err(error) = NameRules::parse(rules) {
         require(false, key, &format!("cannot be used: {error}"));
     }
+
     for user in &settings.allowed_super_users {
         let sentence = format!("contains {user:?}, which is not in super_users");
         require(config.super_users.contains(user), "kerberos.allowed_super_users", &sentence);
     }
+
     let sentence = format!("must be from {} to {}", CLOCK_SKEW_SECONDS.start(), CLOCK_SKEW_SECONDS.end());
     require(CLOCK_SKEW_SECONDS.contains(&settings.clock_skew_seconds), "kerberos.clock_skew_seconds", &sentence);
+
     problems
 }
 
 /// A sentence for each host that clients connect to and that has no key. They are only warnings, since clients may turn a host
 /// into another name by DNS.
 pub fn keytab_warnings(config: &Config, keytab: &Keytab) -> Vec<String> {
-    let host = |address: &str| host_and_port(address).ok().map(|(host, _)| host.to_owned());
-    let advertised = kerberos_listeners(config).filter_map(|listener| match listener.advertised.as_deref() {
-        Some(AUTO) => None,
-        // Broker ids are not known yet.
-        Some(address) => host(address.strip_prefix("*.").unwrap_or(address)),
-        None => Some(listener.bind.ip().to_string()),
-    });
-    let is_direct = kerberos_listeners(config).any(|listener| listener.domain().is_none());
-    let bootstrap = config.cluster.bootstrap_servers.iter().filter(|_| is_direct).filter_map(|address| host(address));
     let service = &config.kerberos.service_name;
-    let missing: BTreeSet<_> = advertised.chain(bootstrap).filter(|host| !keytab.has_key(service, host)).collect();
-    let warning = |host: String| {
+    let mut warnings = Vec::new();
+    for host in client_hosts(config) {
+        if keytab.has_key(service, &host) {
+            continue;
+        }
+
         let remedy = match host.parse::<IpAddr>() {
             Ok(_) => "advertise a host name instead of an address",
             Err(_) => "add that key, or advertise a name that has one",
         };
-        format!(
+        warnings.push(format!(
             "clients connect to {host}, but kerberos.keytab has no AES key for {service}/{host}, only for {}; {remedy}",
             keytab.names()
-        )
-    };
-    missing.into_iter().map(warning).collect()
+        ));
+    }
+    warnings
+}
+
+/// The hosts at which clients reach the listeners with Kerberos, as far as the config names them.
+fn client_hosts(config: &Config) -> BTreeSet<String> {
+    let host = |address: &str| host_and_port(address).ok().map(|(host, _)| host.to_owned());
+    let mut hosts = BTreeSet::new();
+    for listener in kerberos_listeners(config) {
+        match listener.advertised.as_deref() {
+            Some(AUTO) => {}
+            // Broker ids are not known yet, so only the domain of a wildcard is checked.
+            Some(address) => hosts.extend(host(address.strip_prefix("*.").unwrap_or(address))),
+            None => {
+                hosts.insert(listener.bind.ip().to_string());
+            }
+        }
+    }
+
+    let is_direct = kerberos_listeners(config).any(|listener| listener.domain().is_none());
+    if is_direct {
+        hosts.extend(config.cluster.bootstrap_servers.iter().filter_map(|address| host(address)));
+    }
+    hosts
 }
 
 #[cfg(test)]

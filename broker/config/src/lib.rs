@@ -1,11 +1,16 @@
 //! The broker's settings, from a TOML file, environment variables and defaults. Plain data without behaviour.
+//!
+//! The comment of a setting's field is its description in `docs/configuration.md`, which `make docs` generates.
 
 mod cluster;
 mod console;
 mod difference;
+mod environment;
+mod groups;
 pub mod kafka_configs;
 mod kerberos;
 mod limits;
+mod listener;
 mod load;
 mod log;
 mod mirror_credential;
@@ -19,18 +24,17 @@ mod validate;
 mod zone_subnet;
 
 use std::net::SocketAddr;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use lockgate_catalog::group_config::GroupTimes;
 use lockgate_catalog::share_config::ShareGroupSettings;
 use serde::{Deserialize, Serialize};
 
 pub use cluster::{Acknowledgement, ClusterSettings};
 pub use console::ConsoleSettings;
 pub use difference::{changed_settings, cluster_wide_settings};
+pub use groups::{GroupSettings, MigrationPolicy};
 pub use kerberos::keytab_warnings;
+pub use listener::{ClientCertificates, ListenerSettings, SecurityProtocol};
 pub use load::{ConfigError, load};
 pub use lockgate_auth::kerberos::KerberosSettings;
 pub use lockgate_auth::sasl::SaslMechanism;
@@ -49,45 +53,59 @@ pub const AUTO: &str = "auto";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// Data folder with partitions, certificates and credentials.
+    /// Data folder with partitions, certificates and credentials; also the cluster URL `file://<data>`. Brokers in a
+    /// cluster do not use it.
     pub data: PathBuf,
-    /// Where a journal member keeps its records across restarts.
-    /// It is not in `cluster`, because earlier releases refuse unknown variables of a section.
+    // It is not in `cluster`, because earlier releases refuse unknown variables of a section.
+    /// [Folder in memory](durability.md#journal-folder) in which a broker of a cluster keeps journal records across
+    /// restarts of its process. Empty for none. The package's unit and the Helm chart set `LOCKGATE_JOURNAL_FOLDER`.
     pub journal_folder: Option<PathBuf>,
     /// Id of a single broker in Metadata.
     pub node_id: i32,
-    /// Label of the deployed package and settings, for the cluster's status.
+    /// Label of the deployed package and settings, which `lockgate cluster status` shows and
+    /// [waits for](upgrades.md#wait-for-a-rollout). The Terraform modules set it.
     pub revision: Option<String>,
-    /// Whether features that the previous release lacks wait for `lockgate cluster finalize`.
-    /// It is not in `cluster`, for the same reason as `journal_folder`.
+    // It is not in `cluster`, for the same reason as `journal_folder`.
+    /// Whether an upgraded cluster [keeps the way back](upgrades.md#keep-the-way-back) until
+    /// `lockgate cluster finalize`. Set it as `LOCKGATE_HOLD_FEATURES`, which release 0.3.0 ignores.
     pub hold_features: bool,
-    /// The machine that this broker may share with others, such as a node of Kubernetes.
+    /// Name of the machine, where it may run several brokers. The copies of a [journal](durability.md#journal) go to
+    /// different ones. The Helm chart sets the pod's node.
     pub machine: String,
-    /// Further names in the broker's own certificate.
+    /// Further names or addresses in the broker's own certificate, besides those that it advertises.
     pub certificate_names: Vec<String>,
-    /// When a record counts as stored.
+    /// When a record counts as stored: `fsync` (on stable storage) or `page-cache` (handed to the kernel, as Apache
+    /// Kafka does by default; a power cut may lose the last seconds). For single brokers; a cluster has
+    /// `cluster.acknowledge`.
     pub durability: Durability,
-    /// Records from clients are refused when the data volume has less free space than this (bytes).
+    /// Records are refused when the data volume has less free space than this (bytes). For single brokers.
     pub reserve_bytes: u64,
-    /// Threads that serve requests; 0 for one per core.
+    /// Threads that serve requests, up to 255; 0 for one per core. While requests need less than half a core, one of
+    /// them serves nearly all.
     pub worker_threads: u8,
-    /// The lowest version that any listener accepts.
+    /// `TLSv1.2` or `TLSv1.3`: the lowest version on all listeners, also those for HTTP.
     pub tls_min_version: TlsVersion,
     /// Whether a Metadata request for a missing topic creates it.
     pub auto_create_topics: bool,
     /// Number of partitions of topics that are created without one.
     pub default_partitions: i32,
-    /// Time for which a deleted topic can be restored (milliseconds). 0 deletes its data at once.
+    /// Time for which a [deleted topic](deleted-topics.md) can be restored (milliseconds), at most a year. With 0 its
+    /// data is deleted at once.
     pub topic_deletion_grace_ms: u64,
-    /// Whether `min.insync.replicas` is described as 1. The default is what was decided when the cluster was created.
+    /// Whether `min.insync.replicas` is [described as 1](topic-configs.md#mininsyncreplicas), so that tools do not take
+    /// partitions for under-replicated. By default true, except in [some upgraded clusters](upgrades.md#from-010).
     pub mask_min_insync_replicas: Option<bool>,
-    /// Principals that need no ACLs, such as `User:admin`.
+    /// Principals that need no ACLs.
     pub super_users: Vec<String>,
-    /// Time after which clients with SASL have to authenticate again (milliseconds). 0 disables this.
+    /// A client with SASL has to authenticate again on its connection within this time (milliseconds; Kafka's
+    /// `connections.max.reauth.ms`), or the connection is closed. 0 disables this. Sessions always end with their
+    /// token.
     pub connections_max_reauth_ms: u64,
-    /// Interval between checks for retention and compaction (milliseconds).
+    /// Interval between checks for retention and compaction (milliseconds). Kafka's `log.retention.check.interval.ms`
+    /// and `log.cleaner.backoff.ms`.
     pub maintenance_interval_ms: u64,
-    /// Rate at which closed segments are read to find damage (bytes per second). 0 disables the check.
+    /// Rate at which closed segments are read in the background to find damage (bytes per second), each at most once a
+    /// week. 0 disables the check. For single brokers.
     pub scrub_bytes_per_second: u64,
     /// Without a URL this is a single broker.
     pub cluster: ClusterSettings,
@@ -120,37 +138,6 @@ pub enum Durability {
     PageCache,
 }
 
-/// Kafka's security protocols.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SecurityProtocol {
-    #[serde(rename = "SASL_SSL")]
-    SaslSsl,
-    #[serde(rename = "SSL")]
-    Ssl,
-    #[serde(rename = "SASL_PLAINTEXT")]
-    SaslPlaintext,
-    #[serde(rename = "PLAINTEXT")]
-    Plaintext,
-}
-
-impl SecurityProtocol {
-    pub fn tls(self) -> bool {
-        matches!(self, Self::SaslSsl | Self::Ssl)
-    }
-
-    pub fn sasl(self) -> bool {
-        matches!(self, Self::SaslSsl | Self::SaslPlaintext)
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ClientCertificates {
-    None,
-    Optional,
-    Required,
-}
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TlsVersion {
     #[default]
@@ -160,44 +147,20 @@ pub enum TlsVersion {
     V1_3,
 }
 
-/// A section `[[listeners]]`: an address for clients.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct ListenerSettings {
-    pub name: String,
-    pub bind: SocketAddr,
-    /// `host:port` at which clients connect, or [`AUTO`]; by default the address in `bind`. See also [`Self::domain`].
-    pub advertised: Option<String>,
-    /// Load balancers whose connections begin with a header of the PROXY protocol.
-    pub proxy_protocol_from: Vec<Subnet>,
-    pub protocol: SecurityProtocol,
-    pub mechanisms: Vec<SaslMechanism>,
-    pub client_certificates: ClientCertificates,
-    /// PEM file with the authorities that sign client certificates. It must not contain the cluster's own authority.
-    pub client_ca_file: Option<PathBuf>,
-    /// File with the revocation lists of these authorities.
-    pub client_crl_file: Option<PathBuf>,
-    /// Rules that map a certificate's subject to a principal, in the format of Kafka's `ssl.principal.mapping.rules`.
-    pub principal_mapping_rules: Vec<String>,
-    /// Maximum number of new connections per second. 0 means no limit.
-    pub connection_creation_rate: u32,
-    /// PEM file with a certificate chain. By default the broker creates its own certificate.
-    pub certificate_file: Option<PathBuf>,
-    pub key_file: Option<PathBuf>,
-}
-
 /// The section `[http]`: metrics and health checks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HttpSettings {
+    /// Serve `/metrics`, `/healthz` and `/readyz`.
     pub enabled: bool,
+    /// Address and port to listen on. Other addresses than loopback need `tls` and a token.
     pub bind: SocketAddr,
-    /// Whether the listener serves HTTPS with the broker's certificate. It has to on other addresses than loopback.
+    /// Serve HTTPS with the broker's certificate.
     pub tls: bool,
-    /// File with the bearer token for `/metrics`. By default a cluster uses the one in its bucket, on other addresses
-    /// than loopback.
+    /// File with the bearer token for `/metrics` and `/sd`. By default, a cluster uses a token in its bucket on other
+    /// addresses than loopback, which `lockgate cluster metrics-token` prints.
     pub token_file: Option<PathBuf>,
-    /// Whether the listener serves the console; by default on loopback, or with a public URL.
+    /// Whether this listener serves the [console](console.md). By default on loopback, or with `console.public_url`.
     pub console: Option<bool>,
 }
 
@@ -205,75 +168,30 @@ pub struct HttpSettings {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitSettings {
+    /// Connections in total.
     pub connections: usize,
+    /// Connections from one IP address.
     pub connections_per_address: usize,
-    /// Maximum number of new connections per second on all listeners (Kafka's `max.connection.creation.rate`). 0 means
-    /// no limit.
+    /// Maximum number of new connections per second on all listeners (Kafka's `max.connection.creation.rate`); others
+    /// wait. 0 means no limit.
     pub connection_creation_rate: u32,
-    /// Largest request after authentication (bytes).
+    /// Largest request after authentication (bytes). Before it, 64 KiB is the limit.
     pub request_bytes: usize,
     /// Requests held in memory at once, over all connections (bytes).
     pub in_flight_bytes: usize,
     /// A connection without a request for this long is closed (seconds).
     pub idle_seconds: u64,
-    /// Timeout of each step of a graceful shutdown (seconds).
+    /// Timeout of each of the four steps of a [graceful shutdown](running.md#graceful-shutdown) (seconds).
     pub stop_seconds: u64,
-}
-
-/// The section `[groups]`: consumer groups.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct GroupSettings {
-    /// Time for which the first rebalance of an empty group waits for further members (milliseconds).
-    pub initial_rebalance_delay_ms: u64,
-    /// Maximum number of members in a group with the classic protocol.
-    pub max_size: usize,
-    /// Minimum session timeout of members (milliseconds).
-    pub min_session_timeout_ms: u64,
-    pub max_session_timeout_ms: u64,
-    /// Time after which offsets of a group without members expire (minutes).
-    pub offsets_retention_minutes: u64,
-    /// Interval between checks for expired offsets (milliseconds).
-    pub offsets_retention_check_interval_ms: u64,
-    /// Time without a heartbeat after which a member with the consumer protocol is removed (milliseconds).
-    pub consumer_session_timeout_ms: u64,
-    /// Heartbeat interval of members with the consumer protocol (milliseconds).
-    pub consumer_heartbeat_interval_ms: u64,
-    /// Maximum number of members in a group with the consumer protocol.
-    pub consumer_max_size: usize,
-    /// Server-side assignors, the default one first.
-    pub consumer_assignors: Vec<String>,
-    pub consumer_migration_policy: MigrationPolicy,
-    /// Subscriptions by regular expression are resolved again at least this often (milliseconds).
-    pub consumer_regex_refresh_interval_ms: u64,
-    /// Whether a growing lag raises an alert although no member reads the topic.
-    pub alert_without_members: bool,
-    /// Patterns for the groups that raise no alerts on their lag or their lost records.
-    pub alert_exempt: Vec<String>,
-}
-
-impl GroupSettings {
-    /// Timeouts of members with the consumer protocol, unless their group has its own.
-    pub fn consumer_times(&self) -> GroupTimes {
-        GroupTimes {
-            session_timeout: Duration::from_millis(self.consumer_session_timeout_ms),
-            heartbeat_interval: Duration::from_millis(self.consumer_heartbeat_interval_ms),
-        }
-    }
-
-    /// Allowed session timeouts of members and groups (milliseconds).
-    pub fn session_timeouts(&self) -> RangeInclusive<u64> {
-        self.min_session_timeout_ms..=self.max_session_timeout_ms
-    }
 }
 
 /// The section `[transactions]`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TransactionSettings {
-    /// Maximum transaction timeout of producers (milliseconds).
+    /// Maximum transaction timeout of producers (milliseconds). Kafka's `transaction.max.timeout.ms`.
     pub max_timeout_ms: i32,
-    /// Time after which an unused transactional id expires (milliseconds).
+    /// Time after which an unused transactional id expires (milliseconds). Kafka's `transactional.id.expiration.ms`.
     pub id_expiration_ms: i64,
 }
 
@@ -281,38 +199,6 @@ impl Default for TransactionSettings {
     /// Apache Kafka's defaults.
     fn default() -> Self {
         Self { max_timeout_ms: 900_000, id_expiration_ms: 604_800_000 }
-    }
-}
-
-/// Directions in which groups with members may change between the classic and the consumer protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum MigrationPolicy {
-    Bidirectional,
-    Upgrade,
-    Downgrade,
-    Disabled,
-}
-
-impl Default for GroupSettings {
-    /// Apache Kafka's defaults.
-    fn default() -> Self {
-        Self {
-            initial_rebalance_delay_ms: 3_000,
-            max_size: 10_000,
-            min_session_timeout_ms: 6_000,
-            max_session_timeout_ms: 1_800_000,
-            offsets_retention_minutes: 10_080,
-            offsets_retention_check_interval_ms: 600_000,
-            consumer_session_timeout_ms: 45_000,
-            consumer_heartbeat_interval_ms: 5_000,
-            consumer_max_size: 10_000,
-            consumer_assignors: vec!["uniform".to_owned(), "range".to_owned()],
-            consumer_migration_policy: MigrationPolicy::Bidirectional,
-            consumer_regex_refresh_interval_ms: 600_000,
-            alert_without_members: true,
-            alert_exempt: vec!["console-consumer-*".to_owned()],
-        }
     }
 }
 
@@ -326,22 +212,23 @@ impl Config {
 
     /// The certificate, key and token files that are set, with their keys.
     pub fn files(&self) -> impl Iterator<Item = (String, PathBuf)> {
-        let of_listeners = self.listener_sections().flat_map(|(section, listener)| {
-            let files = [
-                ("certificate_file", listener.certificate_file),
-                ("key_file", listener.key_file),
-                ("client_ca_file", listener.client_ca_file),
-                ("client_crl_file", listener.client_crl_file),
-            ];
-            files.map(|(name, file)| (format!("{section}.{name}"), file))
-        });
-        let others = [("oauthbearer.ca_file", &self.oauthbearer.ca_file), ("http.token_file", &self.http.token_file)];
-        of_listeners
-            .chain(others.map(|(key, file)| (key.to_owned(), file.clone())))
-            .chain([("kerberos.keytab".to_owned(), self.kerberos.keytab.clone())])
-            .chain(self.issuer_files())
-            .chain(self.mirror_credentials.iter().flat_map(|(name, credential)| credential.files(name)))
-            .filter_map(|(key, file)| Some((key, file?)))
+        let mut files = Vec::new();
+        for (section, listener) in self.listener_sections() {
+            files.push((format!("{section}.certificate_file"), listener.certificate_file));
+            files.push((format!("{section}.key_file"), listener.key_file));
+            files.push((format!("{section}.client_ca_file"), listener.client_ca_file));
+            files.push((format!("{section}.client_crl_file"), listener.client_crl_file));
+        }
+
+        files.push(("oauthbearer.ca_file".to_owned(), self.oauthbearer.ca_file.clone()));
+        files.push(("http.token_file".to_owned(), self.http.token_file.clone()));
+        files.push(("kerberos.keytab".to_owned(), self.kerberos.keytab.clone()));
+        files.extend(self.issuer_files());
+        for (name, credential) in &self.mirror_credentials {
+            files.extend(credential.files(name));
+        }
+
+        files.into_iter().filter_map(|(key, file)| Some((key, file?)))
     }
 }
 
@@ -382,45 +269,6 @@ impl Default for Config {
             transactions: TransactionSettings::default(),
             mirror_credentials: Default::default(),
             topic_defaults: Default::default(),
-        }
-    }
-}
-
-impl Default for ListenerSettings {
-    fn default() -> Self {
-        Self {
-            name: "clients".to_owned(),
-            bind: SocketAddr::from(([127, 0, 0, 1], 9093)),
-            advertised: None,
-            proxy_protocol_from: Vec::new(),
-            protocol: SecurityProtocol::SaslSsl,
-            mechanisms: vec![SaslMechanism::ScramSha512, SaslMechanism::ScramSha256, SaslMechanism::Plain],
-            client_certificates: ClientCertificates::None,
-            client_ca_file: None,
-            client_crl_file: None,
-            principal_mapping_rules: Vec::new(),
-            connection_creation_rate: 0,
-            certificate_file: None,
-            key_file: None,
-        }
-    }
-}
-
-impl ListenerSettings {
-    /// With `*.DOMAIN:port` as `advertised`, all brokers share one address, and each has the name `b<id>.DOMAIN`.
-    pub fn domain(&self) -> Option<&str> {
-        Some(self.advertised.as_deref()?.strip_prefix("*.")?.rsplit_once(':')?.0)
-    }
-
-    /// Whether clients can log in with this mechanism.
-    pub fn offers(&self, mechanism: SaslMechanism) -> bool {
-        self.protocol.sasl() && self.mechanisms.contains(&mechanism)
-    }
-
-    /// Removes PLAIN from the default mechanisms of a listener without TLS, since it sends passwords as they are.
-    fn restrict_default_mechanisms(&mut self, has_defaults: bool) {
-        if has_defaults && !self.protocol.tls() {
-            self.mechanisms.retain(|mechanism| *mechanism != SaslMechanism::Plain);
         }
     }
 }

@@ -8,15 +8,11 @@ use std::path::{Path, PathBuf};
 use lockgate_common::text;
 use toml::{Table, Value};
 
+use super::environment::apply_environment;
 use super::{ClusterSettings, Config, HttpSettings, ListenerSettings, OauthBearerSettings, kafka_configs, validate};
 
-/// Prefix of variables that override settings: `LOCKGATE_LIMITS__CONNECTIONS` is `limits.connections`.
-pub(super) const ENV_PREFIX: &str = "LOCKGATE_";
-/// The command line's variable for the cluster's URL. It is not the section `cluster`, whose keys have variables of
-/// their own.
-const COMMAND_LINE_CLUSTER: &str = "LOCKGATE_CLUSTER";
 /// The only section whose keys contain dots and are not fields of a struct.
-const TOPIC_DEFAULTS: &str = "topic_defaults";
+pub(super) const TOPIC_DEFAULTS: &str = "topic_defaults";
 /// In [`all_settings`], this name stands for the sections whose names the user chooses.
 pub(super) const ANY_NAME: &str = "NAME";
 /// The table of Kafka's settings and ours.
@@ -44,16 +40,19 @@ impl From<String> for ConfigError {
 pub(super) struct SettingOrigins {
     file: Option<PathBuf>,
     /// The name of the variable that has set each key.
-    variables: BTreeMap<String, String>,
+    pub(super) variables: BTreeMap<String, String>,
 }
 
 impl SettingOrigins {
     /// The beginning of a sentence about a setting, with its place.
     pub(super) fn describe(&self, key: &str) -> String {
-        let within = |set: &str| set == key || set.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'));
-        if let Some((_, variable)) = self.variables.iter().find(|(set, _)| within(set)) {
-            return format!("environment variable {variable}: `{key}`");
+        for (set_key, variable) in &self.variables {
+            let is_in_section = set_key.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'));
+            if set_key == key || is_in_section {
+                return format!("environment variable {variable}: `{key}`");
+            }
         }
+
         match &self.file {
             Some(file) => format!("{}: `{key}`", file.display()),
             None => format!("settings: `{key}`"),
@@ -67,6 +66,7 @@ pub fn load(path: Option<&Path>, env: impl IntoIterator<Item = (OsString, OsStri
         Some(path) => read_table(path)?,
         None => Table::new(),
     };
+
     let known = all_settings();
     let mut origin = SettingOrigins { file: path.map(Path::to_owned), variables: BTreeMap::new() };
     let mut problems = Vec::new();
@@ -75,6 +75,7 @@ pub fn load(path: Option<&Path>, env: impl IntoIterator<Item = (OsString, OsStri
     if !problems.is_empty() {
         return Err(ConfigError { problems });
     }
+
     let config = into_config(table, &origin)?;
     let problems = validate::find_problems(&config, &origin);
     if problems.is_empty() { Ok(config) } else { Err(ConfigError { problems }) }
@@ -114,6 +115,7 @@ pub(super) fn all_settings() -> Table {
         ..ListenerSettings::default()
     };
     let http = HttpSettings { token_file: file(), console: Some(true), ..HttpSettings::default() };
+
     let oauthbearer = OauthBearerSettings {
         console_client_id: Some("console".to_owned()),
         console_authorization_url: Some("https://host/authorize".to_owned()),
@@ -123,6 +125,7 @@ pub(super) fn all_settings() -> Table {
         issuer: Some("https://host".to_owned()),
         ..OauthBearerSettings::default()
     };
+
     let cluster = ClusterSettings {
         url: Some("s3://bucket/prefix".to_owned()),
         advertised: Some("host:9094".to_owned()),
@@ -131,6 +134,7 @@ pub(super) fn all_settings() -> Table {
         auto_scaling_group: Some("group".to_owned()),
         ..ClusterSettings::default()
     };
+
     let schema_registry = super::SchemaRegistrySettings {
         client_ca_file: file(),
         client_crl_file: file(),
@@ -138,6 +142,7 @@ pub(super) fn all_settings() -> Table {
         key_file: file(),
         ..Default::default()
     };
+
     Table::try_from(Config {
         listeners: vec![listener],
         mirror_credentials: [(ANY_NAME.to_owned(), super::MirrorCredential::with_all_settings())].into(),
@@ -164,7 +169,7 @@ pub(super) fn all_settings() -> Table {
     .expect("settings can be serialized as TOML")
 }
 
-fn join(prefix: &str, key: &str) -> String {
+pub(super) fn join(prefix: &str, key: &str) -> String {
     if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") }
 }
 
@@ -183,31 +188,37 @@ fn report_unknown_keys(
             problems.push(format!("{} is not a setting{nearest}", origin.describe(&full)));
             continue;
         };
-        let sections = known.as_array().and_then(|items| items.first()).and_then(Value::as_table);
-        match (value, known, sections) {
-            (Value::Table(_), Value::Table(_), _) if full == TOPIC_DEFAULTS => {}
-            (Value::Table(inner), Value::Table(known), _) => report_unknown_keys(&full, inner, known, origin, problems),
-            (_, Value::Table(_), _) => {
-                problems.push(format!("{} is a section: write its settings below [{full}]", origin.describe(&full)));
-            }
-            (Value::Array(items), _, Some(known)) => {
-                for (index, item) in items.iter().enumerate() {
-                    let full = join(&full, &index.to_string());
-                    match item.as_table() {
-                        Some(item) => report_unknown_keys(&full, item, known, origin, problems),
-                        None => problems.push(format!("{} is a section, not a single value", origin.describe(&full))),
-                    }
+
+        if let Some(section) = known.as_table() {
+            match value {
+                Value::Table(_) if full == TOPIC_DEFAULTS => {}
+                Value::Table(inner) => report_unknown_keys(&full, inner, section, origin, problems),
+                _ => {
+                    problems
+                        .push(format!("{} is a section: write its settings below [{full}]", origin.describe(&full)));
                 }
             }
-            (_, _, Some(_)) => {
+        } else if let Some(known) = section_of_list(known) {
+            let Value::Array(items) = value else {
                 problems.push(format!("{} is a list of sections: write [[{full}]]", origin.describe(&full)));
+                continue;
+            };
+            for (index, item) in items.iter().enumerate() {
+                let full = join(&full, &index.to_string());
+                match item.as_table() {
+                    Some(item) => report_unknown_keys(&full, item, known, origin, problems),
+                    None => problems.push(format!("{} is a section, not a single value", origin.describe(&full))),
+                }
             }
-            (Value::Table(_), _, None) => {
-                problems.push(format!("{} is a single value, not a section", origin.describe(&full)));
-            }
-            _ => {}
+        } else if value.is_table() {
+            problems.push(format!("{} is a single value, not a section", origin.describe(&full)));
         }
     }
+}
+
+/// The first section of a list of sections, such as `[[listeners]]`. `None` for all other values.
+pub(super) fn section_of_list(value: &Value) -> Option<&Table> {
+    value.as_array()?.first()?.as_table()
 }
 
 /// The end of a sentence about an unknown key that is Kafka's name of a setting. Without quotes, TOML makes nested
@@ -220,113 +231,13 @@ fn kafka_name_hint(key: &str, value: &Value) -> Option<String> {
 }
 
 /// The end of a sentence about an unknown key, with the most similar one.
-fn suggest_key(prefix: &str, key: &str, settings: &Table) -> String {
+pub(super) fn suggest_key(prefix: &str, key: &str, settings: &Table) -> String {
     let best = settings.keys().min_by_key(|known| strsim::osa_distance(known, key));
     best.map(|known| format!("; did you mean `{}`?", join(prefix, known))).unwrap_or_default()
 }
 
-fn apply_environment(
-    table: &mut Table,
-    env: impl IntoIterator<Item = (OsString, OsString)>,
-    settings: &Table,
-    origin: &mut SettingOrigins,
-    problems: &mut Vec<String>,
-) {
-    let mut variables: Vec<_> = env
-        .into_iter()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
-        .filter(|(name, _)| name.starts_with(ENV_PREFIX))
-        .collect();
-    // The variables are sorted, so that listener 0 exists before listener 1.
-    variables.sort();
-    for (name, value) in variables {
-        let path: Vec<String> = name[ENV_PREFIX.len()..].split("__").map(str::to_ascii_lowercase).collect();
-        // Variables of the command line have the same prefix. Only known settings are used.
-        if path.len() == 1 && (!settings.contains_key(&path[0]) || name == COMMAND_LINE_CLUSTER) {
-            continue;
-        }
-        let result = match value.into_string() {
-            Ok(value) => set_from_variable(table, settings, &path, &value),
-            Err(_) => Err("is not UTF-8".to_owned()),
-        };
-        match result {
-            Ok(key) => drop(origin.variables.insert(key, name)),
-            Err(problem) => problems.push(format!("environment variable {name}: {problem}")),
-        }
-    }
-}
-
-/// Sets a value from the environment. Returns its key.
-fn set_from_variable(table: &mut Table, settings: &Table, path: &[String], text: &str) -> Result<String, String> {
-    if let [section, name] = path
-        && section == TOPIC_DEFAULTS
-    {
-        let name = name.replace('_', ".");
-        let section = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
-        let section = section.as_table_mut().ok_or("`topic_defaults` is not a section in the file")?;
-        section.insert(name.clone(), Value::String(text.to_owned()));
-        return Ok(join(TOPIC_DEFAULTS, &name));
-    }
-    let (Some((last, sections)), mut table, mut settings) = (path.split_last(), table, settings) else {
-        return Err("does not name a setting".to_owned());
-    };
-    let mut prefix = String::new();
-    let mut sections = sections.iter();
-    while let Some(section) = sections.next() {
-        let key = join(&prefix, section);
-        let unknown = || format!("`{key}` is not a section{}", suggest_key(&prefix, section, settings));
-        let known = settings.get(section).or_else(|| settings.get(ANY_NAME)).ok_or_else(unknown)?;
-        if let Some(inner) = known.as_table() {
-            let entry = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
-            table = entry.as_table_mut().ok_or_else(|| format!("`{key}` is not a section in the file"))?;
-            prefix = key;
-            settings = inner;
-        } else if let Some(inner) = known.as_array().and_then(|items| items.first()).and_then(Value::as_table) {
-            let index = sections.next().and_then(|index| index.parse::<usize>().ok());
-            let index =
-                index.ok_or_else(|| format!("`{key}` must be followed by an index, as in {section}__0__name"))?;
-            let entry = table.entry(section).or_insert_with(|| Value::Array(Vec::new()));
-            let items = entry.as_array_mut().ok_or_else(|| format!("`{key}` is not a list in the file"))?;
-            if index == items.len() {
-                items.push(Value::Table(Table::new()));
-            }
-            let next = items.len();
-            let item = items.get_mut(index).and_then(Value::as_table_mut);
-            table = item.ok_or_else(|| format!("`{key}.{index}` does not exist; the next index is {next}"))?;
-            prefix = format!("{key}.{index}");
-            settings = inner;
-        } else {
-            return Err(unknown());
-        }
-    }
-    let key = join(&prefix, last);
-    let known = settings
-        .get(last)
-        .ok_or_else(|| format!("`{key}` is not a setting{}", suggest_key(&prefix, last, settings)))?;
-    table.insert(last.clone(), parse_value(known, text).map_err(|want| format!("`{key}` {want}, not {text:?}"))?);
-    Ok(key)
-}
-
-/// Converts a variable's text to the type of the setting.
-fn parse_value(known: &Value, text: &str) -> Result<Value, &'static str> {
-    let items = |text: &str| text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Value::from).collect();
-    match known {
-        Value::Integer(_) => text.trim().parse().map(Value::Integer).map_err(|_| "must be an integer"),
-        Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "must be true or false"),
-        Value::Array(list) if !list.first().is_some_and(Value::is_table) => {
-            if text.starts_with("[\"") || text == "[]" {
-                // The JSON form is for lists whose items contain commas.
-                text.parse().map_err(|_| "must be items with commas between them, or a list as in JSON")
-            } else {
-                Ok(Value::Array(items(text)))
-            }
-        }
-        Value::Array(_) | Value::Table(_) => Err("is a section and needs one variable for each of its keys"),
-        _ => Ok(Value::String(text.to_owned())),
-    }
-}
-
 fn into_config(table: Table, origin: &SettingOrigins) -> Result<Config, ConfigError> {
+    // Each value is converted alone first, so that an error names its key.
     let mut problems = Vec::new();
     for_each_value("", &table, &mut |key, single| {
         if let Err(error) = single.try_into::<Config>() {
@@ -336,10 +247,13 @@ fn into_config(table: Table, origin: &SettingOrigins) -> Result<Config, ConfigEr
     if !problems.is_empty() {
         return Err(ConfigError { problems });
     }
+
+    // After the conversion, default mechanisms cannot be told from the same ones in the file.
     let has_defaults: Vec<bool> = match table.get("listeners").and_then(Value::as_array) {
         Some(listeners) => listeners.iter().map(|listener| listener.get("mechanisms").is_none()).collect(),
         None => Vec::new(),
     };
+
     let mut config: Config =
         table.try_into().map_err(|error: toml::de::Error| ConfigError::from(error.message().to_owned()))?;
     for (listener, has_defaults) in config.listeners.iter_mut().zip(has_defaults) {

@@ -15,12 +15,15 @@ pub enum LogFormat {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogSettings {
+    /// `text` or `json`, to standard error.
     pub format: LogFormat,
     /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,lockgate::group=debug`.
     pub level: String,
-    /// Whether the log and the audit log are also written to the cluster's bucket.
+    /// Whether a broker in a cluster also keeps its [log and audit log in the bucket](logs.md).
     pub bucket: bool,
+    /// Age at which the logs in the bucket are deleted (days), from 1 to 3650.
     pub bucket_retention_days: u32,
+    /// Most that a broker adds to them per minute (bytes), from 64 KiB to 32 MiB.
     pub bucket_bytes_per_minute: usize,
 }
 
@@ -39,26 +42,21 @@ impl Default for LogSettings {
 /// The keys of the settings for the bucket that are invalid, each with the end of a sentence.
 pub(super) fn bucket_problems(config: &Config) -> impl Iterator<Item = (&'static str, String)> {
     let log = &config.log;
+    let mut problems = Vec::new();
+    if log.bucket && config.cluster.url.is_none() {
+        problems.push(("log.bucket", "needs `cluster.url`: a single broker has no bucket".to_owned()));
+    }
+
     let days = LOG_RETENTION_DAYS;
+    if !days.contains(&log.bucket_retention_days) {
+        problems.push(("log.bucket_retention_days", format!("must be from {} to {}", days.start(), days.end())));
+    }
+
     let bytes = LOG_BYTES_PER_MINUTE;
-    let checks = [
-        (
-            !log.bucket || config.cluster.url.is_some(),
-            "log.bucket",
-            "needs `cluster.url`: a single broker has no bucket".to_owned(),
-        ),
-        (
-            days.contains(&log.bucket_retention_days),
-            "log.bucket_retention_days",
-            format!("must be from {} to {}", days.start(), days.end()),
-        ),
-        (
-            bytes.contains(&log.bucket_bytes_per_minute),
-            "log.bucket_bytes_per_minute",
-            format!("must be from {} to {}", bytes.start(), bytes.end()),
-        ),
-    ];
-    checks.into_iter().filter(|(is_valid, ..)| !is_valid).map(|(_, key, sentence)| (key, sentence))
+    if !bytes.contains(&log.bucket_bytes_per_minute) {
+        problems.push(("log.bucket_bytes_per_minute", format!("must be from {} to {}", bytes.start(), bytes.end())));
+    }
+    problems.into_iter()
 }
 
 #[cfg(test)]

@@ -34,27 +34,48 @@ impl MirrorMechanism {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MirrorCredential {
+    /// Addresses of the source, each as `host:port`. A mirror with the credential NAME reads this source and no other.
+    /// NAME consists of `a-z`, `0-9`, `-` and `_`; all brokers of a cluster need the section.
     pub bootstrap_servers: Vec<String>,
+    /// Whether connections to the source use TLS.
     pub tls: bool,
+    /// PEM file with the source's authorities; by default the system's. All files of the section are read again for
+    /// each new connection, so they can be replaced while the broker runs.
     pub ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate.
     pub certificate_file: Option<PathBuf>,
+    /// PEM file with the key of the client certificate.
     pub key_file: Option<PathBuf>,
-    /// `None` if the source needs no SASL.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER`, `AWS_MSK_IAM` or `GSSAPI`; by default no SASL.
     pub mechanism: Option<MirrorMechanism>,
+    /// The user at the source; with `token_endpoint`, the client id; with `GSSAPI`, the principal.
     pub username: Option<String>,
+    /// File with the password; with `token_endpoint`, the client secret.
     pub password_file: Option<PathBuf>,
+    /// With `OAUTHBEARER`, the URL at which client id and secret are exchanged for a token. It needs `https://` unless
+    /// the host is loopback, and is reached without a proxy.
     pub token_endpoint: Option<String>,
+    /// PEM file with the authorities of `token_endpoint`; by default the system's.
     pub token_endpoint_ca_file: Option<PathBuf>,
+    /// With `token_endpoint`, the scope to ask for.
     pub scope: Option<String>,
-    /// The SASL extensions, each written as `name=value`.
+    /// With `OAUTHBEARER`, SASL extensions, each as `name=value`.
     pub extensions: Vec<String>,
+    /// With `OAUTHBEARER`, a file with the token.
     pub token_file: Option<PathBuf>,
+    /// With `OAUTHBEARER`, a shell command that prints the token. It runs as the broker's user.
     pub token_command: Option<String>,
+    /// With `OAUTHBEARER`: `aws`, `azure` or `gcp`, for a token of the broker's identity there.
     pub cloud_identity: Option<String>,
+    /// Audience of the token of `cloud_identity`.
     pub audience: Option<String>,
+    /// Region for `AWS_MSK_IAM` and the cloud identity `aws`; by default that in an MSK broker's name, or `AWS_REGION`.
     pub aws_region: Option<String>,
+    /// A role that the broker assumes for `AWS_MSK_IAM` or the cloud identity `aws`.
     pub aws_role_arn: Option<String>,
+    /// With `GSSAPI`, a Kerberos keytab; by default the ticket cache of the broker's user.
     pub keytab_file: Option<PathBuf>,
+    /// With `GSSAPI`, the Kerberos service name of the source; by default `kafka`.
     pub service_name: Option<String>,
 }
 
@@ -132,14 +153,17 @@ impl MirrorCredential {
         if name.is_empty() || !name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_')) {
             problems.push((section.clone(), "must have a name of a-z, 0-9, '-' and '_'".to_owned()));
         }
+
         let mut require = |is_valid: bool, key: &str, sentence: &str| {
             if !is_valid {
                 problems.push((format!("{section}.{key}"), sentence.to_owned()));
             }
         };
+
         let servers = &self.bootstrap_servers;
         let has_servers = !servers.is_empty() && servers.iter().all(|server| host_and_port(server).is_ok());
         require(has_servers, "bootstrap_servers", "must be a list of at least one host:port");
+
         let certificate = self.certificate_file.is_some();
         let key = self.key_file.is_some();
         require(!certificate || key, "key_file", "is missing; certificate_file needs its private key");
@@ -149,10 +173,12 @@ impl MirrorCredential {
             "tls",
             "must be true for ca_file and certificate_file",
         );
+
         let has_tokens = self.mechanism == Some(MirrorMechanism::OauthBearer);
         let is_kerberos = self.mechanism == Some(MirrorMechanism::Gssapi);
         let has_endpoint = self.token_endpoint.is_some();
         let has_cloud = self.cloud_identity.is_some();
+
         let origins = [
             ("token_endpoint", has_endpoint),
             ("token_file", self.token_file.is_some()),
@@ -165,40 +191,43 @@ impl MirrorCredential {
         if let [first, second, ..] = given[..] {
             require(false, second, &format!("cannot be combined with {first}"));
         }
+
         let needs_password = has_endpoint || self.mechanism.is_some_and(MirrorMechanism::has_password);
         for (key, is_set) in [("username", self.username.is_some()), ("password_file", self.password_file.is_some())] {
             require(is_set || !needs_password, key, "is missing; the mechanism needs it");
         }
+
         require(self.audience.is_some() || !has_cloud, "audience", "is missing; cloud_identity needs it");
         let cloud = self.cloud_identity.as_deref();
         require(matches!(cloud, None | Some("aws" | "azure" | "gcp")), "cloud_identity", "must be aws, azure or gcp");
+
         let is_aws = cloud == Some("aws") || self.mechanism == Some(MirrorMechanism::AwsMskIam);
-        let oauth = "OAUTHBEARER";
-        let kerberos = "GSSAPI";
-        let aws = "AWS_MSK_IAM or the cloud identity aws";
-        for (key, is_set, is_used, needed) in [
-            (given.first().copied().unwrap_or_default(), !given.is_empty(), has_tokens, oauth),
-            ("extensions", !self.extensions.is_empty(), has_tokens, oauth),
-            (
-                "username",
-                self.username.is_some(),
-                needs_password || is_kerberos,
-                "PLAIN, SCRAM, GSSAPI or token_endpoint",
-            ),
-            ("password_file", self.password_file.is_some(), needs_password, "PLAIN, SCRAM or token_endpoint"),
-            ("token_endpoint_ca_file", self.token_endpoint_ca_file.is_some(), has_endpoint, "token_endpoint"),
-            ("scope", self.scope.is_some(), has_endpoint, "token_endpoint"),
-            ("audience", self.audience.is_some(), has_cloud, "cloud_identity"),
-            ("aws_region", self.aws_region.is_some(), is_aws, aws),
-            ("aws_role_arn", self.aws_role_arn.is_some(), is_aws, aws),
-            ("keytab_file", self.keytab_file.is_some(), is_kerberos, kerberos),
-            ("service_name", self.service_name.is_some(), is_kerberos, kerberos),
-        ] {
+        let mut require_use = |key: &str, is_set: bool, is_used: bool, needed: &str| {
             require(is_used || !is_set, key, &format!("has no effect without {needed}"));
+        };
+        if let Some(origin) = given.first() {
+            require_use(origin, true, has_tokens, "OAUTHBEARER");
         }
-        let is_safe = |url: &str| token::is_url(url) && token::url_problem(url).is_none();
-        let sentence = "must be an https:// URL without a user name or password; only loopback may have http://";
-        require(self.token_endpoint.as_deref().is_none_or(is_safe), "token_endpoint", sentence);
+        require_use("extensions", !self.extensions.is_empty(), has_tokens, "OAUTHBEARER");
+        require_use(
+            "username",
+            self.username.is_some(),
+            needs_password || is_kerberos,
+            "PLAIN, SCRAM, GSSAPI or token_endpoint",
+        );
+        require_use("password_file", self.password_file.is_some(), needs_password, "PLAIN, SCRAM or token_endpoint");
+        require_use("token_endpoint_ca_file", self.token_endpoint_ca_file.is_some(), has_endpoint, "token_endpoint");
+        require_use("scope", self.scope.is_some(), has_endpoint, "token_endpoint");
+        require_use("audience", self.audience.is_some(), has_cloud, "cloud_identity");
+        require_use("aws_region", self.aws_region.is_some(), is_aws, "AWS_MSK_IAM or the cloud identity aws");
+        require_use("aws_role_arn", self.aws_role_arn.is_some(), is_aws, "AWS_MSK_IAM or the cloud identity aws");
+        require_use("keytab_file", self.keytab_file.is_some(), is_kerberos, "GSSAPI");
+        require_use("service_name", self.service_name.is_some(), is_kerberos, "GSSAPI");
+
+        if let Some(url) = &self.token_endpoint {
+            let sentence = "must be an https:// URL without a user name or password; only loopback may have http://";
+            require(token::is_url(url) && token::url_problem(url).is_none(), "token_endpoint", sentence);
+        }
         require(self.extensions.iter().all(|pair| pair.contains('=')), "extensions", "must be a list of name=value");
         problems
     }

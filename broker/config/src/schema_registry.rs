@@ -11,16 +11,25 @@ use super::{ClientCertificates, ListenerSettings, SaslMechanism, SecurityProtoco
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct SchemaRegistrySettings {
+    /// Whether the broker serves the [schema registry](schema-registry.md). Set it on all brokers.
     pub enabled: bool,
+    /// Address of the REST API.
     pub bind: SocketAddr,
+    /// As for a listener: SSL means HTTPS, and SASL means that each request needs the header `Authorization`.
     pub protocol: SecurityProtocol,
-    /// PLAIN is HTTP's scheme Basic, and OAUTHBEARER is Bearer.
+    /// `PLAIN` for passwords (HTTP Basic), `OAUTHBEARER` for bearer tokens.
     pub mechanisms: Vec<SaslMechanism>,
+    /// As for a listener.
     pub client_certificates: ClientCertificates,
+    /// As for a listener.
     pub client_ca_file: Option<PathBuf>,
+    /// As for a listener.
     pub client_crl_file: Option<PathBuf>,
+    /// As for a listener.
     pub principal_mapping_rules: Vec<String>,
+    /// As for a listener. The broker's own certificate has the hosts of all listeners.
     pub certificate_file: Option<PathBuf>,
+    /// As for a listener.
     pub key_file: Option<PathBuf>,
 }
 

@@ -1,4 +1,4 @@
-//! Documentation and checks of the section `[share_groups]`.
+//! Checks of the section `[share_groups]`.
 
 use std::ops::RangeInclusive;
 
@@ -25,16 +25,19 @@ pub(super) fn check(settings: &ShareGroupSettings, found: &mut ConfigProblems) {
             let sentence = format!("must be from {} to {}", range.start(), range.end());
             found.require(range.contains(&value), &format!("share_groups.{prefix}{key}"), sentence);
         }
+
         let min = bounded.min;
         let max = bounded.max;
         let sentence = format!("must be from share_groups.min_{key} ({min}) to share_groups.max_{key} ({max})");
         found.require((min..=max).contains(&bounded.default), &format!("share_groups.{key}"), sentence);
     }
+
     found.require(
         settings.heartbeat_interval_ms < settings.session_timeout_ms,
         "share_groups.heartbeat_interval_ms",
         "must be below share_groups.session_timeout_ms, or sessions time out between heartbeats",
     );
+
     let fits = (1..=MAX_SIZE).contains(&settings.max_size);
     found.require(fits, "share_groups.max_size", format!("must be from 1 to {MAX_SIZE}"));
     let has_room = settings.max_sessions >= settings.max_size;

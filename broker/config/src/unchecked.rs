@@ -6,7 +6,7 @@ use std::path::Path;
 use lockgate_common::text;
 use toml::de::DeTable;
 
-use super::load::ENV_PREFIX;
+use super::environment::ENV_PREFIX;
 
 /// The text of a setting such as `cluster.url`, from its variable or else from the readable part of the file.
 pub fn unchecked_setting(

@@ -12,7 +12,7 @@ use tracing_subscriber::EnvFilter;
 
 use super::limits::{MAX_DELETION_GRACE_MS, MAX_REVISION_BYTES, MAX_SUBNET_ZONES, MAX_ZONE_SUBNETS};
 use super::load::SettingOrigins;
-use super::{AUTO, ClientCertificates, Config, ListenerSettings, SaslMechanism};
+use super::{AUTO, ClientCertificates, ClusterSettings, Config, ListenerSettings, SaslMechanism};
 
 /// All problems, as sentences that begin with the place and the key.
 pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<String> {
@@ -21,17 +21,20 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
     if !found.sentences.is_empty() {
         return found.sentences;
     }
+
     check_general(config, &mut found);
     for (index, listener) in config.listeners.iter().enumerate() {
         check_security(&format!("listeners.{index}"), listener, &mut found);
         check_addresses(index, listener, &config.listeners[..index], &mut found);
     }
+
     check_cluster(config, &mut found);
     check_zone_subnets(config, &mut found);
     super::tokens::check(config, &mut found);
     check_http(config, &mut found);
     config.console.check(&mut found);
     check_schema_registry(config, &mut found);
+
     for (key, sentence) in super::kerberos::problems(config) {
         found.require(false, key, sentence);
     }
@@ -40,9 +43,11 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
             found.require(false, &key, sentence);
         }
     }
+
     check_limits(config, &mut found);
     super::share_groups::check(&config.share_groups, &mut found);
     check_topic_defaults(config, &mut found);
+
     found.sentences
 }
 
@@ -76,6 +81,7 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
     }
     let sentence = format!("must have at most {} bytes", limits::HOST_NAME);
     found.require(config.machine.len() <= limits::HOST_NAME, "machine", sentence);
+
     for name in &config.certificate_names {
         let is_name =
             name.parse::<IpAddr>().is_ok() || host_and_port(&format!("{}:1", name.trim_start_matches("*."))).is_ok();
@@ -85,6 +91,7 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
             format!("contains {name:?}, which is not a valid host name or address"),
         );
     }
+
     let partitions = 1..=limits::PARTITIONS_PER_TOPIC;
     let most = limits::PARTITIONS_PER_TOPIC;
     found.require(
@@ -97,11 +104,13 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
         "topic_deletion_grace_ms",
         format!("must be at most {MAX_DELETION_GRACE_MS}, which is a year"),
     );
+
     for user in &config.super_users {
         let named = user.strip_prefix("User:").is_some_and(|name| !name.is_empty() && name != "*");
         found.require(named, "super_users", format!("contains {user:?}, which does not have the form User:name"));
     }
     found.require(!config.listeners.is_empty(), "listeners", "must not be empty: clients need a listener");
+
     let filter = EnvFilter::builder().parse(&config.log.level);
     if let Err(error) = filter {
         found.require(false, "log.level", format!("is not a valid level or filter: {error}"));
@@ -113,9 +122,10 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
 
 fn check_security(section: &str, listener: &ListenerSettings, found: &mut ConfigProblems) {
     let key = |name: &str| format!("{section}.{name}");
-    let name_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    let named = !listener.name.is_empty() && listener.name.bytes().all(name_valid);
+    let named = !listener.name.is_empty()
+        && listener.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
     found.require(named, &key("name"), "must consist of ASCII letters, digits, '-' and '_'");
+
     let tls = listener.protocol.tls();
     let sasl = listener.protocol.sasl();
     found.require(
@@ -126,6 +136,7 @@ fn check_security(section: &str, listener: &ListenerSettings, found: &mut Config
     let repeated =
         (1..listener.mechanisms.len()).any(|at| listener.mechanisms[..at].contains(&listener.mechanisms[at]));
     found.require(!repeated, &key("mechanisms"), "contains a duplicate mechanism");
+
     let certificates = listener.client_certificates != ClientCertificates::None;
     found.require(tls || !certificates, &key("client_certificates"), "needs a protocol with TLS: SASL_SSL or SSL");
     let authority = listener.client_ca_file.is_some();
@@ -139,11 +150,13 @@ fn check_security(section: &str, listener: &ListenerSettings, found: &mut Config
         &key("client_ca_file"),
         "has no effect unless client_certificates is \"optional\" or \"required\"",
     );
+
     let has_list = listener.client_crl_file.is_some();
     found.require(authority || !has_list, &key("client_crl_file"), "has no effect without client_ca_file");
     if let Err(error) = MappingRules::parse(&listener.principal_mapping_rules) {
         found.require(false, &key("principal_mapping_rules"), format!("cannot be used: {error}"));
     }
+
     let certificate = listener.certificate_file.is_some();
     let private_key = listener.key_file.is_some();
     found.require(!certificate || private_key, &key("key_file"), "is missing; certificate_file needs its private key");
@@ -157,8 +170,10 @@ fn check_zone_subnets(config: &Config, found: &mut ConfigProblems) {
     if subnets.len() > MAX_ZONE_SUBNETS {
         return found.require(false, key, format!("has {} entries; the limit is {MAX_ZONE_SUBNETS}", subnets.len()));
     }
+
     let zones = subnets.iter().map(|subnet| &subnet.zone).collect::<HashSet<_>>().len();
     found.require(zones <= MAX_SUBNET_ZONES, key, format!("has {zones} zones; the limit is {MAX_SUBNET_ZONES}"));
+
     for (index, subnet) in subnets.iter().enumerate() {
         if let Some(other) = subnets[..index].iter().find(|other| other.conflicts_with(subnet)) {
             found.require(false, key, format!("has a subnet in two zones: {other} and {subnet}"));
@@ -172,6 +187,16 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
     if let Err(error) = url.parse::<ClusterUrl>() {
         found.require(false, "cluster.url", format!("cannot be used: {error}"));
     }
+
+    check_cluster_address(config, url, found);
+    check_cluster_placement(cluster, url, found);
+    check_cluster_times(cluster, found);
+    check_cluster_tuning(cluster, found);
+}
+
+/// Checks the address at which other brokers connect.
+fn check_cluster_address(config: &Config, url: &str, found: &mut ConfigProblems) {
+    let cluster = &config.cluster;
     match &cluster.advertised {
         None if cluster.bind.ip().is_loopback() && !url.starts_with("file:") => found.require(
             false,
@@ -185,8 +210,9 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
             found.require(cluster.bind.port() != 0, "cluster.bind", "needs a port, since `advertised` is \"auto\"");
         }
         Some(advertised) => {
-            let problem = host_and_port(advertised).err();
-            found.require(problem.is_none(), "cluster.advertised", problem.unwrap_or_default());
+            if let Err(problem) = host_and_port(advertised) {
+                found.require(false, "cluster.advertised", problem);
+            }
         }
         None => found.require(
             !cluster.bind.ip().is_unspecified(),
@@ -194,14 +220,19 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
             format!("is missing; {} cannot be advertised to other brokers", cluster.bind.ip()),
         ),
     }
+
     for listener in &config.listeners {
         let bound = format!("{} conflicts with listener `{}` on {}", cluster.bind, listener.name, listener.bind);
         found.require(!collide(cluster.bind, listener.bind), "cluster.bind", bound);
     }
+}
+
+fn check_cluster_placement(cluster: &ClusterSettings, url: &str, found: &mut ConfigProblems) {
     found.require(cluster.node_id.is_none_or(|id| id >= 0), "cluster.node_id", "must not be negative");
     let most = limits::SHARDS;
     found.require((1..=most).contains(&cluster.shards), "cluster.shards", format!("must be from 1 to {most}"));
     found.require(cluster.zone.len() <= limits::HOST_NAME, "cluster.zone", "is too long for a name");
+
     let in_cloud = !url.starts_with("file:");
     found.require(
         in_cloud || cluster.zone != AUTO,
@@ -214,10 +245,14 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "cluster.auto_scaling_group",
         "needs a cluster on s3://",
     );
+
     for server in &cluster.bootstrap_servers {
         let sentence = format!("contains {server:?}, which does not have the form host:port");
         found.require(host_and_port(server).is_ok(), "cluster.bootstrap_servers", sentence);
     }
+}
+
+fn check_cluster_times(cluster: &ClusterSettings, found: &mut ConfigProblems) {
     found.require(
         (1..=10_000).contains(&cluster.flush_interval_ms),
         "cluster.flush_interval_ms",
@@ -233,6 +268,7 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "cluster.suspect_after_ms",
         "must be from 1500 to 6000; a broker that is silent for 6 s counts as failed in any case",
     );
+
     let interval = cluster.backup_interval_ms;
     let retention = cluster.backup_retention_ms;
     found.require(interval == 0 || interval >= 1_000, "cluster.backup_interval_ms", "must be 0, or at least 1000");
@@ -242,6 +278,9 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
         "cluster.backup_retention_ms",
         "must be from 1000 to 366 days, and from 1 to 80 times `cluster.backup_interval_ms`; a cluster keeps at most 100 restore points",
     );
+}
+
+fn check_cluster_tuning(cluster: &ClusterSettings, found: &mut ConfigProblems) {
     let replay = 1 << 10..=64 << 20;
     found.require(
         replay.contains(&cluster.replay_bytes),
@@ -263,8 +302,9 @@ fn check_addresses(
 ) {
     let key = |name: &str| format!("listeners.{index}.{name}");
     if let Some(advertised) = listener.advertised.as_deref().filter(|advertised| *advertised != AUTO) {
-        let problem = host_and_port(advertised.strip_prefix("*.").unwrap_or(advertised)).err();
-        found.require(problem.is_none(), &key("advertised"), problem.unwrap_or_default());
+        if let Err(problem) = host_and_port(advertised.strip_prefix("*.").unwrap_or(advertised)) {
+            found.require(false, &key("advertised"), problem);
+        }
     } else {
         found.require(
             listener.advertised.is_some() || !listener.bind.ip().is_unspecified(),
@@ -272,17 +312,21 @@ fn check_addresses(
             format!("is missing; {} cannot be advertised to clients", listener.bind.ip()),
         );
     }
+
     if let Some(domain) = listener.domain() {
         // Clients refuse a wildcard directly below a top-level domain, and Java sends no server name with an underscore.
-        let is_label =
-            |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
-        let is_name = domain.contains('.') && domain.split('.').all(is_label) && domain.parse::<IpAddr>().is_err();
+        let has_valid_labels = domain
+            .split('.')
+            .all(|label| !label.is_empty() && label.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-'));
+        let is_name = domain.contains('.') && has_valid_labels && domain.parse::<IpAddr>().is_err();
         found.require(is_name, &key("advertised"), "must have a domain such as kafka.example.com after `*.`");
         let sentence = "with `*.` needs a protocol with TLS, whose server name tells the brokers apart";
         found.require(listener.protocol.tls(), &key("advertised"), sentence);
     }
+
     let is_usable = listener.proxy_protocol_from.is_empty() || listener.protocol.tls();
     found.require(is_usable, &key("proxy_protocol_from"), "needs a protocol with TLS: SASL_SSL or SSL");
+
     for (other_index, other) in earlier.iter().enumerate() {
         let taken = format!("is also the name of listener {other_index}");
         found.require(listener.name != other.name, &key("name"), taken);
@@ -306,6 +350,7 @@ pub fn host_and_port(text: &str) -> Result<(&str, u16), String> {
     let form = || format!("{text:?} does not have the form host:port");
     let (host, port) = text.rsplit_once(':').ok_or_else(form)?;
     let port = port.parse::<u16>().ok().filter(|port| *port != 0).ok_or_else(form)?;
+
     let host = match host.strip_prefix('[') {
         Some(inner) => {
             let inner = inner.strip_suffix(']').ok_or_else(form)?;
@@ -314,9 +359,10 @@ pub fn host_and_port(text: &str) -> Result<(&str, u16), String> {
         }
         None => host,
     };
+
     let bracketed = text.starts_with('[');
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
-    if host.is_empty() || host.len() > limits::HOST_NAME || (!bracketed && !host.bytes().all(plain)) {
+    let is_plain = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'));
+    if host.is_empty() || host.len() > limits::HOST_NAME || (!bracketed && !is_plain) {
         return Err(form());
     }
     if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
@@ -330,11 +376,13 @@ fn check_http(config: &Config, found: &mut ConfigProblems) {
     if !http.enabled {
         return;
     }
+
     if !http.bind.ip().is_loopback() {
         found.require(http.tls, "http.tls", format!("must be true, since {} is not loopback", http.bind));
         let token = http.token_file.is_some() || config.cluster.url.is_some();
         found.require(token, "http.token_file", format!("is missing, and needed since {} is not loopback", http.bind));
     }
+
     for listener in &config.listeners {
         let bound = format!("{} conflicts with listener `{}` on {}", http.bind, listener.name, listener.bind);
         found.require(!collide(http.bind, listener.bind), "http.bind", bound);
@@ -344,6 +392,7 @@ fn check_http(config: &Config, found: &mut ConfigProblems) {
 fn check_schema_registry(config: &Config, found: &mut ConfigProblems) {
     let Some(own) = config.schema_registry.listener() else { return };
     check_security("schema_registry", &own, found);
+
     let fits_http =
         own.mechanisms.iter().all(|mechanism| matches!(mechanism, SaslMechanism::Plain | SaslMechanism::OauthBearer));
     found.require(
@@ -351,9 +400,15 @@ fn check_schema_registry(config: &Config, found: &mut ConfigProblems) {
         "schema_registry.mechanisms",
         "accepts only PLAIN and OAUTHBEARER; PLAIN checks the passwords of SCRAM users",
     );
-    let others =
-        [config.http.enabled.then_some(config.http.bind), config.cluster.url.as_ref().map(|_| config.cluster.bind)];
-    for other in config.listeners.iter().map(|listener| listener.bind).chain(others.into_iter().flatten()) {
+
+    let mut others: Vec<_> = config.listeners.iter().map(|listener| listener.bind).collect();
+    if config.http.enabled {
+        others.push(config.http.bind);
+    }
+    if config.cluster.url.is_some() {
+        others.push(config.cluster.bind);
+    }
+    for other in others {
         found.require(
             !collide(own.bind, other),
             "schema_registry.bind",
@@ -366,6 +421,7 @@ fn check_limits(config: &Config, found: &mut ConfigProblems) {
     let limits = &config.limits;
     found.require(limits.connections > 0, "limits.connections", "must be at least 1");
     found.require(limits.connections_per_address > 0, "limits.connections_per_address", "must be at least 1");
+
     let least = limits::FRAME_BEFORE_AUTHENTICATION;
     let most = limits::REQUEST_BYTES_CEILING;
     let frame = (least..=most).contains(&limits.request_bytes);
@@ -375,12 +431,15 @@ fn check_limits(config: &Config, found: &mut ConfigProblems) {
         "limits.in_flight_bytes",
         "must be at least limits.request_bytes, or the largest request never fits",
     );
+
     found.require(limits.idle_seconds > 0, "limits.idle_seconds", "must be at least 1");
     found.require(limits.stop_seconds > 0, "limits.stop_seconds", "must be at least 1");
     found.require(config.maintenance_interval_ms > 0, "maintenance_interval_ms", "must be at least 1");
+
     let transactions = &config.transactions;
     found.require(transactions.max_timeout_ms > 0, "transactions.max_timeout_ms", "must be at least 1");
     found.require(transactions.id_expiration_ms > 0, "transactions.id_expiration_ms", "must be at least 1");
+
     let groups = &config.groups;
     found.require(groups.max_size > 0, "groups.max_size", "must be at least 1");
     found.require(
@@ -397,6 +456,7 @@ fn check_limits(config: &Config, found: &mut ConfigProblems) {
 fn check_consumer_groups(config: &Config, found: &mut ConfigProblems) {
     let groups = &config.groups;
     found.require(groups.consumer_max_size > 0, "groups.consumer_max_size", "must be at least 1");
+
     let interval = groups.consumer_heartbeat_interval_ms;
     found.require(interval > 0, "groups.consumer_heartbeat_interval_ms", "must be at least 1");
     found.require(
@@ -404,8 +464,10 @@ fn check_consumer_groups(config: &Config, found: &mut ConfigProblems) {
         "groups.consumer_heartbeat_interval_ms",
         "must be below groups.consumer_session_timeout_ms, or sessions time out between heartbeats",
     );
+
     let refresh = groups.consumer_regex_refresh_interval_ms >= 10_000;
     found.require(refresh, "groups.consumer_regex_refresh_interval_ms", "must be at least 10000");
+
     let assignors = &groups.consumer_assignors;
     found.require(!assignors.is_empty(), "groups.consumer_assignors", "must not be empty: groups need an assignor");
     for name in assignors {
@@ -427,6 +489,7 @@ fn check_topic_defaults(config: &Config, found: &mut ConfigProblems) {
             found.require(false, &key, format!("is refused: {message}"));
         }
     }
+
     let none = Default::default();
     let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &none };
     if let Err(message) = topic_config::validate_together(&none, &defaults) {

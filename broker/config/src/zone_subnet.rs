@@ -78,11 +78,13 @@ impl FromStr for Subnet {
     type Err = ZoneSubnetError;
 
     fn from_str(text: &str) -> Result<Self, ZoneSubnetError> {
-        let (network, prefix) = text.split_once('/').unwrap_or((text, if text.contains(':') { "128" } else { "32" }));
+        let single_address = if text.contains(':') { "128" } else { "32" };
+        let (network, prefix) = text.split_once('/').unwrap_or((text, single_address));
         let network: IpAddr = network.parse().map_err(|_| ZoneSubnetError::Address)?;
         if network != network.to_canonical() {
             return Err(ZoneSubnetError::Mapped);
         }
+
         let longest = if network.is_ipv4() { 32 } else { 128 };
         let prefix = prefix.parse().ok().filter(|prefix| *prefix <= longest).ok_or(ZoneSubnetError::Prefix(longest))?;
         if bits(network) & !mask(prefix) != 0 {
@@ -110,11 +112,17 @@ impl FromStr for ZoneSubnet {
     type Err = ZoneSubnetError;
 
     fn from_str(text: &str) -> Result<Self, ZoneSubnetError> {
-        let (subnet, zone) =
-            text.split_once('=').filter(|(subnet, _)| subnet.contains('/')).ok_or(ZoneSubnetError::Form)?;
+        let (subnet, zone) = text.split_once('=').ok_or(ZoneSubnetError::Form)?;
+        if !subnet.contains('/') {
+            return Err(ZoneSubnetError::Form);
+        }
         let subnet = subnet.trim().parse()?;
-        let zone = Some(zone.trim()).filter(|zone| (1..=HOST_NAME).contains(&zone.len()));
-        Ok(Self { subnet, zone: zone.ok_or(ZoneSubnetError::Zone)?.into() })
+
+        let zone = zone.trim();
+        if !(1..=HOST_NAME).contains(&zone.len()) {
+            return Err(ZoneSubnetError::Zone);
+        }
+        Ok(Self { subnet, zone: zone.into() })
     }
 }
 

@@ -8,16 +8,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct KerberosSettings {
+    /// File with the broker's keys. It is read for each login, so it can be replaced at any time.
     pub keytab: Option<PathBuf>,
-    /// First part of the broker's names: `service_name/host@REALM`.
+    /// First part of the broker's names in the keytab: `kafka` in `kafka/HOST@REALM`.
     pub service_name: String,
-    /// The realm of the rule `DEFAULT`; by default that of the broker's key.
+    /// The realm whose clients the rule `DEFAULT` accepts; by default that of the broker's key.
     pub default_realm: Option<String>,
-    /// The rules that map a Kerberos name to a principal, in the format of Kafka's `sasl.kerberos.principal.to.local.rules`.
+    /// [Rules](kerberos.md#names) that map a client's name to a principal, as in Kafka's
+    /// `sasl.kerberos.principal.to.local.rules`.
     pub principal_to_local_rules: Vec<String>,
-    /// The entries of `super_users` that a ticket may log in as.
+    /// The entries of `super_users` that a ticket may log in as. The others are refused.
     pub allowed_super_users: Vec<String>,
-    /// Allowed difference between the clocks of clients, KDC and broker (seconds).
+    /// Allowed difference between the clocks of clients, the KDC and the broker (seconds).
     pub clock_skew_seconds: u32,
 }
 

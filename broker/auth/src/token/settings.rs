@@ -8,28 +8,33 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OauthBearerSettings {
-    /// The issuer's JSON Web Key Set: an `https://` URL, or a file.
+    /// The issuer's JSON Web Key Set: an `https://` URL (`http://` on loopback only), or a file.
     pub jwks: Option<String>,
-    /// PEM file with the authorities that sign the certificate of the URL's host; by default the system's.
+    /// PEM file with the authorities that sign the certificate of the URL's host; by default the system's authorities.
     pub ca_file: Option<PathBuf>,
-    /// Required value of `iss`.
+    /// Required value of a token's `iss`.
     pub issuer: Option<String>,
-    /// The audience claim has to contain one of these.
+    /// A token's `aud` has to contain one of these.
     pub audiences: Vec<String>,
+    /// The claim that is compared with `audiences`: `client_id` for Amazon Cognito's access tokens.
     pub audience_claim: String,
-    /// The scope claim has to contain all of these.
+    /// A token's scope claim has to contain all of these.
     pub scopes: Vec<String>,
+    /// The claim whose value becomes the principal `User:<value>`.
     pub principal_claim: String,
+    /// Claim with the scopes, as a list or a string separated by spaces.
     pub scope_claim: String,
-    /// Allowed difference between the clocks of issuer and broker (seconds).
+    /// Allowed difference between the clocks of the issuer and the broker (seconds).
     pub clock_skew_seconds: u64,
-    /// Interval between reads of the key set (seconds).
+    /// Interval at which the key set is read again (seconds). A file is checked every few seconds.
     pub refresh_seconds: u64,
-    /// How long cached keys stay valid if the key set cannot be read (seconds).
+    /// Time for which known keys stay valid if the key set cannot be read (seconds). After that, no token is accepted.
     pub keep_seconds: u64,
-    /// The console's client at the issuer, and the endpoints for its logins.
+    /// Id of a public client at the issuer, for [single sign-on](console.md#logins) to the console.
     pub console_client_id: Option<String>,
+    /// The issuer's authorization endpoint. Parameters in it, such as `scope`, are kept.
     pub console_authorization_url: Option<String>,
+    /// The issuer's token endpoint.
     pub console_token_url: Option<String>,
 }
 
@@ -58,33 +63,49 @@ impl Default for OauthBearerSettings {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct IssuerSettings {
+    /// Required. The exact `iss` of the tokens that this section verifies.
     pub issuer: String,
-    /// By default the issuer's discovery document names the key set.
+    /// The key set, as a URL or a file. By default the `jwks_uri` in `<issuer>/.well-known/openid-configuration`.
     pub jwks: Option<String>,
+    /// PEM file with the authorities of the issuer's endpoints; by default the system's.
     pub ca_file: Option<PathBuf>,
-    /// File with a token for the requests to `jwks`, or for the discovery document.
+    /// File with a token for the requests to `jwks`, or else for the discovery document, as Kubernetes' issuer needs.
+    /// It is never sent to a discovered URL.
     pub bearer_token_file: Option<PathBuf>,
+    /// Required. A token's `aud` has to contain one. Sections with the same issuer need different ones.
     pub audiences: Vec<String>,
+    /// As in `[oauthbearer]`.
     pub audience_claim: String,
-    /// The claims that a token needs, see [`RequiredClaims`](super::RequiredClaims).
+    /// Required. [Claims that a token needs](identities.md#required-claims), each as `name=value`, or `["any"]`.
     pub required_claims: Vec<String>,
-    /// The text that precedes the names of this issuer's users and groups.
+    /// Text before the names of this issuer's users and groups, such as `aws:`. Required with `groups_claim`, and
+    /// without `principal_mapping_rules`.
     pub prefix: String,
-    /// Whether other issuers may have the same prefix.
+    /// Whether other sections may have the same prefix, and so the same users and groups.
     pub shared_prefix: bool,
+    /// The claim whose value becomes the principal `User:<prefix><value>`.
     pub principal_claim: String,
-    /// These rules are applied to the principal's claim, before the prefix is added.
+    /// Rules as for listeners, which change that value before the prefix is added.
     pub principal_mapping_rules: Vec<String>,
+    /// The claim whose values become [groups](identities.md#groups) `Group:<prefix><value>`.
     pub groups_claim: Option<String>,
-    /// The entries of `super_users` that tokens of this issuer may have.
+    /// The entries of `super_users` that tokens of this issuer may have; others are refused.
     pub allowed_super_users: Vec<String>,
+    /// As in `[oauthbearer]`.
     pub scopes: Vec<String>,
+    /// As in `[oauthbearer]`.
     pub scope_claim: String,
+    /// As in `[oauthbearer]`.
     pub clock_skew_seconds: u64,
+    /// As in `[oauthbearer]`.
     pub refresh_seconds: u64,
+    /// As in `[oauthbearer]`.
     pub keep_seconds: u64,
+    /// As in `[oauthbearer]`. Only one section may have it.
     pub console_client_id: Option<String>,
+    /// As in `[oauthbearer]`.
     pub console_authorization_url: Option<String>,
+    /// As in `[oauthbearer]`.
     pub console_token_url: Option<String>,
 }
 

@@ -65,26 +65,49 @@ type Configs = BTreeMap<String, String>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ShareGroupSettings {
+    /// Time without a heartbeat after which a member is removed (milliseconds). Kafka's
+    /// `group.share.session.timeout.ms`.
     pub session_timeout_ms: u32,
+    /// Lowest `share.session.timeout.ms` of a group. Kafka's `group.share.min.session.timeout.ms`.
     pub min_session_timeout_ms: u32,
+    /// Highest `share.session.timeout.ms` of a group. Kafka's `group.share.max.session.timeout.ms`.
     pub max_session_timeout_ms: u32,
+    /// Heartbeat interval of members (milliseconds). Kafka's `group.share.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: u32,
+    /// Lowest `share.heartbeat.interval.ms` of a group. Kafka's `group.share.min.heartbeat.interval.ms`.
     pub min_heartbeat_interval_ms: u32,
+    /// Highest `share.heartbeat.interval.ms` of a group. Kafka's `group.share.max.heartbeat.interval.ms`.
     pub max_heartbeat_interval_ms: u32,
+    /// Time for which a member holds a record (milliseconds), from 1 s to 1 hour. Kafka's
+    /// `group.share.record.lock.duration.ms`.
     pub record_lock_duration_ms: u32,
+    /// Lowest `share.record.lock.duration.ms` of a group. Kafka's `group.share.min.record.lock.duration.ms`.
     pub min_record_lock_duration_ms: u32,
+    /// Highest `share.record.lock.duration.ms` of a group. Kafka's `group.share.max.record.lock.duration.ms`.
     pub max_record_lock_duration_ms: u32,
+    /// How often a record is delivered at most, from 2 to 10. Kafka's `group.share.delivery.count.limit`.
     pub delivery_count_limit: u32,
+    /// Lowest `share.delivery.count.limit` of a group. Kafka's `group.share.min.delivery.count.limit`.
     pub min_delivery_count_limit: u32,
+    /// Highest `share.delivery.count.limit` of a group. Kafka's `group.share.max.delivery.count.limit`.
     pub max_delivery_count_limit: u32,
+    /// Records in flight for each group and partition, from 100 to 10,000. Kafka's
+    /// `group.share.partition.max.record.locks`.
     pub partition_max_record_locks: u32,
+    /// Lowest `share.partition.max.record.locks` of a group. Kafka's `group.share.min.partition.max.record.locks`.
     pub min_partition_max_record_locks: u32,
+    /// Highest `share.partition.max.record.locks` of a group. Kafka's `group.share.max.partition.max.record.locks`.
     pub max_partition_max_record_locks: u32,
-    /// The maximum number of members in a group.
+    /// Maximum number of members in a share group, at most 1,000. Kafka's `group.share.max.size`.
     pub max_size: usize,
-    /// The maximum number of share sessions at a broker.
+    /// Maximum number of share sessions on a broker; a member has one with each leader. Kafka's
+    /// `group.share.max.share.sessions`.
     pub max_sessions: usize,
+    /// How the names of dead letter topics must begin; empty allows any name. Kafka's
+    /// `errors.deadletterqueue.topic.name.prefix`, which overrides it if it is set for all brokers.
     pub dead_letter_topic_prefix: String,
+    /// Whether a missing dead letter topic is created for its first record. Kafka's
+    /// `errors.deadletterqueue.auto.create.topics.enable`, which overrides it if it is set for all brokers.
     pub auto_create_dead_letter_topics: bool,
 }
 

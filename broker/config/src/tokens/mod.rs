@@ -1,4 +1,4 @@
-//! The sections `[oauthbearer]` and `[[issuers]]`: their documentation, checks and warnings.
+//! Checks and warnings for the sections `[oauthbearer]` and `[[issuers]]`.
 
 use std::path::PathBuf;
 
@@ -41,12 +41,12 @@ impl Config {
     pub fn token_warning(&self) -> Option<String> {
         let settings = &self.oauthbearer;
         let issuer = settings.issuer.as_deref().filter(|issuer| PUBLIC_ISSUERS.contains(issuer))?;
-        settings.jwks.is_some().then(|| {
-            format!(
-                "`oauthbearer.issuer` is {issuer}, which gives tokens to everyone, so everyone can log in; use \
-                 [[issuers]] with required_claims instead"
-            )
-        })
+        settings.jwks.as_ref()?;
+
+        Some(format!(
+            "`oauthbearer.issuer` is {issuer}, which gives tokens to everyone, so everyone can log in; use \
+             [[issuers]] with required_claims instead"
+        ))
     }
 
     pub(super) fn issuer_files(&self) -> impl Iterator<Item = (String, Option<PathBuf>)> {
@@ -73,12 +73,14 @@ pub(super) fn check(config: &Config, found: &mut ConfigProblems) {
         found.require(has_keys, "oauthbearer.jwks", "is missing; OAUTHBEARER needs the issuer's key set");
         check_common("oauthbearer", settings, settings.jwks.as_deref().is_some_and(token::is_url), found);
     }
+
     found.require(
         settings.console_client_id.is_none() || settings.jwks.is_some(),
         "oauthbearer.console_client_id",
         "needs a listener with OAUTHBEARER",
     );
     check_single_sign_on("oauthbearer", settings, found);
+
     found.require(config.issuers.len() <= MAX_ISSUERS, "issuers", format!("has more than {MAX_ISSUERS} sections"));
     for (index, issuer) in config.issuers.iter().enumerate() {
         let section = format!("issuers.{index}");
@@ -93,20 +95,28 @@ pub(super) fn check(config: &Config, found: &mut ConfigProblems) {
 fn check_common(section: &str, settings: &OauthBearerSettings, fetches_keys: bool, found: &mut ConfigProblems) {
     let mut require =
         |is_valid, key: &str, sentence: &str| found.require(is_valid, &format!("{section}.{key}"), sentence);
-    if let Some(problem) = settings.jwks.as_deref().filter(|jwks| token::is_url(jwks)).and_then(token::url_problem) {
+
+    if let Some(jwks) = &settings.jwks
+        && token::is_url(jwks)
+        && let Some(problem) = token::url_problem(jwks)
+    {
         require(false, "jwks", &problem);
     }
     let uses_tls = fetches_keys || settings.console_token_url.is_some();
     require(settings.ca_file.is_none() || uses_tls, "ca_file", "has no effect unless jwks is an https:// URL");
+
     let issuer = settings.issuer.as_ref().is_some_and(|issuer| !issuer.is_empty());
     require(issuer, "issuer", "is missing; without it any issuer with these keys would be accepted");
     let audience = !settings.audiences.is_empty() && settings.audiences.iter().all(|audience| !audience.is_empty());
     require(audience, "audiences", "is empty or contains an empty name; tokens for other services would be accepted");
-    let word = |scope: &String| !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
-    require(settings.scopes.iter().all(word), "scopes", "contains a scope that is not a single word");
+
+    let are_words =
+        settings.scopes.iter().all(|scope| !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic()));
+    require(are_words, "scopes", "contains a scope that is not a single word");
     require(!settings.principal_claim.is_empty(), "principal_claim", "must name a claim");
     require(!settings.audience_claim.is_empty(), "audience_claim", "must name a claim");
     require(!settings.scope_claim.is_empty(), "scope_claim", "must name a claim");
+
     let most = limits::CLOCK_SKEW_SECONDS;
     require(
         settings.clock_skew_seconds <= most,
@@ -143,6 +153,7 @@ fn check_single_sign_on(section: &str, settings: &OauthBearerSettings, found: &m
 fn check_issuer(section: &str, settings: &IssuerSettings, super_users: &[String], found: &mut ConfigProblems) {
     let mut require =
         |is_valid, key: &str, sentence: &str| found.require(is_valid, &format!("{section}.{key}"), sentence);
+
     let IssuerSettings { issuer, prefix, .. } = settings;
     require(
         settings.jwks.is_some() || issuer.is_empty() || (is_safe_url(issuer) && !issuer.contains(['?', '#'])),
@@ -150,12 +161,14 @@ fn check_issuer(section: &str, settings: &IssuerSettings, super_users: &[String]
         "must be an https:// URL without a user name or query for the discovery of its keys; otherwise set jwks",
     );
     require(settings.jwks.as_deref() != Some(""), "jwks", "must not be empty; leave it out for discovery");
+
     if let Err(error) = RequiredClaims::parse(&settings.required_claims) {
         require(false, "required_claims", &error.to_string());
     }
     if let Err(error) = MappingRules::parse(&settings.principal_mapping_rules) {
         require(false, "principal_mapping_rules", &format!("is invalid: {error}"));
     }
+
     require(
         !prefix.is_empty() || (!settings.principal_mapping_rules.is_empty() && settings.groups_claim.is_none()),
         "prefix",
@@ -168,6 +181,7 @@ fn check_issuer(section: &str, settings: &IssuerSettings, super_users: &[String]
         &format!("must have at most {MAX_ISSUER_PREFIX_BYTES} printable ASCII characters, without spaces and *"),
     );
     require(settings.groups_claim.as_deref() != Some(""), "groups_claim", "must name a claim");
+
     let start = format!("User:{prefix}");
     for user in &settings.allowed_super_users {
         require(
@@ -188,6 +202,7 @@ fn check_conflicts(
 ) {
     let mut require =
         |is_valid, key: &str, sentence: String| found.require(is_valid, &format!("{section}.{key}"), sentence);
+
     let others = earlier.iter().enumerate().map(|(index, other)| (format!("issuers.{index}"), other.common()));
     for (name, other) in others.chain([("oauthbearer".to_owned(), oauthbearer.clone())]) {
         let shares_audience = own.audiences.iter().any(|audience| other.audiences.contains(audience));
@@ -202,6 +217,7 @@ fn check_conflicts(
             format!("is also set in `{name}`; the console signs on with one issuer"),
         );
     }
+
     for (index, other) in earlier.iter().enumerate().filter(|(_, other)| !other.prefix.is_empty()) {
         if own.prefix == other.prefix {
             let sentence = format!(
