@@ -19,7 +19,7 @@ const EPOCH_AT: usize = 12;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
 /// The CRC covers everything from here to the end.
-pub(crate) const ATTRIBUTES_AT: usize = 21;
+const ATTRIBUTES_AT: usize = 21;
 const LAST_DELTA_AT: usize = 23;
 const BASE_TIMESTAMP_AT: usize = 27;
 const MAX_TIMESTAMP_AT: usize = 35;
@@ -188,7 +188,11 @@ impl BatchHeader {
     pub fn seal(&mut self, records: &[u8]) {
         let length = HEADER_LEN - LENGTH_OVERHEAD + records.len();
         self.batch_length = i32::try_from(length).expect("callers bound batches far below 2 GiB");
-        self.crc = crc32c::crc32c_append(crc32c::crc32c(&self.encode()[ATTRIBUTES_AT..]), records);
+
+        let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        digest.update(&self.encode()[ATTRIBUTES_AT..]);
+        digest.update(records);
+        self.crc = digest.finalize() as u32;
     }
 
     /// Length of the whole batch in bytes.

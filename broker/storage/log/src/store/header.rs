@@ -2,7 +2,7 @@
 
 use super::Offset;
 pub use crate::header::HEADER_LEN;
-use crate::header::{ATTRIBUTES_AT, BatchHeader, stored_crc};
+use crate::header::{BatchHeader, crc_of, stored_crc};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredBatchHeader {
@@ -44,5 +44,5 @@ pub fn skipped_offsets(count: i32, has_delete_horizon: bool, base_timestamp: i64
 /// Whether the bytes of a batch match its CRC-32C.
 pub fn crc_matches(batch: &[u8]) -> bool {
     let Some(head) = batch.first_chunk() else { return false };
-    stored_crc(head) == crc32c::crc32c(&batch[ATTRIBUTES_AT..])
+    stored_crc(head) == crc_of(batch)
 }

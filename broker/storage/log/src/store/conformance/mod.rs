@@ -45,7 +45,7 @@ pub fn batch(base_offset: Offset, count: i32, max_timestamp: i64, padding: usize
     bytes[35..43].copy_from_slice(&max_timestamp.to_be_bytes());
     bytes[43..57].fill(0xff);
     bytes[57..61].copy_from_slice(&count.to_be_bytes());
-    let crc = crc32c::crc32c(&bytes[21..]);
+    let crc = crate::header::crc_of(&bytes);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes.into()
 }
