@@ -78,7 +78,8 @@ fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>)
             if !name.starts_with('.') && name != "tests" {
                 read_folder(modules, &folder.join(&*name), files)?;
             }
-        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" {
+        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" || folder.ends_with("templates")
+        {
             let text = std::fs::read_to_string(&path).map_err(unreadable)?;
             files.push((format!("{}/{name}", folder.display()), text));
         }
