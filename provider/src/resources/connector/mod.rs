@@ -49,10 +49,13 @@ impl Resource for ConnectorResource {
     fn schema(&self) -> Schema {
         Schema::new(
             "A connector of the Kafka Connect cluster in the provider's `connect`. Connect validates it during the plan, and an \
-             apply waits until its tasks run. Destroying it keeps its offsets. Any value that Connect returns may be a secret, so \
-             one that differs from the configuration is `(not shown)`. So are the values of an import: the next apply sets them, \
-             and restarts the connector only if one differs. Where the configuration itself says `(not shown)`, as a generated one \
-             does, or has the key in `ignore_changes`, the value in Connect stays.",
+             apply waits until its tasks run. Destroying it keeps its offsets.\n\n\
+             Any value that Connect returns may be a secret. A plan therefore prints `(not shown)` in place of a value that differs \
+             from the configuration.\n\n\
+             After an import, all values are `(not shown)`. The next apply sets them, and restarts the connector only if one \
+             differs.\n\n\
+             To keep the value that Connect has, set it to `(not shown)`, as a generated configuration does, or list its key in \
+             `ignore_changes`.",
             vec![
                 Attribute::required("name", Type::String, "Name of the connector, under which Connect keeps its offsets.").replaces(),
                 Attribute::required(
