@@ -86,7 +86,7 @@ fn check_assignments(
     topic: &CreatePartitionsTopic,
 ) -> Result<(), String> {
     let (Some(assignments), Some(found)) = (&topic.assignments, image.topic(&topic.name)) else { return Ok(()) };
-    let more = topic.count - found.partitions;
+    let more = topic.count.saturating_sub(found.partitions);
     if more > 0 && assignments.len() != more as usize {
         let specified = assignments.len();
         return Err(format!(
