@@ -32,7 +32,7 @@ pub(crate) fn data_source(kind: &str, name: &str, schema: &Schema, examples: &Fo
 
 /// The registry's front matter, heading and description.
 pub(crate) fn opening(title: &str, heading: &str, description: &str) -> String {
-    let plain = description.replace('`', "");
+    let plain = description.replace('`', "").replace("\n\n", " ");
     format!(
         "---\n# Generated from the schema and the examples. Update it with {}\npage_title: \"{title}\"\nsubcategory: \
          \"\"\ndescription: |-\n  {plain}\n---\n\n# {heading}\n\n{description}\n",

@@ -101,6 +101,19 @@ fn init_writes_complete_configuration_for_each_cloud() {
 }
 
 #[test]
+fn init_copies_the_templates_of_the_modules() {
+    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../../terraform/modules");
+    for modules in [MODULES_FOLDER, sources] {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        init(InitArgs { modules: modules.into(), ..args(Cloud::Aws, folder.path()) }).expect("written");
+
+        for template in ["aws/templates/credentials.sh", "user-data/broker/templates/permit.sh.tftpl"] {
+            assert!(folder.path().join("modules").join(template).exists(), "{template} from {modules}");
+        }
+    }
+}
+
+#[test]
 fn init_with_region_needs_package() {
     let parent = tempfile::tempdir().expect("a temporary folder");
     let folder = parent.path().join("events");
