@@ -101,7 +101,7 @@ pub trait ClusterAdmin: Send + Sync {
         Ok(describe_topic_with_configs(self, name).await?)
     }
 
-    /// Returns how the cluster describes the new topic, if it does so already.
+    /// Creates a topic and returns its description. `None` with `validate_only`, or if the brokers do not show it yet.
     async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<Option<TopicInfo>>;
 
     async fn delete_topic(&self, name: &str) -> Result<()>;
@@ -117,12 +117,12 @@ pub trait ClusterAdmin: Send + Sync {
     /// Changes the configs of all brokers or of a group, all or nothing.
     async fn alter_configs_of(&self, alteration: Alteration, validate_only: bool) -> Result<()>;
 
-    /// Warnings about share groups whose dead letters wait after this alteration.
+    /// Warnings about share groups that cannot store their dead letters after this alteration.
     async fn alteration_warnings(&self, _alteration: &Alteration) -> Vec<String> {
         Vec::new()
     }
 
-    /// Warnings about share groups whose dead letters wait after this topic is deleted.
+    /// Warnings about share groups that cannot store their dead letters after this topic is deleted.
     async fn deletion_warnings(&self, _topic: &str) -> Vec<String> {
         Vec::new()
     }
@@ -199,7 +199,7 @@ pub struct BrokerAdmin {
     is_lockgate: bool,
     requests: BatchedRequests,
     cache: Arc<ClusterCache>,
-    /// Lockgate's validation of new topics, by all their settings but the name.
+    /// Cached results of validating new topics. The key is the topic with an empty name.
     validations: Mutex<HashMap<NewTopic, Result<()>>>,
     is_denial_reported: AtomicBool,
     identity: tokio::sync::OnceCell<Option<Identity>>,
@@ -224,11 +224,12 @@ impl BrokerAdmin {
 
     /// A user that may not describe one topic can often describe none: only the first denial is reported in full.
     fn read_error(&self, error: Error) -> ReadError {
-        if error.is_denied() && self.is_denial_reported.swap(true, Ordering::SeqCst) {
-            ReadError::AlreadyReported
-        } else {
-            ReadError::Object(error)
+        if !error.is_denied() {
+            return ReadError::Object(error);
         }
+
+        let was_reported = self.is_denial_reported.swap(true, Ordering::SeqCst);
+        if was_reported { ReadError::AlreadyReported } else { ReadError::Object(error) }
     }
 
     async fn identity(&self) -> Option<&Identity> {
@@ -242,8 +243,10 @@ impl BrokerAdmin {
         self.identity().await.is_some_and(|identity| identity.cluster_has_namespaces)
     }
 
-    /// Lets the cluster validate a new topic. Lockgate validates topics that differ only in their names once, unless it has
-    /// namespaces; other clusters may have a policy on names.
+    /// Lets the cluster validate a new topic.
+    ///
+    /// On Lockgate without namespaces, the result is reused for topics that differ only in their names. Otherwise each
+    /// topic is sent, because a namespace or a policy may make the result depend on the name.
     async fn validate_topic(&self, topic: &NewTopic) -> Result<()> {
         let without_name = NewTopic { name: String::new(), ..topic.clone() };
         let validations = || self.validations.lock().expect("the lock is not poisoned");
@@ -262,8 +265,11 @@ impl BrokerAdmin {
         let validation = self.requests.validate_topics.call(topic.clone()).await;
 
         // Only a success and an invalid config are sure to hold for other names, too.
-        let is_about_name = matches!(&validation, Err(error) if error.code() != Some(ErrorCode::InvalidConfig));
-        if self.is_lockgate && !is_about_name && !self.has_namespaces().await {
+        let holds_for_any_name = match &validation {
+            Ok(()) => true,
+            Err(error) => error.code() == Some(ErrorCode::InvalidConfig),
+        };
+        if self.is_lockgate && holds_for_any_name && !self.has_namespaces().await {
             validations().insert(without_name, validation.clone());
         }
         validation
@@ -342,7 +348,8 @@ impl ClusterAdmin for BrokerAdmin {
         }
 
         let wanted = [NewPartitions { topic: topic.to_owned(), total }];
-        self.client.create_partitions(&wanted, true).await?.into_values().collect()
+        let validate_only = true;
+        self.client.create_partitions(&wanted, validate_only).await?.into_values().collect()
     }
 
     async fn describe_topic(&self, name: &str) -> Result<Option<TopicInfo>> {
@@ -489,7 +496,8 @@ impl ClusterAdmin for BrokerAdmin {
 
     async fn alter_quota(&self, entity: &QuotaEntity, changes: &BTreeMap<String, Option<f64>>) -> Result<()> {
         let alteration = QuotaAlteration { entity: entity.clone(), changes: changes.clone() };
-        let results = self.client.alter_quotas(&[alteration], false).await?;
+        let validate_only = false;
+        let results = self.client.alter_quotas(&[alteration], validate_only).await?;
         let found = results.into_iter().find(|(altered, _)| altered == entity);
         let (_, result) = found.ok_or_else(|| missing_answer("AlterClientQuotas", &entity.to_string()))?;
         result

@@ -40,6 +40,17 @@ const fn parameter(name: &'static str, description: &'static str) -> Parameter {
 /// `acl_id`: the import id of a `lockgate_acl`.
 pub struct AclId;
 
+/// The positions of the parameters in the signature.
+impl AclId {
+    const PRINCIPAL_AT: usize = 0;
+    const HOST_AT: usize = 1;
+    const OPERATIONS_AT: usize = 2;
+    const PERMISSION_AT: usize = 3;
+    const RESOURCE_TYPE_AT: usize = 4;
+    const RESOURCE_NAME_AT: usize = 5;
+    const PATTERN_TYPE_AT: usize = 6;
+}
+
 impl Function for AclId {
     fn name(&self) -> &'static str {
         "acl_id"
@@ -65,23 +76,22 @@ impl Function for AclId {
     }
 
     fn call(&self, arguments: &[Value]) -> Result<Value, FunctionError> {
-        // The numbers are the positions of the parameters in the signature above.
-        check_principal(arguments, 0)?;
-        check_not_empty(arguments, 1, "host")?;
-        check_not_empty(arguments, 5, "resource_name")?;
+        check_principal(arguments, Self::PRINCIPAL_AT)?;
+        check_not_empty(arguments, Self::HOST_AT, "host")?;
+        check_not_empty(arguments, Self::RESOURCE_NAME_AT, "resource_name")?;
 
-        let operations = parse_operations(&arguments[2])?;
-        let permission = parse_argument::<AclPermission>(arguments, 3)?;
-        let resource_type = parse_argument::<AclResourceType>(arguments, 4)?;
-        let pattern_type = parse_argument::<AclPatternType>(arguments, 6)?;
+        let operations = parse_operations(&arguments[Self::OPERATIONS_AT])?;
+        let permission = parse_argument::<AclPermission>(arguments, Self::PERMISSION_AT)?;
+        let resource_type = parse_argument::<AclResourceType>(arguments, Self::RESOURCE_TYPE_AT)?;
+        let pattern_type = parse_argument::<AclPatternType>(arguments, Self::PATTERN_TYPE_AT)?;
 
         // The id is known only if all of its parts are.
-        if let Some(principal) = arguments[0].as_str()
-            && let Some(host) = arguments[1].as_str()
+        if let Some(principal) = arguments[Self::PRINCIPAL_AT].as_str()
+            && let Some(host) = arguments[Self::HOST_AT].as_str()
             && let Some(operations) = operations
             && let Some(permission) = permission
             && let Some(resource_type) = resource_type
-            && let Some(resource_name) = arguments[5].as_str()
+            && let Some(resource_name) = arguments[Self::RESOURCE_NAME_AT].as_str()
             && let Some(pattern_type) = pattern_type
         {
             let scope = AclScope {
@@ -200,20 +210,17 @@ fn parse_value<T: FromStr<Err = String>>(value: &Value, index: usize) -> Result<
 
 /// Parses the operations of `acl_id`. Returns `None` if one of them is not known yet.
 fn parse_operations(argument: &Value) -> Result<Option<BTreeSet<AclOperation>>, FunctionError> {
-    /// The position of `operations` among the arguments.
-    const INDEX: usize = 2;
-
     let Some(listed) = argument.as_list() else { return Ok(None) };
     if listed.is_empty() || listed.contains(&Value::Null) {
         return Err(argument_error(
-            INDEX,
+            AclId::OPERATIONS_AT,
             "operations must name at least one operation, and none of them may be null.",
         ));
     }
 
     let mut operations = BTreeSet::new();
     for element in listed {
-        let Some(operation) = parse_value(element, INDEX)? else { return Ok(None) };
+        let Some(operation) = parse_value(element, AclId::OPERATIONS_AT)? else { return Ok(None) };
         operations.insert(operation);
     }
     Ok(Some(operations))

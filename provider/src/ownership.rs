@@ -1,6 +1,9 @@
 //! Objects of the cluster that several resources of one configuration need, such as an ACL that two `lockgate_acl` list. When
 //! one resource gives up an object, it must stay as long as another one needs it.
 //!
+//! A *holder* of an object is a resource whose state or plan lists the object. A resource *gives up*, or *releases*, an
+//! object when it is destroyed or stops listing the object.
+//!
 //! Terraform calls the provider for one resource at a time, in any order, and does not say how resources relate. It plans in
 //! one process and applies in another one, which is called only for the resources that change. Therefore:
 //!
@@ -42,7 +45,8 @@ struct OwnershipState {
     has_refreshed: bool,
     /// A resource was applied.
     has_applied: bool,
-    /// The objects that the applied resources need, with the number of resources that have gained each one.
+    /// The objects that the applied resources need. The count is of the resources that added the object to their state
+    /// in this process, so it is 0 if all of them had the object before.
     needed: HashMap<String, usize>,
     /// The process serves several plans and applies.
     is_reused: bool,
@@ -67,11 +71,13 @@ impl Ownership {
         self.lock_state().is_reused = true;
     }
 
-    /// Notes that a resource is refreshed. Returns whether it is the first one after an apply, so that another run has begun.
+    /// Notes that a resource is refreshed. Returns `true` if that starts a new run: the process is reused, and this is the
+    /// first refresh after an apply.
     pub(crate) fn set_refreshed(&self) -> bool {
         let mut state = self.lock_state();
         state.has_refreshed = true;
-        if !state.is_reused || !state.has_applied {
+        let starts_new_run = state.is_reused && state.has_applied;
+        if !starts_new_run {
             return false;
         }
 
@@ -85,8 +91,8 @@ impl Ownership {
         self.lock_state().has_refreshed
     }
 
-    /// Registers the objects of a stored state. Returns those that are planned to be removed: if the resource stays, it has to
-    /// create them again.
+    /// Registers a resource as a holder of the objects in its stored state. Returns the objects that another resource
+    /// already plans to delete. If this resource stays, it has to create those again.
     pub(crate) fn register_holder(&self, objects: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
         let mut lost = ObjectNames::new();
@@ -100,7 +106,8 @@ impl Ownership {
         lost
     }
 
-    /// Registers a planned change of a resource's objects. Returns those that it gives up and another resource holds.
+    /// Registers a planned change of a resource's objects. Returns the objects that the resource gives up, but that still
+    /// have another holder.
     pub(crate) fn plan_change(&self, before: &ObjectNames, after: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
         if state.is_reused {
@@ -130,7 +137,9 @@ impl Ownership {
         self.lock_state().planned_passwords.extend(passwords);
     }
 
-    /// The password with which one of these credentials is planned to be created; `Some(None)` when it is not known yet.
+    /// The password with which a planned resource creates one of these credentials.
+    ///
+    /// Returns `None` if no resource is known to plan that, and `Some(None)` if one does with a password that is not known yet.
     pub(crate) fn planned_password(&self, credentials: &ObjectNames) -> Option<Option<Secret>> {
         let state = self.lock_state();
         if state.has_applied || state.is_reused {
@@ -160,7 +169,8 @@ impl Ownership {
         }
 
         state.planned_removals.insert(object.to_owned());
-        // A replacement that creates first plans its removal again during the apply, when it is too late for an error.
+        // With `create_before_destroy`, Terraform plans the removal again during the apply. The holder is then the
+        // replacement, and it is too late to report a conflict.
         state.holders.contains_key(object) && !state.has_applied
     }
 
@@ -173,19 +183,21 @@ impl Ownership {
         lock.lock_owned().await
     }
 
-    /// Registers the objects that an applied resource needs, even if creating them fails. Returns those that other resources
-    /// gave up in this apply. `before` has the objects of its prior state.
-    pub(crate) fn register_needed(&self, before: &ObjectNames, objects: &ObjectNames) -> ObjectNames {
+    /// Registers that a resource which is being applied needs the objects in `after`, even if creating them fails later.
+    /// `before` has the objects of its prior state.
+    ///
+    /// Returns the needed objects that other resources have given up in this apply, and may have deleted.
+    pub(crate) fn register_needed(&self, before: &ObjectNames, after: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
         state.has_applied = true;
-        for object in objects {
+        for object in after {
             let holders = state.needed.entry(object.clone()).or_default();
             if !before.contains(object) {
                 *holders += 1;
             }
         }
 
-        objects.iter().filter(|object| state.released.contains(*object)).cloned().collect()
+        after.iter().filter(|object| state.released.contains(*object)).cloned().collect()
     }
 
     /// Registers the objects that an applied resource gives up. Returns those that must not be deleted: the `kept` ones of the
@@ -195,6 +207,7 @@ impl Ownership {
         state.has_applied = true;
         state.released.extend(objects.iter().cloned());
 
+        // A reused process has counted this resource as a holder in an earlier apply.
         if state.is_reused {
             for object in objects {
                 match state.needed.get_mut(object) {

@@ -34,7 +34,9 @@ pub(crate) type BatchResults<A> = Result<Vec<Result<A>>>;
 type SendBatch<I, A> = dyn Fn(Vec<I>) -> Pin<Box<dyn Future<Output = BatchResults<A>> + Send>> + Send + Sync;
 
 /// Batches the calls of one kind of request. Each call sends an item `I` and gets an answer `A`.
-pub(crate) struct RequestBatcher<I, A>(Arc<BatcherState<I, A>>);
+pub(crate) struct RequestBatcher<I, A> {
+    state: Arc<BatcherState<I, A>>,
+}
 
 struct BatcherState<I, A> {
     send: Box<SendBatch<I, A>>,
@@ -62,19 +64,20 @@ impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
         Fut: Future<Output = BatchResults<A>> + Send + 'static,
     {
         let queue = Mutex::new(CallQueue { calls: VecDeque::new(), is_sending: false });
-        Self(Arc::new(BatcherState { send: Box::new(move |items| Box::pin(send(items))), limit, queue }))
+        let state = BatcherState { send: Box::new(move |items| Box::pin(send(items))), limit, queue };
+        Self { state: Arc::new(state) }
     }
 
     /// Sends one item and waits for its result. It is sent even if this call is cancelled: others may share the request.
     pub(crate) async fn call(&self, item: I) -> Result<A> {
         let (sender, result) = oneshot::channel();
         let was_sending = {
-            let mut queue = self.0.lock_queue();
+            let mut queue = self.state.lock_queue();
             queue.calls.push_back(QueuedCall { item, result: sender });
             std::mem::replace(&mut queue.is_sending, true)
         };
         if !was_sending {
-            spawn(Box::pin(Arc::clone(&self.0).send_queued_calls()));
+            spawn(Box::pin(Arc::clone(&self.state).send_queued_calls()));
         }
 
         result.await.unwrap_or_else(|_| Err(interrupted_error()))
@@ -88,7 +91,7 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
 
     /// Makes requests until the queue is empty.
     async fn send_queued_calls(self: Arc<Self>) {
-        // Calls of tasks that are ready to run get into the first request.
+        // Let other runnable tasks queue their calls, so that those share the first request.
         tokio::task::yield_now().await;
 
         while let Some(batch) = self.take_batch() {
@@ -116,20 +119,23 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
             }
 
             // A second change of the same object waits for a later request.
-            if let Some(key) = call.item.key()
-                && !keys.insert(key.to_owned())
-            {
-                later.push_back(call);
-                continue;
+            if let Some(key) = call.item.key() {
+                let is_new_key = keys.insert(key.to_owned());
+                if !is_new_key {
+                    later.push_back(call);
+                    continue;
+                }
             }
 
             weight = new_weight;
             batch.push(call);
         }
 
+        // The postponed calls go back to the front of the queue.
         later.append(&mut queue.calls);
         queue.calls = later;
-        // This is cleared under the same lock, so the next call that is queued starts a new task.
+
+        // An empty batch ends the sending task. The flag changes under the queue's lock, so the next call starts a new task.
         queue.is_sending = !batch.is_empty();
         if batch.is_empty() { None } else { Some(batch) }
     }

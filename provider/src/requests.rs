@@ -135,14 +135,8 @@ impl BatchedRequests {
             create_topics: change_batcher(client, cache, MAX_NEW_PARTITIONS, create_topics, invalidate_topics),
             delete_topics: change_batcher(client, cache, MAX_NAMES, delete_topics, invalidate_topics),
             create_partitions: change_batcher(client, cache, MAX_NAMES, create_partitions, invalidate_topics),
-            validate_configs: read_batcher(client, MAX_NAMES, |client, batch| alter_configs(client, batch, true)),
-            alter_configs: change_batcher(
-                client,
-                cache,
-                MAX_NAMES,
-                |client, batch| alter_configs(client, batch, false),
-                invalidate_topics,
-            ),
+            validate_configs: read_batcher(client, MAX_NAMES, validate_configs),
+            alter_configs: change_batcher(client, cache, MAX_NAMES, apply_configs, invalidate_topics),
             create_acls: change_batcher(client, cache, MAX_ACLS, create_acls, invalidate_acls),
             delete_acls: change_batcher(client, cache, MAX_ACLS, delete_acls, invalidate_acls),
             describe_users: read_batcher(client, MAX_NAMES, describe_users),
@@ -188,7 +182,7 @@ where
     })
 }
 
-/// The error for a response that leaves out what was asked for. That does not prove that it does not exist.
+/// The error for a response that has no result for a requested object. Such an object may still exist.
 pub(crate) fn missing_answer(request: &str, subject: &str) -> Error {
     Error::Answer {
         what: request.to_owned(),
@@ -265,14 +259,16 @@ fn topic_names(topics: &[NewTopic]) -> impl Iterator<Item = &str> {
 }
 
 async fn validate_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<()> {
-    let results = client.create_topics(&topics, true).await?;
+    let validate_only = true;
+    let results = client.create_topics(&topics, validate_only).await?;
     let results = results.into_iter().map(|(name, result)| (name, result.map(drop))).collect();
     Ok(results_in_order(topic_names(&topics), &results, "CreateTopics"))
 }
 
 /// Creates topics and describes them.
 async fn create_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<Option<TopicInfo>> {
-    let created = client.create_topics(&topics, false).await?;
+    let validate_only = false;
+    let created = client.create_topics(&topics, validate_only).await?;
     let names: Vec<_> = created.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name.as_str()).collect();
     // The topics exist even when they cannot be described.
     let mut described = client.describe_topics(&names).await.unwrap_or_default();
@@ -286,14 +282,25 @@ async fn create_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<Opt
 }
 
 async fn delete_topics(client: Admin, topics: Vec<TopicDeletion>) -> BatchResults<()> {
-    let names: Vec<_> = topics.iter().map(|topic| topic.0.as_str()).collect();
+    let names: Vec<_> = topics.iter().map(|TopicDeletion(name)| name.as_str()).collect();
     let results = client.delete_topics(&names).await?;
     Ok(results_in_order(names, &results, "DeleteTopics"))
 }
 
 async fn create_partitions(client: Admin, topics: Vec<NewPartitions>) -> BatchResults<()> {
-    let results = client.create_partitions(&topics, false).await?;
+    let validate_only = false;
+    let results = client.create_partitions(&topics, validate_only).await?;
     Ok(results_in_order(topics.iter().map(|new| new.topic.as_str()), &results, "CreatePartitions"))
+}
+
+async fn validate_configs(client: Admin, alterations: Vec<Alteration>) -> BatchResults<()> {
+    let validate_only = true;
+    alter_configs(client, alterations, validate_only).await
+}
+
+async fn apply_configs(client: Admin, alterations: Vec<Alteration>) -> BatchResults<()> {
+    let validate_only = false;
+    alter_configs(client, alterations, validate_only).await
 }
 
 async fn alter_configs(client: Admin, alterations: Vec<Alteration>, validate_only: bool) -> BatchResults<()> {

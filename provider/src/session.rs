@@ -73,7 +73,7 @@ pub struct ConnectionTimeouts {
     pub connect: Duration,
     /// How long an apply waits for the cluster to be ready.
     pub ready: Duration,
-    /// How long an apply waits that only deletes, and so creates no cluster. It is enough for a broker that restarts.
+    /// How long an apply waits if it only deletes. Such an apply creates no cluster, so this covers only a broker's restart.
     pub deletion: Duration,
 }
 
@@ -199,7 +199,7 @@ struct ConnectionState {
     connection: Option<ClusterConnection>,
     /// The failure of the plan's one attempt.
     plan_failure: Option<Arc<ConnectionFailure>>,
-    /// The failure after which an apply no longer waits, unless a later resource may wait longer.
+    /// The failure that ended an apply's wait. Later resources get it at once, unless their limit is longer.
     apply_failure: Option<Arc<ConnectionFailure>>,
     /// When the first resource of an apply began to wait.
     waiting_since: Option<Instant>,
@@ -320,8 +320,8 @@ impl Session {
             return Err(Arc::clone(failure));
         }
 
-        let since = *state.waiting_since.get_or_insert_with(Instant::now);
-        match self.wait_until_ready(&configured, since).await {
+        let waiting_since = *state.waiting_since.get_or_insert_with(Instant::now);
+        match self.wait_until_ready(&configured, waiting_since).await {
             Ok(connection) => {
                 state.connection = Some(connection.clone());
                 Ok(connection)
@@ -353,13 +353,14 @@ impl Session {
         Some(Arc::clone(configured))
     }
 
+    /// Retries until a connection succeeds, an error is permanent, the wait limit is reached, or the user interrupts.
     async fn wait_until_ready(
         &self,
         configured: &ConfiguredCluster,
-        since: Instant,
+        waiting_since: Instant,
     ) -> Result<ClusterConnection, ConnectionFailure> {
         let mut backoff = Backoff::default();
-        let mut logged: Option<Instant> = None;
+        let mut last_logged_at: Option<Instant> = None;
         let mut unknown_host_since: Option<Instant> = None;
 
         loop {
@@ -368,29 +369,29 @@ impl Session {
                 Err(error) => error,
             };
 
-            let mut may_pass = error.is_transient() || may_become_allowed(&error, since.elapsed());
-            if !may_pass && may_publish_key(&error, &configured.connector.cluster_name()) {
+            let mut is_retriable = error.is_transient() || may_become_allowed(&error, waiting_since.elapsed());
+            if !is_retriable && may_publish_key(&error, &configured.connector.cluster_name()) {
                 let first_seen = unknown_host_since.get_or_insert_with(Instant::now);
-                may_pass = first_seen.elapsed() < HOST_KEY_DELAY;
+                is_retriable = first_seen.elapsed() < HOST_KEY_DELAY;
             }
-            if !may_pass {
+            if !is_retriable {
                 return Err(ConnectionFailure::new(error));
             }
 
             let limit = configured.wait_limit();
             let pause = backoff.next_delay();
-            if since.elapsed() + pause >= limit {
+            if waiting_since.elapsed() + pause >= limit {
                 let cluster_existed = !configured.creates_or_updates.load(Ordering::SeqCst);
                 let advice = if cluster_existed { TimeoutAdvice::default() } else { configured.timeout_advice().await };
                 return Err(ConnectionFailure { error, waited: Some(limit), cluster_existed, advice });
             }
 
-            if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            if last_logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                 let cluster = configured.connector.cluster_name();
-                let waited_seconds = since.elapsed().as_secs();
+                let waited_seconds = waiting_since.elapsed().as_secs();
                 tracing::warn!(%error, cluster, waited_seconds, "waiting for cluster");
                 terminal::print(&format!("lockgate: waiting for {cluster} ({waited_seconds} s elapsed): {error}"));
-                logged = Some(Instant::now());
+                last_logged_at = Some(Instant::now());
             }
 
             tokio::select! {
@@ -400,7 +401,7 @@ impl Session {
         }
     }
 
-    /// Whether this cause is reported for the first time. It is reported once, and not for each resource.
+    /// Marks a cause as reported, and returns whether this is the first time. That keeps each resource from repeating it.
     pub(crate) fn is_first_report(&self, cause: &str) -> bool {
         self.reported.lock().expect("the lock is not poisoned").insert(cause.to_owned())
     }
@@ -414,8 +415,8 @@ impl Session {
         Some(Diagnostic::error(failure.summary(), failure.to_string()))
     }
 
-    /// The warning of a plan without a connection, the first time only. It is not an error, because the apply may create the
-    /// cluster, unless none is named.
+    /// The warning for a plan without a connection, the first time only. It is only a warning, because the apply may create
+    /// the cluster. If the provider block names no cluster at all, this returns an error instead.
     pub async fn unreachable_warning_once(&self) -> Option<Diagnostic> {
         let PlanConnection::Failed(failure) = self.plan_connection().await else { return None };
         let config = self.config.read().await;
@@ -467,20 +468,20 @@ impl Session {
     }
 }
 
-/// Whether access that is denied after this time may be allowed later, because a new permission is not applied yet.
-fn may_become_allowed(error: &Error, after: Duration) -> bool {
+/// Whether the error is a denied access that may be due to a new permission which the cloud has not applied yet.
+fn may_become_allowed(error: &Error, waited: Duration) -> bool {
     let Error::Denied { place, .. } = error else { return false };
-    after < PERMISSION_DELAY || SLOW_PERMISSION_SCHEMES.iter().any(|scheme| place.starts_with(scheme))
+    waited < PERMISSION_DELAY || SLOW_PERMISSION_SCHEMES.iter().any(|scheme| place.starts_with(scheme))
 }
 
-/// Whether the SSH host may be a new jump host of the cluster, whose key is read from the bucket.
+/// Whether the error may come from a new jump host that has not yet published its SSH host key in the cluster's bucket.
 fn may_publish_key(error: &Error, cluster: &str) -> bool {
     matches!(error, Error::Ssh(SshError::HostKey(_)))
         && ["s3://", "gs://", "az://"].iter().any(|scheme| cluster.starts_with(scheme))
 }
 
 impl ConfiguredCluster {
-    /// How long an apply may wait, by the changes that have begun.
+    /// How long the apply may wait. The limit is short until some resource begins a create or an update.
     fn wait_limit(&self) -> Duration {
         if self.creates_or_updates.load(Ordering::SeqCst) {
             self.timeouts.ready

@@ -26,8 +26,8 @@ impl From<Error> for ReadError {
 
 /// The result of one read, success or failure, for all callers until [`SharedRead::invalidate`].
 ///
-/// A call that begins after an invalidation gets the result of a read that began after it, and so sees the change that
-/// invalidated.
+/// A call that begins after an invalidation never gets the result of an older read, so it sees the change that caused
+/// the invalidation.
 pub(crate) struct SharedRead<T> {
     /// What is read, for messages.
     what: &'static str,
@@ -59,11 +59,8 @@ impl<T> SharedRead<T> {
         let result = attempt.result.get_or_init(|| async { read().await.map(Arc::new) }).await;
 
         result.clone().map_err(|error| {
-            if attempt.is_reported.swap(true, Ordering::SeqCst) {
-                ReadError::AlreadyReported
-            } else {
-                ReadError::Shared { what: self.what, error }
-            }
+            let was_reported = attempt.is_reported.swap(true, Ordering::SeqCst);
+            if was_reported { ReadError::AlreadyReported } else { ReadError::Shared { what: self.what, error } }
         })
     }
 

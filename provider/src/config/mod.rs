@@ -382,19 +382,19 @@ fn parse_timeout(name: &str, text: &str) -> Result<Duration, Diagnostic> {
 
 /// Parses `500ms`, `30s`, `10m` or `1h`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("{text:?} is not a valid duration; write it as 500ms, 30s, 10m or 1h.");
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit_ms = match &text[digits.len()..] {
         "ms" => 1,
         "s" => 1000,
         "m" => 60_000,
         "h" => 3_600_000,
-        // An unknown unit gives a duration of zero, which is refused below.
-        _ => 0,
+        _ => return Err(invalid()),
     };
 
     match digits.parse::<u64>().ok().and_then(|count| count.checked_mul(unit_ms)) {
         Some(duration_ms) if duration_ms > 0 => Ok(Duration::from_millis(duration_ms)),
-        _ => Err(format!("{text:?} is not a valid duration; write it as 500ms, 30s, 10m or 1h.")),
+        _ => Err(invalid()),
     }
 }
 

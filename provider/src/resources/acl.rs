@@ -160,7 +160,8 @@ impl Resource for AclResource {
         match connection.admin.cached_acl_operations(&scope).await {
             Ok(present) => {
                 let held: BTreeSet<_> = present.into_iter().filter(|operation| listed.contains(operation)).collect();
-                // A state without operations has lost them to the removal of another resource, and will create them again.
+                // If the state lists no operations, `without_removed_operations` has taken them out. The resource stays, so
+                // that its update creates them again.
                 let exists = !held.is_empty() || listed.is_empty();
                 let state = if exists { Some(state.with_operations(&held)) } else { None };
                 ResourceOutcome::new(state, private_state(&connection, private))
@@ -217,8 +218,8 @@ impl AclResource {
         }
     }
 
-    /// Changes the ACLs from one state to another, where `None` has no ACLs. The outcome has the ACLs that exist after a
-    /// failure, too.
+    /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's ACLs. After a partial failure,
+    /// the returned state lists the ACLs that really exist.
     async fn change(
         &self,
         prior: Option<AclModel>,
@@ -252,7 +253,7 @@ impl AclResource {
     }
 
     /// Creates the new ACLs and then deletes the old ones, so that no client loses a right in between. Returns the operations
-    /// that the resource has afterwards.
+    /// that the resource has afterwards, and the failures. The ACLs in `kept` are not deleted: other resources list them.
     async fn change_operations(
         &self,
         connection: &ClusterConnection,
@@ -277,7 +278,7 @@ impl AclResource {
             let results = connection.admin.create_acls(scope, &new).await;
             held.extend(failures.take_successes(&new, results));
         }
-        if !failures.0.is_empty() {
+        if !failures.groups.is_empty() {
             return (held, failures);
         }
 
@@ -420,7 +421,15 @@ fn operation_names(operations: &BTreeSet<AclOperation>) -> Field<StringSet> {
 
 /// The operations that have failed, grouped by their error.
 #[derive(Default)]
-struct AclFailures(Vec<(Vec<AclOperation>, Error)>);
+struct AclFailures {
+    groups: Vec<FailureGroup>,
+}
+
+/// Operations that have failed with the same error.
+struct FailureGroup {
+    operations: Vec<AclOperation>,
+    error: Error,
+}
 
 impl AclFailures {
     /// Notes the errors of a request, and returns the operations that succeeded.
@@ -432,7 +441,7 @@ impl AclFailures {
         let results = match results {
             Ok(results) => results,
             Err(error) => {
-                self.0.push((operations.to_vec(), error));
+                self.groups.push(FailureGroup { operations: operations.to_vec(), error });
                 return Vec::new();
             }
         };
@@ -443,21 +452,21 @@ impl AclFailures {
                 succeeded.push(*operation);
                 continue;
             };
-            match self.0.iter_mut().find(|(_, known)| *known == error) {
-                Some((operations, _)) => operations.push(*operation),
-                None => self.0.push((vec![*operation], error)),
+            match self.groups.iter_mut().find(|group| group.error == error) {
+                Some(group) => group.operations.push(*operation),
+                None => self.groups.push(FailureGroup { operations: vec![*operation], error }),
             }
         }
         succeeded
     }
 
     fn into_error(self, what: &str) -> Option<Diagnostic> {
-        if self.0.is_empty() {
+        if self.groups.is_empty() {
             return None;
         }
 
         let mut lines = Vec::new();
-        for (operations, error) in &self.0 {
+        for FailureGroup { operations, error } in &self.groups {
             lines.push(format!("{}: {error}", names(operations, AclOperation::name).join(", ")));
         }
         Some(Diagnostic::error(format!("Could not {what}"), lines.join("\n")))

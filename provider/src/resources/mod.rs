@@ -101,15 +101,17 @@ async fn unreachable_warning<M: PartialEq>(session: &Session, plan: &ResourcePla
     if plan.has_changes() { session.unreachable_warning_once().await.into() } else { Diagnostics::new() }
 }
 
-/// The private state of a resource of this cluster, without the objects that were stored for one apply.
+/// Prepares a resource's private state for storing: sets the cluster's id, and clears the list of kept objects, which
+/// is valid for one apply only.
 fn private_state(connection: &ClusterConnection, mut private: PrivateState) -> PrivateState {
     store_kept_objects(&mut private, &ObjectNames::new());
     private.set(CLUSTER_ID, connection.cluster.cluster_id.clone());
     private
 }
 
-/// Registers which objects a planned create or update needs and gives up. `changes` says of each attribute that names objects,
-/// apart from the identity, whether it changes.
+/// Registers which objects a planned create or update needs and gives up; see [`crate::ownership`].
+///
+/// `changes` lists the attributes that can add or remove objects in place, each with whether this plan changes it.
 fn plan_objects<M: PartialEq>(
     session: &Session,
     plan: &mut ResourcePlan<M>,
@@ -143,7 +145,8 @@ async fn connection_for_read<M: Clone>(
     state: &M,
     private: &PrivateState,
 ) -> Result<ClusterConnection, Box<ResourceOutcome<M>>> {
-    if session.ownership().set_refreshed() {
+    let starts_new_run = session.ownership().set_refreshed();
+    if starts_new_run {
         session.records.reset();
     }
 

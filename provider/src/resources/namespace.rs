@@ -165,11 +165,12 @@ impl NamespaceModel {
         self
     }
 
+    /// The request that creates the namespace, or updates it if there is a prior state.
     fn request(&self, prior: Option<&Self>, dry_run: bool) -> NamespaceRequest {
         let mut namespace = self.spec();
         let Some(prior) = prior else { return NamespaceRequest::Create { namespace, dry_run } };
 
-        // Brokers of 0.3.0 refuse the field, so `false` is sent only to switch it off.
+        // Brokers of release 0.3.0 refuse `owners_may_purge`, so `false` is sent only if it was `true` before.
         if prior.owners_may_purge.is_true() {
             namespace.owners_may_purge.get_or_insert(false);
         }
@@ -255,13 +256,16 @@ impl Resource for NamespaceResource {
             self.session.refusals.plan_change(Cause::Namespace(prior.prefix.text()));
         }
 
-        // A replacement is planned again as a creation.
-        if !plan.has_changes() || !plan.requires_replace.is_empty() || !plan.state.is_wholly_known() {
+        // A replacement needs no preview here, because Terraform plans it again as a creation.
+        let needs_preview = plan.has_changes() && plan.requires_replace.is_empty() && plan.state.is_wholly_known();
+        if !needs_preview {
             return Diagnostics::new();
         }
 
         let mut diagnostics = unreachable_warning(&self.session, plan).await;
-        diagnostics.extend(self.preview(&plan.state.request(plan.prior.as_ref(), true)).await);
+        let dry_run = true;
+        let request = plan.state.request(plan.prior.as_ref(), dry_run);
+        diagnostics.extend(self.preview(&request).await);
         diagnostics
     }
 
@@ -292,7 +296,9 @@ impl Resource for NamespaceResource {
     }
 
     async fn create(&self, planned: NamespaceModel, _config: NamespaceModel) -> ResourceOutcome<NamespaceModel> {
-        self.change("create", planned.request(None, false), None, Some(planned), PrivateState::default()).await
+        let dry_run = false;
+        let request = planned.request(None, dry_run);
+        self.change("create", request, None, Some(planned), PrivateState::default()).await
     }
 
     async fn update(
@@ -302,7 +308,9 @@ impl Resource for NamespaceResource {
         _config: NamespaceModel,
         private: PrivateState,
     ) -> ResourceOutcome<NamespaceModel> {
-        self.change("update", planned.request(Some(&prior), false), Some(prior), Some(planned), private).await
+        let dry_run = false;
+        let request = planned.request(Some(&prior), dry_run);
+        self.change("update", request, Some(prior), Some(planned), private).await
     }
 
     async fn delete(&self, prior: NamespaceModel, private: PrivateState) -> ResourceOutcome<NamespaceModel> {
@@ -337,6 +345,7 @@ impl NamespaceResource {
         }
     }
 
+    /// Sends a request, and returns the state `planned` if it succeeds and `prior` if not. `None` means no namespace.
     async fn change(
         &self,
         verb: &str,
@@ -354,8 +363,11 @@ impl NamespaceResource {
         };
 
         match connection.admin.namespaces(&request).await {
-            // Only a deletion may find the namespace missing.
-            Err(error) if planned.is_some() || !error.is_not_found() => {
+            Ok(_) => ResourceOutcome::new(planned, private_state(&connection, private)),
+            Err(error) if kind == ChangeKind::Delete && error.is_not_found() => {
+                ResourceOutcome::new(None, private_state(&connection, private))
+            }
+            Err(error) => {
                 let exists = error.code() == Some(ErrorCode::DuplicateResource);
                 let advice = if exists {
                     format!(" To manage it here: terraform import ADDRESS {prefix}")
@@ -365,7 +377,6 @@ impl NamespaceResource {
                 ResourceOutcome::new(prior, private)
                     .with(Diagnostic::error(format!("Could not {what}"), format!("{error}{advice}")))
             }
-            _ => ResourceOutcome::new(planned, private_state(&connection, private)),
         }
     }
 }

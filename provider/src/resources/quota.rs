@@ -173,7 +173,8 @@ impl Resource for QuotaResource {
         };
 
         let entity = state.entity();
-        let quotas = match connection.admin.list_quotas(&entity, true).await {
+        let strict = true;
+        let quotas = match connection.admin.list_quotas(&entity, strict).await {
             Ok(quotas) => quotas,
             Err(error) => {
                 let error = request_error(&format!("read the quota of {entity}"), &error);
@@ -185,11 +186,11 @@ impl Resource for QuotaResource {
             quotas.into_iter().find(|quota| quota.entity == entity).map(|quota| quota.values).unwrap_or_default();
         let is_import = !state.has_rates() && private.get(CLUSTER_ID).is_none();
         let state = if is_import {
-            state.refreshed(&rates, true).map(|state| self.without_removed_rates(state))
+            state.refreshed(&rates, is_import).map(|state| self.without_removed_rates(state))
         } else if state.has_rates() {
-            state.refreshed(&rates, false)
+            state.refreshed(&rates, is_import)
         } else {
-            // A state without rates has lost them to the removal of another resource, and will set them again.
+            // `without_removed_rates` has taken all rates out. The resource stays, so that its update sets them again.
             Some(state)
         };
         ResourceOutcome::new(state, private_state(&connection, private))
@@ -226,7 +227,7 @@ impl QuotaResource {
         state.without_rates(&removed)
     }
 
-    /// Changes the rates from one state to another in one request, where `None` has no rates.
+    /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's rates in one request.
     async fn change(
         &self,
         verb: &str,
@@ -245,17 +246,20 @@ impl QuotaResource {
         let ownership = self.session.ownership();
         // The name of the empty rate serves as the lock for all rates of the entity.
         let _guard = ownership.lock_object(object_name(&entity, "")).await;
-        let old = prior.clone().unwrap_or_default();
-        let new = planned.clone().unwrap_or_default();
-        let before = old.object_names();
-        let after = new.object_names();
-        let lost = ownership.register_needed(&before, &after);
+
+        let old_quota = prior.clone().unwrap_or_default();
+        let new_quota = planned.clone().unwrap_or_default();
+        let old_objects = old_quota.object_names();
+        let new_objects = new_quota.object_names();
+        let released_elsewhere = ownership.register_needed(&old_objects, &new_objects);
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A rate that another resource needs stays, and is no longer part of this one.
-        let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
+        let still_needed = ownership.release(&old_objects.difference(&new_objects).cloned().collect(), &kept);
 
-        let overwritten = overwrite_warning(&connection, &old, &new).await;
-        let changes = rate_changes(&old.without_rates(&lost).without_rates(&still_needed), &new);
+        let overwritten = overwrite_warning(&connection, &old_quota, &new_quota).await;
+        // Rates that are left out of the old quota are set again if they are planned, and otherwise are not removed.
+        let changes =
+            rate_changes(&old_quota.without_rates(&released_elsewhere).without_rates(&still_needed), &new_quota);
         let result = if changes.is_empty() { Ok(()) } else { connection.admin.alter_quota(&entity, &changes).await };
         match result {
             Ok(()) => ResourceOutcome::new(planned, private_state(&connection, private)).with(overwritten),
@@ -332,7 +336,7 @@ impl QuotaModel {
         for (rate, field) in self.rates_mut() {
             let is_managed = is_import || !field.is_null();
             let present = if is_managed { values.get(rate.name).copied() } else { None };
-            // A configured number may have more digits than the float that the broker stores.
+            // An equal value keeps its spelling: a configured number may have more digits than the broker's float.
             if rate_value(field) != present {
                 *field = present.into();
             }
@@ -386,7 +390,8 @@ async fn overwrite_warning(
     }
 
     let entity = planned.entity();
-    let quotas = connection.admin.list_quotas(&entity, true).await.ok()?;
+    let strict = true;
+    let quotas = connection.admin.list_quotas(&entity, strict).await.ok()?;
     let present = quotas.into_iter().find(|quota| quota.entity == entity)?.values;
 
     let mut replaced = Vec::new();

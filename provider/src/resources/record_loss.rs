@@ -3,9 +3,12 @@
 //! A topic's own configs and the cluster's defaults act together, and Terraform plans them in any order. So the one
 //! that is planned second reports what both do together.
 //!
-//! An apply plans each resource again in a new process, and tells it nothing of the first plan. But Terraform stops if
-//! a value that was known has become unknown. So the attribute `record_loss` is unknown where a plan warns of a loss,
-//! and null elsewhere.
+//! The apply has to know whether the user was warned, but it runs in a new process that learns nothing of the first
+//! plan. It does plan each resource again, and Terraform stops if a value that was known in the first plan is unknown
+//! in the second. So the attribute `record_loss` is unknown where a plan warns of a loss, and null elsewhere: a loss
+//! that only the second plan finds stops the apply.
+//!
+//! A *cleanup config* controls retention or cleanup. A *reset* removes a config, so that the default applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -37,7 +40,8 @@ pub(super) fn attribute() -> Attribute {
 /// Checks the config changes of all resources of one plan or apply for a loss of records.
 #[derive(Default)]
 pub(crate) struct RecordGuard {
-    /// Topics share this lock and the defaults take it alone, so that each sees all or nothing of the other's change.
+    /// A change of a topic takes this lock for reading, and a change of the defaults for writing, so that the two never
+    /// overlap.
     order: RwLock<()>,
     run: Mutex<Run>,
 }
@@ -82,7 +86,8 @@ impl RecordGuard {
         work.await
     }
 
-    /// Registers a protected topic, also one without changes. Returns the error if a removed default costs it records.
+    /// Registers a topic with deletion protection, even an unchanged one. Returns an error if a reset that was planned
+    /// earlier makes the topic lose records.
     pub(super) fn protect(&self, topic: &str) -> Option<Diagnostic> {
         let mut run = self.run();
         run.protected.insert(topic.to_owned());
@@ -91,7 +96,7 @@ impl RecordGuard {
 
     /// Warns of the records that an alteration deletes. The alteration lacks the unknown values of the planned `config`.
     pub(super) async fn plan(&self, session: &Session, alteration: &Alteration, config: &ConfigField) -> LossPlan {
-        let is_unknown = match config {
+        let has_unknown_values = match config {
             Field::Null => false,
             Field::Unknown => true,
             Field::Known(entries) => entries.iter().any(|(key, value)| value.is_unknown() && is_cleanup_config(key)),
@@ -99,7 +104,8 @@ impl RecordGuard {
         let resource = &alteration.resource;
         let mut changes = alteration.changes.clone();
         changes.retain(|(key, _)| is_cleanup_config(key));
-        if matches!(resource, ConfigResource::Group(_)) || (changes.is_empty() && !is_unknown) {
+        let may_change_cleanup = has_unknown_values || !changes.is_empty();
+        if !may_change_cleanup || matches!(resource, ConfigResource::Group(_)) {
             return LossPlan::default();
         }
 
@@ -108,10 +114,10 @@ impl RecordGuard {
         let connection = session.plan_connection().await;
         if let Some(admin) = connection.client() {
             let may_be_apply = !session.ownership().is_planning();
-            plan = self.in_order(resource, self.combine(admin, &alteration, is_unknown, may_be_apply)).await;
+            plan = self.in_order(resource, self.combine(admin, &alteration, has_unknown_values, may_be_apply)).await;
         }
 
-        if is_unknown || !matches!(connection, PlanConnection::Ready(_)) {
+        if has_unknown_values || !matches!(connection, PlanConnection::Ready(_)) {
             let detail = "The retention or cleanup policy cannot be compared with the cluster's before the apply.";
             plan.diagnostics.push(Diagnostic::warning(format!("The change of {resource} may delete records"), detail));
             plan.record_loss = Field::Unknown;
@@ -120,23 +126,33 @@ impl RecordGuard {
     }
 
     /// Asks the cluster what the alteration deletes, both alone and together with the changes planned before it.
-    async fn combine(&self, admin: &Admin, alteration: &Alteration, is_unknown: bool, may_be_apply: bool) -> LossPlan {
+    async fn combine(
+        &self,
+        admin: &Admin,
+        alteration: &Alteration,
+        has_unknown_values: bool,
+        may_be_apply: bool,
+    ) -> LossPlan {
         let resource = &alteration.resource;
-        let others = self.run().register(alteration, is_unknown);
-        let alone = admin.record_losses(alteration).await;
-        let is_alone = others == CombinedChanges::default();
-        let combined = if is_alone { alone.clone() } else { admin.combined_losses(alteration, others).await };
+        let earlier_changes = self.run().register(alteration, has_unknown_values);
+        let own_losses = admin.record_losses(alteration).await;
+        let combined_losses = if earlier_changes == CombinedChanges::default() {
+            own_losses.clone()
+        } else {
+            admin.combined_losses(alteration, earlier_changes).await
+        };
+        let mut lines = loss_warnings(&combined_losses);
 
-        let mut lines = loss_warnings(&combined);
+        // Remember the losses by resets: they are errors for protected topics, including those that are planned later.
         let mut run = self.run();
-        if let Ok(losses) = &combined {
+        if let Ok(losses) = &combined_losses {
             for loss in losses.iter().filter(|loss| loss.is_by_reset()) {
                 run.reset_losses.insert(loss.topic.clone(), loss.to_string());
             }
         }
         let topic = if let ConfigResource::Topic(name) = resource { Some(name.as_str()) } else { None };
         if let Some(topic) = topic
-            && reset_loses_records(alteration, &combined)
+            && reset_loses_records(alteration, &combined_losses)
         {
             run.reset_losses.insert(topic.to_owned(), lines.join(" "));
         }
@@ -146,25 +162,27 @@ impl RecordGuard {
             return plan;
         }
 
-        // The apply cannot learn which topics and values the plan saw, so the plan names all that the change can reach.
+        // Topics and defaults may change before the apply, which cannot detect that. So the warning covers those cases too.
         if topic.is_none() {
             lines.push(
                 "The same happens to every topic that has no value of its own at the time of the apply.".to_owned(),
             );
-        } else if reset_loses_records(alteration, &combined) {
+        } else if reset_loses_records(alteration, &combined_losses) {
             lines.push("If the cluster's default is lower at the time of the apply, the topic gets that.".to_owned());
         }
 
-        // A loss that takes two changes is not marked, because the apply may plan them in the other order.
-        let may_lose_alone = match &alone {
+        // `record_loss` marks only a loss that this change causes by itself. A loss that needs two changes is found by
+        // whichever is planned second, and the apply may plan them in the other order.
+        let may_lose_alone = match &own_losses {
             Ok(losses) => losses.iter().any(|loss| !run.was_combined(&loss.topic)),
             Err(_) => true,
         };
         if may_lose_alone {
             plan.record_loss = Field::Unknown;
-            let earlier: Vec<_> = loss_warnings(&alone).into_iter().filter(|line| !lines.contains(line)).collect();
-            if !earlier.is_empty() {
-                lines.push(format!("If it is applied before the other changes of this run: {}", earlier.join(" ")));
+            let own_lines: Vec<_> =
+                loss_warnings(&own_losses).into_iter().filter(|line| !lines.contains(line)).collect();
+            if !own_lines.is_empty() {
+                lines.push(format!("If it is applied before the other changes of this run: {}", own_lines.join(" ")));
             }
             if may_be_apply {
                 lines.push(STOP_NOTE.to_owned());
@@ -176,12 +194,12 @@ impl RecordGuard {
         plan
     }
 
-    /// Runs the request for an alteration, unless it causes a loss that is forbidden or that the plan has not named.
+    /// Runs the request for an alteration, unless it causes a loss that is forbidden or that the plan has not warned of.
     pub(super) async fn apply(
         &self,
         admin: Option<&Admin>,
         alteration: &Alteration,
-        is_named: bool,
+        plan_warned: bool,
         request: impl Future<Output = Result<(), Diagnostic>>,
     ) -> Result<(), Diagnostic> {
         let resource = &alteration.resource;
@@ -192,7 +210,7 @@ impl RecordGuard {
         }
 
         let checked = async {
-            self.check_losses(admin, alteration, is_named).await?;
+            self.check_losses(admin, alteration, plan_warned).await?;
             request.await?;
             self.set_applied(resource.clone());
             Ok(())
@@ -200,8 +218,8 @@ impl RecordGuard {
         self.in_order(resource, checked).await
     }
 
-    /// Fails if a protected topic loses records through a removed value, or if the plan has not named a loss.
-    async fn check_losses(&self, admin: &Admin, alteration: &Alteration, is_named: bool) -> Result<(), Diagnostic> {
+    /// Fails if a protected topic loses records through a reset, or if there is a loss that the plan has not warned of.
+    async fn check_losses(&self, admin: &Admin, alteration: &Alteration, plan_warned: bool) -> Result<(), Diagnostic> {
         let mut losses = admin.record_losses(alteration).await;
         if let Ok(losses) = &mut losses {
             let run = self.run();
@@ -212,7 +230,8 @@ impl RecordGuard {
         }
 
         let lines = loss_warnings(&losses).join("\n");
-        if !is_named && !lines.is_empty() {
+        let loses_records = !lines.is_empty();
+        if loses_records && !plan_warned {
             let resource = &alteration.resource;
             let detail = format!("{lines}\nThe configs of {resource} were not changed. Plan again. {ORDER_ADVICE}");
             return Err(Diagnostic::error("The plan did not name this loss of records", detail));
@@ -228,7 +247,7 @@ impl RecordGuard {
 
 impl Run {
     /// Adds a planned alteration. Returns the earlier ones that may change its effect.
-    fn register(&mut self, alteration: &Alteration, is_unknown: bool) -> CombinedChanges {
+    fn register(&mut self, alteration: &Alteration, has_unknown_values: bool) -> CombinedChanges {
         if let ConfigResource::Topic(name) = &alteration.resource {
             self.planned.topics.insert(name.clone(), alteration.changes.clone());
             return CombinedChanges { defaults: self.planned.defaults.clone(), topics: BTreeMap::new() };
@@ -236,14 +255,14 @@ impl Run {
 
         let others = self.planned.clone();
         self.planned.defaults = [alteration.changes.as_slice(), &others.defaults].concat();
-        self.has_unknown_defaults |= is_unknown;
+        self.has_unknown_defaults |= has_unknown_values;
         others
     }
 
-    /// Whether this run has already applied another change that reaches the topic. The plan has named what both do.
+    /// Whether this run has already changed the defaults or the topic. The plan has then warned of the combined effect.
     fn was_combined(&self, topic: &str) -> bool {
-        self.applied.contains(&ConfigResource::Broker(None))
-            || self.applied.contains(&ConfigResource::Topic(topic.to_owned()))
+        let cluster_defaults = ConfigResource::Broker(None);
+        self.applied.contains(&cluster_defaults) || self.applied.contains(&ConfigResource::Topic(topic.to_owned()))
     }
 
     /// The error if a protected topic loses records through a removed value. Without `topic`, all of them are checked.

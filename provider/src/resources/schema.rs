@@ -79,8 +79,11 @@ impl Resource for SchemaResource {
         {
             return self.plan_destroy(replaced, private).await;
         }
-        if plan.state.subject.known().is_some() && self.session.ownership().plan_need(&object_name(&plan.state)) {
-            return two_resources_error(&plan.state).into();
+        if plan.state.subject.known().is_some() {
+            let is_removed_elsewhere = self.session.ownership().plan_need(&object_name(&plan.state));
+            if is_removed_elsewhere {
+                return two_resources_error(&plan.state).into();
+            }
         }
 
         let Some(definition) = plan.state.definition() else { return Diagnostics::new() };
@@ -173,7 +176,7 @@ impl SchemaResource {
 
     /// Deletes the subject, unless another resource of this apply needs it.
     async fn delete_subject(&self, prior: &SchemaModel, private: &PrivateState) -> Result<(), Diagnostic> {
-        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here, because Terraform does not call `plan_destroy` for `-replace`.
         if let Some(error) = protection_error(prior) {
             return Err(error);
         }
@@ -186,8 +189,14 @@ impl SchemaResource {
         let _guard = ownership.lock_object(name.clone()).await;
         let still_needed = ownership.release(&ObjectNames::from([name]), &ObjectNames::new());
         if still_needed.is_empty() {
-            let deleted = async { connection.admin.schema_registry()?.delete(prior.subject.text(), None, false).await };
-            optional(deleted.await).map_err(|error| request_error(&what, &error))?;
+            let registry = connection.admin.schema_registry();
+            let all_versions = None;
+            let permanent = false;
+            let deleted = match registry {
+                Ok(registry) => registry.delete(prior.subject.text(), all_versions, permanent).await,
+                Err(error) => Err(error),
+            };
+            optional(deleted).map_err(|error| request_error(&what, &error))?;
         }
         Ok(())
     }
@@ -221,8 +230,8 @@ impl SchemaResource {
     }
 }
 
-/// Sets the compatibility level and then registers the schema, because the level applies to the new version. The level
-/// is removed only if the plan has shown that.
+/// Sets the compatibility level and then registers the schema, because the level applies to the new version. If neither
+/// the prior state nor the plan has a level, the subject's level stays as it is.
 async fn store(
     registry: &Registry,
     prior: Option<&SchemaModel>,
@@ -233,10 +242,10 @@ async fn store(
     // If the plan knows the version, there is nothing to register.
     let definition = if planned.version.is_unknown() { planned.definition() } else { None };
 
-    let present = registry.compatibility(subject).await?;
+    let present_level = registry.compatibility(subject).await?;
     let manages_level = planned.level().is_some() || prior.and_then(SchemaModel::level).is_some();
     if manages_level {
-        if present != planned.level() {
+        if present_level != planned.level() {
             // A refused schema must not change the level.
             if let Some(definition) = &definition {
                 check_compatibility(registry, prior, &planned, definition).await?;
@@ -244,7 +253,7 @@ async fn store(
             registry.set_compatibility(subject, planned.level()).await?;
         }
         private.remove(KEEPS_LEVEL);
-    } else if prior.is_none() && present.is_some() {
+    } else if prior.is_none() && present_level.is_some() {
         private.set(KEEPS_LEVEL, "true");
     }
 
@@ -282,7 +291,8 @@ async fn refresh(
 ) -> Result<Option<SchemaModel>, Error> {
     let registry = connection.admin.schema_registry()?;
     let subject = state.subject.text();
-    for version in [version_number(&state.version), None] {
+    let latest = None;
+    for version in [version_number(&state.version), latest] {
         if let Some(found) = optional(registry.version(subject, version).await)? {
             let level = if keeps_level { None } else { registry.compatibility(subject).await? };
             return Ok(Some(state.clone().refreshed(found, level)));

@@ -44,7 +44,8 @@ pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &Schema
     unless_destroyed(plan, invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())))
 }
 
-/// Returns the error unless this run destroys the resource. Terraform plans an update before that, and applies nothing of it.
+/// Returns the error unless this run destroys the resource. `terraform destroy` first plans an update that it never
+/// applies, and an error in that plan would block the destruction.
 fn unless_destroyed(plan: &ResourcePlan<SchemaModel>, error: Diagnostic) -> Option<Diagnostic> {
     let is_destroyed = !plan.is_create() && RunKind::of_terraform() == RunKind::Destroy;
     if is_destroyed { None } else { Some(error) }
@@ -81,7 +82,7 @@ pub(super) async fn check_change(
             if definition.references.is_empty() =>
         {
             if is_replaced(plan) {
-                // The plan of the new subject follows, and fails if the fault is in this schema.
+                // Terraform next plans the creation of the replacement. That plan fails if the schema itself is invalid.
                 None
             } else {
                 unless_destroyed(plan, invalid_attribute("schema", message))
@@ -110,25 +111,32 @@ async fn compare(
     let Some(subject) = plan.state.subject.known().cloned() else { return Ok(Finding::New(Vec::new())) };
     let registry = connection.admin.schema_registry()?;
 
-    let level = match find_version(&registry, &subject, definition).await? {
-        Some(_) if is_replacement => return Ok(Finding::Stored(None)),
-        Some(known) => {
-            if plan.prior.as_ref().is_some_and(|prior| prior.version == known.version.into()) {
-                keep_version(plan);
-            }
-            plan.state.version = known.version.into();
-            plan.state.schema_id = known.id.into();
-            return registry.older_version_warning(&subject, known.version).await.map(Finding::Stored);
+    if let Some(stored) = find_version(&registry, &subject, definition).await? {
+        if is_replacement {
+            return Ok(Finding::Stored(None));
         }
-        None if is_replacement => Some(CompatibilityLevel::None),
-        None if plan.state.compatibility.is_unknown() => return Ok(Finding::New(Vec::new())),
-        None => planned_level(&registry, plan.prior.as_ref(), &plan.state).await?,
+        if plan.prior.as_ref().is_some_and(|prior| prior.version == stored.version.into()) {
+            keep_version(plan);
+        }
+        plan.state.version = stored.version.into();
+        plan.state.schema_id = stored.id.into();
+        return registry.older_version_warning(&subject, stored.version).await.map(Finding::Stored);
+    }
+
+    let level = if is_replacement {
+        // The earlier versions will be deleted, so the schema need not be compatible with them.
+        Some(CompatibilityLevel::None)
+    } else if plan.state.compatibility.is_unknown() {
+        return Ok(Finding::New(Vec::new()));
+    } else {
+        planned_level(&registry, plan.prior.as_ref(), &plan.state).await?
     };
 
     registry.incompatibilities(&subject, definition, level).await.map(Finding::New)
 }
 
-/// Terraform's `jsonencode` writes `1.0` as `1`, which is another schema to the registry.
+/// Compares schemas as JSON, not only as text: Terraform's `jsonencode` writes `1.0` as `1`, which the registry would
+/// take for another schema.
 pub(super) fn is_same_schema(first: &SchemaDefinition, second: &SchemaDefinition) -> bool {
     first.schema_type == second.schema_type
         && first.references == second.references
@@ -155,13 +163,13 @@ pub(super) async fn planned_level(
     planned: &SchemaModel,
 ) -> Result<Option<CompatibilityLevel>, Error> {
     match planned.level() {
-        // The subject's own level is removed, so the registry's applies, which the empty subject stands for.
+        // The subject's own level is removed, so the registry's global level applies. An empty subject name asks for that.
         None if prior.and_then(SchemaModel::level).is_some() => registry.compatibility("").await,
         level => Ok(level),
     }
 }
 
-/// Whether this may be the update that Terraform plans before it turns to `-replace`.
+/// Whether `-replace` may apply to this resource. Terraform then still plans an update first, and discards it.
 fn is_replaced(plan: &ResourcePlan<SchemaModel>) -> bool {
     plan.prior.as_ref().is_some_and(|prior| !prior.deletion_protection.is_true())
         && RunKind::of_terraform() == RunKind::Replace

@@ -154,19 +154,22 @@ impl Resource for TopicResource {
             return errors;
         }
 
-        let replaced = if plan.requires_replace.is_empty() { None } else { plan.prior.as_ref() };
-        if let Some(conflict) = self.conflict_error(replaced, Some(&plan.state)) {
+        let replaced_topic = if plan.requires_replace.is_empty() { None } else { plan.prior.as_ref() };
+        if let Some(conflict) = self.conflict_error(replaced_topic, Some(&plan.state)) {
             return conflict.into();
         }
-        if plan.state.deletion_protection.known() != Some(&false)
-            && let Some(error) = self.session.records.protect(plan.state.name.text())
-        {
-            return error.into();
+
+        let is_protected = plan.state.deletion_protection.known() != Some(&false);
+        if is_protected {
+            let violation = self.session.records.protect(plan.state.name.text());
+            if let Some(error) = violation {
+                return error.into();
+            }
         }
 
         // Terraform plans a replacement again as a creation, which the broker validates then. But it shows only the
         // warnings of this first plan.
-        if replaced.is_some() {
+        if replaced_topic.is_some() {
             return self.check_records(&mut ResourcePlan { prior: None, ..plan.clone() }).await;
         }
         if !plan.has_changes() {
@@ -211,7 +214,7 @@ impl Resource for TopicResource {
     }
 
     async fn create(&self, mut planned: TopicModel, _config: TopicModel) -> ResourceOutcome<TopicModel> {
-        let is_loss_named = std::mem::take(&mut planned.record_loss).is_unknown();
+        let plan_warned_of_loss = take_loss_marker(&mut planned);
         let name = planned.name.text();
         let what = format!("create topic {name:?}");
         let failed = |error: Diagnostic| ResourceOutcome::new(None, PrivateState::default()).with(error);
@@ -227,7 +230,8 @@ impl Resource for TopicResource {
         let _guard = ownership.lock_object(object_name(name)).await;
         ownership.register_needed(&ObjectNames::new(), &ObjectNames::from([object_name(name)]));
 
-        let described = match connection.admin.create_topic(&new_topic(&planned), false).await {
+        let validate_only = false;
+        let described = match connection.admin.create_topic(&new_topic(&planned), validate_only).await {
             Ok(described) => {
                 self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
                 described
@@ -236,7 +240,7 @@ impl Resource for TopicResource {
                 if !planned.adopt_existing.is_true() {
                     return failed(existing_topic_error(name));
                 }
-                if let Err(error) = self.adopt(&connection, &planned, is_loss_named).await {
+                if let Err(error) = self.adopt(&connection, &planned, plan_warned_of_loss).await {
                     return failed(error);
                 }
                 None
@@ -267,7 +271,7 @@ impl Resource for TopicResource {
         _config: TopicModel,
         mut private: PrivateState,
     ) -> ResourceOutcome<TopicModel> {
-        let is_loss_named = std::mem::take(&mut planned.record_loss).is_unknown();
+        let plan_warned_of_loss = take_loss_marker(&mut planned);
         let name = planned.name.text();
         let what = format!("update topic {name:?}");
         let objects = ObjectNames::from([object_name(name)]);
@@ -276,7 +280,8 @@ impl Resource for TopicResource {
         let new_partitions = if planned.partitions == prior.partitions { None } else { planned.partitions.as_i64() };
         let changes = config_changes(&prior.config, &planned.config);
         let replication_error = replication_error(&prior, &planned, &private);
-        if new_partitions.is_none() && changes.is_empty() && replication_error.is_none() {
+        let changes_replication = replication_error.is_some();
+        if new_partitions.is_none() && changes.is_empty() && !changes_replication {
             // The changed attributes are only in the state.
             return ResourceOutcome::new(Some(planned), private);
         }
@@ -287,8 +292,8 @@ impl Resource for TopicResource {
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
-        // The plan's check is repeated here: the plan may have had no connection.
-        if replication_error.is_some() && !connection.admin.is_lockgate() {
+        // Only Lockgate accepts another replication factor. The plan checks that too, but may have had no connection.
+        if changes_replication && !connection.admin.is_lockgate() {
             return ResourceOutcome::new(Some(prior), private).with(replication_error);
         }
 
@@ -300,14 +305,12 @@ impl Resource for TopicResource {
             }
             state.partitions = total.into();
         }
-        if let Err(error) = self.alter(&connection, name, &alteration, is_loss_named).await {
+        if let Err(error) = self.alter(&connection, name, &alteration, plan_warned_of_loss).await {
             return ResourceOutcome::new(Some(state), private).with(error);
         }
 
         let visible = wait_for_topic(&*connection.admin, name, has_partitions(&planned)).await;
-        if replication_error.is_some()
-            && let Ok(Some(info)) = &visible
-        {
+        if changes_replication && let Ok(Some(info)) = &visible {
             private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
         }
 
@@ -321,7 +324,7 @@ impl Resource for TopicResource {
     }
 
     async fn delete(&self, prior: TopicModel, private: PrivateState) -> ResourceOutcome<TopicModel> {
-        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here, because Terraform does not call `plan_destroy` for `-replace`.
         if let Some(error) = deletion_protection_error(&prior, "destroy or replace it") {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
@@ -399,11 +402,12 @@ impl TopicResource {
             return Diagnostics::new();
         }
 
+        let validate_only = true;
         let validated = match &plan.prior {
             Some(prior) => validate_update(&connection, name, prior, &plan.state).await,
-            None => connection.admin.create_topic(&new_topic(&plan.state), true).await.map(drop),
+            None => connection.admin.create_topic(&new_topic(&plan.state), validate_only).await.map(drop),
         };
-        // The cause of any other error may be gone by the apply, such as a missing ACL.
+        // Only errors in the configuration fail the plan. Other causes, such as a missing ACL, may be gone by the apply.
         if let Err(error) = &validated
             && is_configuration_error(error)
         {
@@ -473,17 +477,18 @@ impl TopicResource {
         connection: &ClusterConnection,
         name: &str,
         alteration: &Alteration,
-        is_loss_named: bool,
+        plan_warned_of_loss: bool,
     ) -> Result<(), Diagnostic> {
         if alteration.changes.is_empty() {
             return Ok(());
         }
 
         let request = async {
-            let altered = connection.admin.alter_configs(name, &alteration.changes, false).await;
+            let validate_only = false;
+            let altered = connection.admin.alter_configs(name, &alteration.changes, validate_only).await;
             altered.map_err(|error| request_error(&format!("update topic {name:?}"), &error))
         };
-        self.session.records.apply(connection.admin.client(), alteration, is_loss_named, request).await
+        self.session.records.apply(connection.admin.client(), alteration, plan_warned_of_loss, request).await
     }
 
     /// Gives an existing topic the planned partitions and configuration.
@@ -491,7 +496,7 @@ impl TopicResource {
         &self,
         connection: &ClusterConnection,
         planned: &TopicModel,
-        is_loss_named: bool,
+        plan_warned_of_loss: bool,
     ) -> Result<(), Diagnostic> {
         let name = planned.name.text();
         let what = format!("adopt topic {name:?}");
@@ -517,27 +522,37 @@ impl TopicResource {
         // No key is reset, because the resource owns only the keys that it sets.
         let changes = config_changes(&Field::Null, &planned.config);
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
-        self.alter(connection, name, &alteration, is_loss_named).await
+        self.alter(connection, name, &alteration, plan_warned_of_loss).await
     }
 
-    /// The error when one resource removes a topic and another one needs it, by the plans made so far.
+    /// Registers the topics that a resource plans to remove and to have. Returns an error if a resource that was planned
+    /// earlier needs the removed topic, or removes the needed one.
     fn conflict_error(&self, removed: Option<&TopicModel>, needed: Option<&TopicModel>) -> Option<Diagnostic> {
         let ownership = self.session.ownership();
         // Both topics are registered, even if the first has a conflict, so that later plans see them.
         let mut conflict = None;
-        if let Some(name) = needed.and_then(|topic| topic.name.as_str())
-            && ownership.plan_need(&object_name(name))
-        {
-            conflict = Some(name);
+        if let Some(name) = needed.and_then(|topic| topic.name.as_str()) {
+            let is_removed_elsewhere = ownership.plan_need(&object_name(name));
+            if is_removed_elsewhere {
+                conflict = Some(name);
+            }
         }
         if let Some(name) = removed.and_then(|topic| topic.name.as_str()) {
             self.session.refusals.plan_change(Cause::DeletedTopic(name));
-            if ownership.plan_removal(&object_name(name)) {
+            let is_needed_elsewhere = ownership.plan_removal(&object_name(name));
+            if is_needed_elsewhere {
                 conflict = conflict.or(Some(name));
             }
         }
         conflict.map(two_resources_error)
     }
+}
+
+/// Resets `record_loss`, and returns whether the plan has warned of a loss of records. A plan passes that to the apply
+/// by leaving the attribute unknown.
+fn take_loss_marker(planned: &mut TopicModel) -> bool {
+    let record_loss = std::mem::take(&mut planned.record_loss);
+    record_loss.is_unknown()
 }
 
 /// The outcome for a topic that was created, but that the brokers do not describe yet.
@@ -580,7 +595,8 @@ async fn validate_update(
     let mut configs_result = Ok(());
     let changes = config_changes(&prior.config, &planned.config);
     if !changes.is_empty() {
-        configs_result = connection.admin.alter_configs(name, &changes, true).await;
+        let validate_only = true;
+        configs_result = connection.admin.alter_configs(name, &changes, validate_only).await;
     }
     partitions_result.and(configs_result)
 }

@@ -92,7 +92,7 @@ pub(super) fn refreshed_state(
     let is_import = state.partitions.is_null() && state.topic_id.is_null();
     // While the cluster reports the factor that was noted at the creation, the state keeps the configured one.
     let reported = info.replication_factor.to_string();
-    let is_factor_reported = private.get(REPORTED_REPLICATION_FACTOR) == Some(reported.as_str());
+    let is_factor_unchanged = private.get(REPORTED_REPLICATION_FACTOR) == Some(reported.as_str());
 
     TopicModel {
         config: if is_import {
@@ -102,7 +102,7 @@ pub(super) fn refreshed_state(
         },
         topic_id: info.id.clone().into(),
         partitions: info.partitions.into(),
-        replication_factor: if is_factor_reported { state.replication_factor } else { info.replication_factor.into() },
+        replication_factor: if is_factor_unchanged { state.replication_factor } else { info.replication_factor.into() },
         ..state
     }
 }
@@ -140,7 +140,7 @@ pub(super) fn refreshed_config(config: ConfigField, entries: &[ConfigEntry], own
     Field::Known(refreshed)
 }
 
-/// The present value of a key that had this one, or `None` when it is not set any more.
+/// Updates the `value` that the state has for a key from the cluster's `entry`. `None` if the key is no longer set.
 fn refreshed_value(value: Field<String>, entry: Option<&ConfigEntry>, own: ConfigSource) -> Option<Field<String>> {
     // A key with the value null is not managed, whatever the cluster has.
     if value.is_null() {

@@ -164,10 +164,11 @@ impl Resource for UserResource {
     }
 
     fn upgrade(&self, state: UserModel) -> UserModel {
-        if self.session.ownership().register_holder(&state.object_names()).is_empty() {
+        let removed_elsewhere = self.session.ownership().register_holder(&state.object_names());
+        if removed_elsewhere.is_empty() {
             return state;
         }
-        // The user is planned to be deleted with another resource: the password has to be set again.
+        // Another resource plans to delete the user. Forgetting the password makes Terraform plan to set it again.
         UserModel { password: Field::Null, password_wo_version: Field::Null, ..state }
     }
 
@@ -201,7 +202,9 @@ impl Resource for UserResource {
 
         let ownership = self.session.ownership();
         let given_up = prior.object_names();
-        store_kept_objects(private, &ownership.plan_change(&given_up, &ObjectNames::new()));
+        let shared = ownership.plan_change(&given_up, &ObjectNames::new());
+        store_kept_objects(private, &shared);
+
         match ownership.planned_password(&given_up) {
             Some(password) => self.takeover_error(prior, password).await.into(),
             None if kept_objects(private).is_empty() => self.own_login_warning(prior).await.into(),
@@ -219,6 +222,7 @@ impl Resource for UserResource {
             Ok(present) => {
                 let is_import = state.mechanisms.is_null();
                 let state = refreshed_state(state, &present);
+                // Terraform does not upgrade an imported state, so its credentials are registered here.
                 let state = if is_import { state.map(|state| self.upgrade(state)) } else { state };
                 ResourceOutcome::new(state, private_state(&connection, private))
             }
@@ -245,7 +249,7 @@ impl Resource for UserResource {
         };
 
         let ownership = self.session.ownership();
-        let _guard = ownership.lock_object(object_name(username, None)).await;
+        let _guard = ownership.lock_object(lock_name(username)).await;
         let released = ownership.register_needed(&ObjectNames::new(), &planned.object_names());
         let mut created = create_credentials(&*connection.admin, username, &new, &released).await;
         if created.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)) {
@@ -277,13 +281,13 @@ impl Resource for UserResource {
         let after = planned.parsed_mechanisms();
 
         let ownership = self.session.ownership();
-        let _guard = ownership.lock_object(object_name(username, None)).await;
-        let lost = ownership.register_needed(&prior.object_names(), &planned.object_names());
+        let _guard = ownership.lock_object(lock_name(username)).await;
+        let released_elsewhere = ownership.register_needed(&prior.object_names(), &planned.object_names());
 
         let hash_changes = planned.changes_hash(&prior);
         let mut to_set = BTreeSet::new();
         for mechanism in &after {
-            let exists = before.contains(mechanism) && !lost.contains(&credential(mechanism));
+            let exists = before.contains(mechanism) && !released_elsewhere.contains(&credential(mechanism));
             if hash_changes || !exists {
                 to_set.insert(*mechanism);
             }
@@ -300,11 +304,12 @@ impl Resource for UserResource {
             .collect();
 
         // The configuration no longer names a password, and nothing else has changed.
-        let only_forgets_password = lost.is_empty()
+        let only_forgets_password = released_elsewhere.is_empty()
             && planned.password(&config).is_none()
             && after.is_subset(&before)
             && planned.iterations == prior.iterations;
-        if to_delete.is_empty() && (to_set.is_empty() || only_forgets_password) {
+        let has_nothing_to_set = to_set.is_empty() || only_forgets_password;
+        if has_nothing_to_set && to_delete.is_empty() {
             return ResourceOutcome::new(Some(planned), private);
         }
 
@@ -335,13 +340,13 @@ impl Resource for UserResource {
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
 
-        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here, because Terraform does not call `plan_destroy` for `-replace`.
         if let Some(error) = self.deletion_protection_error(&prior).await {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
 
         let ownership = self.session.ownership();
-        let _guard = ownership.lock_object(object_name(&username, None)).await;
+        let _guard = ownership.lock_object(lock_name(&username)).await;
         // Deleting a credential that does not exist fails the whole request.
         let present = match connection.admin.credentials(&username).await {
             Ok(present) => present,
@@ -420,8 +425,8 @@ impl UserResource {
         diagnostics
     }
 
-    /// Tries the password if the cluster was restored since it was set. Other plans must not, because an ephemeral
-    /// password may differ in each run.
+    /// Warns if the configured password no longer works after the cluster was restored from a backup. Without a restore
+    /// no login is tried, because an ephemeral password may differ in each run.
     async fn check_restored_password(
         &self,
         plan: &ResourcePlan<UserModel>,
@@ -436,7 +441,8 @@ impl UserResource {
 
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return None };
         let restored_ms = connection.admin.restored_ms().await?.to_string();
-        if plan.state.changes_hash(prior) || private.get(RESTORED_MS) == Some(&restored_ms) {
+        let was_set_after_restore = private.get(RESTORED_MS) == Some(&restored_ms);
+        if plan.state.changes_hash(prior) || was_set_after_restore {
             return None;
         }
 
@@ -488,14 +494,14 @@ impl UserResource {
     async fn takeover_error(&self, user: &UserModel, password: Option<Secret>) -> Option<Diagnostic> {
         let username = user.username.text();
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return None };
-        let present = connection.admin.credentials(username).await.ok()?;
+        let credentials = connection.admin.credentials(username).await.ok()?;
         let mechanisms = user.parsed_mechanisms();
-        let present: Vec<_> = present
+        let existing_mechanisms: Vec<_> = credentials
             .iter()
             .map(|credential| credential.mechanism)
             .filter(|mechanism| mechanisms.contains(mechanism))
             .collect();
-        if has_password(&*connection.admin, username, &present, password).await {
+        if has_password(&*connection.admin, username, &existing_mechanisms, password).await {
             return None;
         }
 
@@ -521,6 +527,7 @@ impl UserModel {
         self.parsed_mechanisms().into_iter().map(|mechanism| object_name(username, Some(mechanism))).collect()
     }
 
+    /// Whether the password has to be hashed and set again.
     fn changes_hash(&self, prior: &Self) -> bool {
         self.password != prior.password
             || self.password_wo_version != prior.password_wo_version
@@ -547,8 +554,10 @@ enum Creation {
     OtherPassword,
 }
 
-/// Sets the credentials of a new resource. Kafka would silently replace the password of an existing user, whom clients may depend
-/// on. `released` are the objects that other resources of this apply have given up.
+/// Sets the credentials of a new resource.
+///
+/// Kafka would silently replace the password of an existing user, and lock out its clients. So an existing credential is
+/// overwritten only if it has the same password, or is in `released`: another resource of this apply has given it up.
 async fn create_credentials(
     admin: &dyn ClusterAdmin,
     username: &str,
@@ -594,6 +603,11 @@ async fn has_password(
 /// The name of a credential among the objects that resources share; without a mechanism that of the user.
 fn object_name(username: &str, mechanism: Option<ScramMechanism>) -> String {
     format!("user {} {username}", mechanism.map_or("", ScramMechanism::name))
+}
+
+/// The name of the lock that covers all credentials of a user.
+fn lock_name(username: &str) -> String {
+    object_name(username, None)
 }
 
 fn new_credentials(

@@ -1,6 +1,7 @@
 //! `lockgate_cluster_config` and `lockgate_group_config`.
 //!
-//! A resource owns only the keys that it sets. A key that several resources set is reset with the last of them.
+//! A resource manages only the keys that it sets. A key that several resources set is reset when the last of them gives
+//! it up. The *owner* of a config is what the config applies to: all brokers, or one group.
 
 mod model;
 #[cfg(test)]
@@ -155,7 +156,10 @@ impl<M: ConfigModel> ConfigsResource<M> {
         // A key that another resource also sets is not reset.
         let kept = kept_objects(private);
         let mut changes = config_changes(&config_of(prior), planned.config());
-        changes.retain(|(key, change)| *change != ConfigChange::Delete || !kept.contains(&object_name(&resource, key)));
+        changes.retain(|(key, change)| {
+            let resets_kept_key = *change == ConfigChange::Delete && kept.contains(&object_name(&resource, key));
+            !resets_kept_key
+        });
 
         let loss = self.session.records.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
         if loss.record_loss.is_unknown() {
@@ -182,7 +186,8 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let what = format!("plan the configs of {owner}");
         let alteration = Alteration { resource: owner, changes };
 
-        match alter(&connection, alteration, true).await {
+        let validate_only = true;
+        match alter(&connection, alteration, validate_only).await {
             // A config that only the brokers' file can set is an invalid request.
             Err(error) if is_configuration_error(&error) || error.code() == Some(ErrorCode::InvalidRequest) => {
                 self.session.refusals.review(request_error(&what, &error).at(AttributePath::root("config"))).into()
@@ -192,9 +197,10 @@ impl<M: ConfigModel> ConfigsResource<M> {
         }
     }
 
-    /// Changes the keys from one state to another in one request, where `None` has no keys.
+    /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's keys in one request.
     async fn change(&self, prior: Option<M>, mut planned: Option<M>, mut private: PrivateState) -> ResourceOutcome<M> {
-        let is_loss_named = match &mut planned {
+        // A plan that warns of a loss of records leaves `record_loss` unknown. The stored state must have null there.
+        let plan_warned_of_loss = match &mut planned {
             Some(planned) => planned.replace_record_loss(Field::Null).is_unknown(),
             None => private.get(NAMED_LOSS).is_some(),
         };
@@ -214,23 +220,27 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let _guard = ownership.lock_object(object_name(&owner, "")).await;
         let before = prior.as_ref().map(object_names).unwrap_or_default();
         let after = planned.as_ref().map(object_names).unwrap_or_default();
-        let lost = ownership.register_needed(&before, &after);
+        let released_elsewhere = ownership.register_needed(&before, &after);
         let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
         // A key that another resource needs stays, and is no longer part of this one.
         let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
 
-        let old = prior.clone().map(|prior| without_keys(without_keys(prior, &lost), &still_needed));
-        let old = config_of(old.as_ref());
+        // Keys that are left out of the old config are set again if they are planned, and otherwise are not reset.
+        let old_state =
+            prior.clone().map(|prior| without_keys(without_keys(prior, &released_elsewhere), &still_needed));
+        let old = config_of(old_state.as_ref());
         let new = config_of(planned.as_ref());
         let overwritten = Self::overwrite_warning(&connection, &owner, &old, &new).await;
         let alteration = Alteration { resource: owner, changes: config_changes(&old, &new) };
 
-        let request =
-            async { alter(&connection, alteration.clone(), false).await.map_err(|error| request_error(&what, &error)) };
-        match self.session.records.apply(connection.admin.client(), &alteration, is_loss_named, request).await {
+        let validate_only = false;
+        let request = async {
+            alter(&connection, alteration.clone(), validate_only).await.map_err(|error| request_error(&what, &error))
+        };
+        match self.session.records.apply(connection.admin.client(), &alteration, plan_warned_of_loss, request).await {
             Ok(()) => {
-                let stalled = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
-                ResourceOutcome::new(planned, private_state(&connection, private)).with(overwritten).with(stalled)
+                let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
+                ResourceOutcome::new(planned, private_state(&connection, private)).with(overwritten).with(dead_letters)
             }
             Err(error) => ResourceOutcome::new(prior, private).with(error),
         }

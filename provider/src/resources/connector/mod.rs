@@ -1,5 +1,5 @@
-//! `lockgate_connector`. Connect returns secrets like all other values, and nothing marks them reliably. So the state gets
-//! only the names of keys from it, and whether their values are the expected ones.
+//! `lockgate_connector`. Kafka Connect returns secrets like all other values, and nothing marks them reliably. So no value
+//! that Connect returns is copied into the state: one that differs from the expected value becomes [`NOT_SHOWN`].
 
 mod requests;
 
@@ -122,7 +122,8 @@ impl Resource for ConnectorResource {
             }
         };
 
-        // This must fail before a replacement deletes the only copy of the values.
+        // A new connector has no values that `NOT_SHOWN` could keep. This has to fail in the plan, before a replacement
+        // deletes the old connector with the only copy of them.
         if plan.is_create()
             && let Some((key, _)) = plan.state.config.entries().iter().find(|(_, value)| *value == NOT_SHOWN)
         {
@@ -186,7 +187,7 @@ impl Resource for ConnectorResource {
         config: ConnectorModel,
         private: PrivateState,
     ) -> ResourceOutcome<ConnectorModel> {
-        // Only the planned values respect `ignore_changes`.
+        // Take all but the write-only values from the plan, because Terraform applies `ignore_changes` only there.
         let config = ConnectorModel { secrets_wo: config.secrets_wo, ..planned.clone() };
         let result = self.change(&config, async |connector| {
             connector.update(&mut prior, &config).await?;

@@ -12,8 +12,8 @@ use super::{CLASS, ConnectorModel, NOT_SHOWN, error, missing_value};
 use crate::resources::invalid_attribute;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a status has to stay unchanged. It may still be that of the former config, and tasks report RUNNING before
-/// their first record.
+/// How long a status has to stay unchanged before it is trusted. At first it may still describe the former config, and
+/// tasks report RUNNING before their first record.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// How long an apply waits for a connector's first task. Some connectors have no tasks until there is work.
 const TASKS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,7 +69,7 @@ impl Connector {
     }
 
     fn redact(&self, text: &str) -> String {
-        // Connect trims values, and a secret may contain a shorter one.
+        // Connect trims values. The longest secret is replaced first, because it may contain a shorter one.
         let mut secrets: Vec<_> =
             self.secrets.iter().map(|secret| secret.trim()).filter(|secret| !secret.is_empty()).collect();
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
@@ -120,7 +120,8 @@ impl Connector {
         wanted
     }
 
-    /// The configs to send for an existing connector, which keeps some of its present values.
+    /// The configs to send for an existing connector, which keeps some of its present values. Also adds the present values
+    /// that may be secret to those that errors hide.
     fn wanted_update(
         &mut self,
         prior: &ConnectorModel,
@@ -130,16 +131,16 @@ impl Connector {
         let mut wanted = self.wanted(config);
 
         // A stack trace may still quote the values that are replaced now. Any that is not in `config` may be a secret.
-        let known = prior.config.entries();
+        let prior_plain = prior.config.entries();
         let plain = config.config.entries();
         for (key, value) in present {
-            let is_known = key == "name" || known.get(key) == Some(value) || plain.get(key) == Some(value);
+            let is_known = key == "name" || prior_plain.get(key) == Some(value) || plain.get(key) == Some(value);
             if !is_known {
                 self.secrets.push(value.clone());
             }
         }
 
-        // An ephemeral secret may differ in each run, so other changes must not set it.
+        // An ephemeral secret may differ in each run, so secrets keep their present values until the version changes.
         if prior.secrets_wo_version == config.secrets_wo_version {
             for key in prior.secret_keys.known_elements() {
                 if !plain.contains_key(key)
@@ -152,6 +153,7 @@ impl Connector {
             }
         }
 
+        // The placeholder `NOT_SHOWN` stands for the value that the connector has now.
         for (key, value) in wanted.iter_mut().filter(|(_, value)| *value == NOT_SHOWN) {
             match present.get(key) {
                 Some(kept) if !is_masked(kept) => value.clone_from(kept),
@@ -243,14 +245,18 @@ impl Connector {
         if !state.config.entries().contains_key("name") {
             present.remove("name");
         }
+
+        // Secrets must not reach `config`. The state lists only the keys of those that still exist.
         let mut secret_keys = Vec::new();
         for key in state.secret_keys.known_elements() {
-            if present.remove(key).is_some() {
+            let secret = present.remove(key);
+            if secret.is_some() {
                 secret_keys.push(key);
             }
         }
         let secret_keys = secret_keys.into_iter().collect();
 
+        // A value that was set outside Terraform may be a secret, so the state gets a placeholder for it.
         let mut config = state.config.known().cloned().unwrap_or_default();
         config.retain(|key, value| value.is_null() || present.contains_key(key));
         for (key, value) in present {
@@ -310,7 +316,8 @@ impl Connector {
             let target = path("connectors", &self.name) + "/config";
             let result = self.request("PUT", &target, Some(json!(wanted))).await;
             // The state forgets the secrets that may have been replaced, so that the next apply sets them with any version.
-            if !result.as_ref().is_err_and(ConnectError::is_invalid_config) {
+            let was_rejected = result.as_ref().is_err_and(ConnectError::is_invalid_config);
+            if !was_rejected {
                 let keys = prior.secret_keys.known_elements();
                 prior.secret_keys = keys.filter(|key| wanted.get(*key) == present.get(*key)).collect();
             }
@@ -327,35 +334,36 @@ impl Connector {
     pub(super) async fn wait(&self, is_paused: bool) -> Result<Option<Diagnostic>, String> {
         let started = Instant::now();
         let wanted = if is_paused { "PAUSED" } else { "RUNNING" };
-        let mut last = Value::Null;
-        let mut since = started;
+        let mut last_status = Value::Null;
+        let mut unchanged_since = started;
 
         loop {
             let status = self.call("GET", "/status", None).await?.unwrap_or_default();
-            if status != last {
-                last = status;
-                since = Instant::now();
+            if status != last_status {
+                last_status = status;
+                unchanged_since = Instant::now();
             }
 
-            if since.elapsed() >= SETTLE_TIME {
-                if let Some(failed) = instances(&last).find(|instance| instance["state"] == "FAILED") {
+            if unchanged_since.elapsed() >= SETTLE_TIME {
+                if let Some(failed) = instances(&last_status).find(|instance| instance["state"] == "FAILED") {
                     return Err(self.describe_failed(failed));
                 }
 
-                let is_as_wanted = instances(&last).all(|instance| instance["state"] == wanted);
-                let has_tasks = !elements(&last["tasks"]).is_empty();
+                let is_as_wanted = instances(&last_status).all(|instance| instance["state"] == wanted);
+                let has_tasks = !elements(&last_status["tasks"]).is_empty();
                 if is_as_wanted && (is_paused || has_tasks) {
                     return Ok(None);
                 }
-                if is_as_wanted && since.elapsed() >= TASKS_TIMEOUT {
+                if is_as_wanted && unchanged_since.elapsed() >= TASKS_TIMEOUT {
                     let summary = format!("Connector {:?} has no tasks", self.name);
                     return Ok(Some(Diagnostic::warning(summary, "It runs, but has found no work yet.")));
                 }
             }
 
+            // The limit leaves room for `TASKS_TIMEOUT`, so that a connector without tasks gets the warning above.
             if started.elapsed() >= self.retry_timeout.max(TASKS_TIMEOUT * 2) {
                 let states: Vec<_> =
-                    instances(&last).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
+                    instances(&last_status).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
                 return Err(format!("Timeout: the connector and its tasks are {}, not {wanted}.", states.join(", ")));
             }
             sleep(POLL_INTERVAL).await;

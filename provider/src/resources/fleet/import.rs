@@ -30,9 +30,10 @@ pub(super) fn parse_id(id: &str) -> Result<FleetModel, String> {
         };
         address.parse::<SshAddress>().map_err(|problem| format!("{problem}. {FORM}"))?;
         let host = HostModel { address: address.into(), ..HostModel::default() };
-        if hosts.insert(name.clone(), Field::Known(host)).is_some() {
+        if hosts.contains_key(&name) {
             return Err(format!("{name:?} is listed twice. {FORM}"));
         }
+        hosts.insert(name, Field::Known(host));
     }
     if hosts.is_empty() {
         return Err(format!("{id:?} names no host. {FORM}"));

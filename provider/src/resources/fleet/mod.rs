@@ -1,7 +1,8 @@
 //! `lockgate_fleet`: brokers on machines that are reached over SSH.
 //!
-//! The hosts themselves are the state, which the engine compares with the configuration. Terraform calls for an apply only when an
-//! attribute changes. So the computed attribute `versions` becomes unknown in every plan whose apply has to touch the hosts.
+//! The *engine*, which is the crate `lockgate_fleet`, compares the configuration with the hosts themselves, not with
+//! Terraform's state. But Terraform runs an apply only when an attribute changes. So the computed attribute `versions`
+//! becomes unknown in every plan whose apply has to touch the hosts.
 
 mod definition;
 mod engine;
@@ -106,7 +107,8 @@ impl Resource for FleetResource {
         ResourceOutcome::new(Some(state), private).with(warning)
     }
 
-    /// A failed creation leaves no state: Terraform would destroy what is in it, and the next creation continues on the hosts.
+    /// A failed creation returns no state, because Terraform would taint the fleet and destroy it in the next apply.
+    /// Without a state, the next apply continues where this one has stopped.
     async fn create(&self, planned: FleetModel, config: FleetModel) -> ResourceOutcome<FleetModel> {
         match self.roll_out("create the fleet", None, &planned, &config).await {
             Ok((state, warnings)) => ResourceOutcome::new(Some(state), PrivateState::default()).with(warnings),
@@ -121,8 +123,8 @@ impl Resource for FleetResource {
         config: FleetModel,
         mut private: PrivateState,
     ) -> ResourceOutcome<FleetModel> {
-        if !planned.versions.is_unknown() {
-            // The changed attributes are only in the state.
+        let touches_hosts = planned.versions.is_unknown();
+        if !touches_hosts {
             return ResourceOutcome::new(Some(planned), private);
         }
 
@@ -141,7 +143,7 @@ impl Resource for FleetResource {
     }
 
     async fn delete(&self, prior: FleetModel, private: PrivateState) -> ResourceOutcome<FleetModel> {
-        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here, because Terraform does not call `plan_destroy` for `-replace`.
         if let Some(error) = deletion_protection_error(&prior, "destroy or replace it") {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
@@ -185,7 +187,7 @@ impl FleetResource {
         self.interruptible(what, rollout.run()).await
     }
 
-    /// Runs an operation until the user interrupts Terraform. The engine continues an interrupted one.
+    /// Runs an operation, and cancels it if the user interrupts Terraform. The next apply continues it.
     async fn interruptible<T>(
         &self,
         what: &str,

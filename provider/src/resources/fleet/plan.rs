@@ -15,7 +15,7 @@ use super::model::{FleetModel, HostModel, SshModel, TextMap};
 use super::{FleetResource, UNFINISHED, UNREACHABLE, listed_hosts, text_map};
 use crate::resources::{check_count, enum_error, invalid_attribute};
 
-/// Files whose content comes from write-only attributes. A new value of these counts only with a new version.
+/// Files whose content comes from write-only attributes. They cause an update only when the attribute's `_version` changes.
 const ENVIRONMENT_FILE: &str = "/etc/lockgate/environment";
 const METRICS_TOKEN_FILE: &str = "/etc/lockgate/secrets/metrics.token";
 
@@ -93,8 +93,10 @@ fn backup_error(config: &FleetModel) -> Option<Diagnostic> {
     Some(invalid_attribute("backup", detail))
 }
 
-/// Whether the fleet can get the planned URL without a replacement. Brokers that cannot create a cluster may move to a restored
-/// one, since the engine refuses that while they run.
+/// Whether the fleet can get the planned cluster URL without a replacement.
+///
+/// It can if both URLs lead to the same data. It also can if the brokers may not create a cluster: the new URL must then
+/// be an existing cluster, such as a restored one. The engine refuses such a move while the brokers run.
 fn keeps_fleet(prior: &FleetModel, planned: &FleetModel) -> bool {
     let Some(before) = prior.cluster.as_str() else { return false };
     let Some(after) = planned.cluster.as_str() else { return false };
@@ -114,7 +116,7 @@ fn keytabs_error(config: &FleetModel) -> Option<Diagnostic> {
     Some(invalid_attribute("keytabs", format!("keytabs has no entry for the host {missing:?}; all hosts need one.")))
 }
 
-/// The definition with defaults in place of unknown addresses, which later are valid ones.
+/// A definition that can be validated before the apply: the hosts' unknown attributes are treated as not set.
 fn checkable_definition(config: &FleetModel) -> Option<FleetDefinition> {
     let mut config = config.clone();
     if let Field::Known(hosts) = &mut config.hosts {
@@ -157,14 +159,21 @@ pub(super) fn is_same_machine(name: &str, prior: Option<&FleetModel>, planned: &
     before.is_some() && before == machine(name, planned)
 }
 
-/// The address and the `machine_id` that identify a host's machine, if the address is known.
-fn machine(name: &str, fleet: &FleetModel) -> Option<(String, Field<String>)> {
+/// What identifies the machine behind a host's name.
+#[derive(PartialEq)]
+struct Machine {
+    address: String,
+    id: Field<String>,
+}
+
+/// The machine of a host. `None` if the fleet has no such host, or its address is not known yet.
+fn machine(name: &str, fleet: &FleetModel) -> Option<Machine> {
     let host = fleet.hosts.known()?.get(name)?;
     let HostModel { address, machine_id, .. } = host.known()?;
     if address.is_unknown() {
         return None;
     }
-    Some((address_of(name, host), machine_id.clone()))
+    Some(Machine { address: address_of(name, host), id: machine_id.clone() })
 }
 
 /// The pinned keys after the apply, or unknown when one is still to be learned.
@@ -186,11 +195,12 @@ fn planned_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> TextMap {
     for (name, host) in hosts {
         let Field::Known(host) = host else { return Field::Unknown };
         match (&host.host_key, kept.get(name)) {
+            // A key from the configuration needs no pinning.
             (Field::Known(_), _) => {}
             (Field::Null, Some(key)) => {
                 keys.insert(name.clone(), key.clone());
             }
-            _ => return Field::Unknown,
+            (Field::Null, None) | (Field::Unknown, _) => return Field::Unknown,
         }
     }
     text_map(keys)
@@ -238,6 +248,8 @@ fn installs_program(preview: &FleetPlan, prior: &FleetModel, planned: &FleetMode
 }
 
 impl FleetResource {
+    /// Plans the computed attributes, and previews the changes of the hosts. An unknown `versions` makes Terraform apply
+    /// an update even if the configuration is unchanged.
     pub(super) async fn plan_hosts(&self, plan: &mut ResourcePlan<FleetModel>, private: &PrivateState) -> Diagnostics {
         let Some(prior) = &plan.prior else {
             // The apply inspects all hosts before it changes one, and the machines may not exist yet.
@@ -273,7 +285,7 @@ impl FleetResource {
 
         let is_planning = self.session.ownership().is_planning();
         if changes_hosts && !is_planning {
-            // Terraform plans again before it applies. Its user has seen the changes.
+            // Terraform repeats the plan during the apply. The user has already seen the preview.
             return Diagnostics::new();
         }
 
@@ -344,13 +356,13 @@ impl FleetResource {
             return Ok(FleetPlan::default());
         }
 
-        let is_complete = plan.state.hosts.known().is_some_and(|hosts| hosts.len() == definition.hosts.len());
+        let covers_all_hosts = plan.state.hosts.known().is_some_and(|hosts| hosts.len() == definition.hosts.len());
         let fleet = self.engine.open(definition, secrets(&plan.state, Some(&plan.config)), Purpose::Install).await?;
         let mut preview = fleet.plan().await?;
 
-        let removed = plan.prior.as_ref().is_some_and(|prior| !removed_hosts(prior, &plan.state).is_empty());
-        if !is_complete || removed {
-            // They may be the brokers of hosts that were left out, or that the apply removes.
+        let removes_hosts = plan.prior.as_ref().is_some_and(|prior| !removed_hosts(prior, &plan.state).is_empty());
+        if !covers_all_hosts || removes_hosts {
+            // The unlisted brokers may run on hosts that the preview has left out, or that the apply removes.
             preview.unlisted_brokers.clear();
         }
         Ok(preview)

@@ -30,14 +30,22 @@ fn compare(name: &str, before: &Field<HostModel>, hosts: &BTreeMap<String, Field
     let Some(host) = at_address.or_else(|| hosts.get(name)) else { return Machine::Same };
     let Some(host) = host.known() else { return Machine::Unknown };
 
-    let prior_id = before.known().and_then(|before| before.machine_id.known());
-    match (prior_id, &host.machine_id) {
-        (Some(before), Field::Known(after)) if before == after => Machine::Same,
-        (Some(_), Field::Known(_) | Field::Unknown) => Machine::Replaced,
-        _ if at_address.is_some() => Machine::Same,
-        // Terraform deletes the old machine before the new one can be looked at.
-        _ if host.address.is_unknown() => Machine::Replaced,
-        _ => Machine::Moved,
+    // If both sides have a `machine_id`, that decides.
+    if let Some(prior_id) = before.known().and_then(|before| before.machine_id.known()) {
+        match &host.machine_id {
+            Field::Known(planned_id) if planned_id == prior_id => return Machine::Same,
+            Field::Known(_) | Field::Unknown => return Machine::Replaced,
+            Field::Null => {}
+        }
+    }
+
+    if at_address.is_some() {
+        Machine::Same
+    } else if host.address.is_unknown() {
+        // This cannot wait for the apply: Terraform deletes the old machine before the new address is known.
+        Machine::Replaced
+    } else {
+        Machine::Moved
     }
 }
 
@@ -54,7 +62,8 @@ fn host_at<'a>(address: &str, hosts: &'a BTreeMap<String, Field<HostModel>>) -> 
 impl FleetResource {
     /// Refuses a plan that replaces the machine of a protected single broker, or warns if that is not known yet.
     ///
-    /// Protection may be turned off in the same plan: after the loss of a machine, there is no plan without its replacement.
+    /// The same plan may turn the protection off. Once a machine is lost, every plan replaces it, so the user could not
+    /// turn the protection off in an earlier apply.
     pub(super) async fn check_machines(
         &self,
         prior: &FleetModel,
@@ -66,13 +75,14 @@ impl FleetResource {
             return None;
         }
 
-        let added = listed_hosts(private, ADDED);
-        let running = prior.versions.entries();
+        let added_by_failed_update = listed_hosts(private, ADDED);
+        let running_versions = prior.versions.entries();
         let mut replaced = Vec::new();
         let mut unknown = Vec::new();
         for (name, before) in prior.hosts.known()? {
-            let has_records = running.contains_key(name) || !added.contains(&name.as_str());
-            if !has_records {
+            let never_had_broker =
+                added_by_failed_update.contains(&name.as_str()) && !running_versions.contains_key(name);
+            if never_had_broker {
                 continue;
             }
 
@@ -91,7 +101,8 @@ impl FleetResource {
         if replaced.is_empty() { unknown_machines_warning(&unknown) } else { Some(replaced_machine_error(&replaced)) }
     }
 
-    /// Whether the new address leads to a broker, on a machine with the same key if the old one is known.
+    /// Whether the host is the same machine at a new address: a broker is installed there, and the SSH host key is the
+    /// same as before. If the earlier key cannot be found out, the broker alone is enough.
     async fn has_moved(&self, name: &str, prior: &FleetModel, planned: &FleetModel) -> bool {
         // Other settings may be unknown, and do not matter for a connection.
         let moved = FleetModel { hosts: planned.hosts.clone(), ssh: planned.ssh.clone(), ..prior.clone() };

@@ -1,4 +1,5 @@
-//! One apply: waits for new machines, lets the engine change the hosts, and stops the brokers of machines that are left.
+//! One apply: waits for new machines, lets the engine change the hosts, and stops the brokers of *left machines*: those
+//! whose addresses were in the fleet before the apply, and no longer are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,6 +30,14 @@ pub(super) struct Rollout<'a> {
     pub(super) config: &'a FleetModel,
     /// How long to wait for a new machine.
     pub(super) ready: Duration,
+}
+
+/// The machines that an apply takes out of the fleet.
+struct LeftMachines {
+    /// A definition with which they can be reached.
+    definition: FleetDefinition,
+    /// Their host names in the prior state.
+    names: BTreeSet<String>,
 }
 
 impl Rollout<'_> {
@@ -73,8 +82,8 @@ impl Rollout<'_> {
         let waited = began.elapsed();
 
         // A machine that has just been started gets more time to accept the login.
-        let has_started = (START_DELAY..self.ready).contains(&waited);
-        while has_started && result.is_err() && began.elapsed() < waited + LOGIN_DELAY {
+        let has_just_booted = (START_DELAY..self.ready).contains(&waited);
+        while has_just_booted && result.is_err() && began.elapsed() < waited + LOGIN_DELAY {
             tokio::time::sleep(START_DELAY).await;
             result = fleet.wait_until_reachable(Duration::ZERO).await;
         }
@@ -96,22 +105,22 @@ impl Rollout<'_> {
         present_keys: &BTreeMap<String, String>,
     ) -> Result<Diagnostics, FleetError> {
         let Some(prior) = self.prior else { return Ok(Diagnostics::new()) };
-        let Some((mut definition, left)) = self.left_machines(prior, present_keys) else {
+        let Some(LeftMachines { mut definition, names }) = self.left_machines(prior, present_keys) else {
             return Ok(Diagnostics::new());
         };
 
         let secrets = secrets(self.planned, Some(self.config));
         let fleet = self.engine.open(definition.clone(), secrets.clone(), Purpose::Operate).await?;
         let mut statuses = fleet.status().await?;
-        statuses.retain(|host, _| left.contains(host));
+        statuses.retain(|host, _| names.contains(host));
 
         let found_keys = fleet.host_keys();
         let is_cluster = self.planned.cluster.known().is_some();
         let mut stopping = BTreeSet::new();
         for (host, status) in &statuses {
             let has_broker = status.problem.is_none() && status.state != HostState::New;
-            // The machine may only have another name or address now, which its key or its broker's id shows. Single
-            // brokers all have the same id.
+            // If a present host has the same SSH key or broker id, the machine only has a new name or address, and must
+            // keep running. Ids are compared only in a cluster, because all single brokers have the same id.
             let has_present_key =
                 found_keys.get(host).is_some_and(|key| present_keys.values().any(|other| other == key));
             let has_present_id =
@@ -135,32 +144,30 @@ impl Rollout<'_> {
         Ok(unreachable_warning(&connection_problems(&statuses), statuses.len(), consequence).into())
     }
 
-    /// Returns a definition that reaches the machines whose addresses are no longer in the fleet, and their former names.
-    fn left_machines(
-        &self,
-        prior: &FleetModel,
-        present_keys: &BTreeMap<String, String>,
-    ) -> Option<(FleetDefinition, BTreeSet<String>)> {
+    /// Finds the machines whose addresses are no longer in the fleet. `None` if there are none.
+    fn left_machines(&self, prior: &FleetModel, present_keys: &BTreeMap<String, String>) -> Option<LeftMachines> {
         let present_hosts = self.planned.hosts.known()?;
-        let present: Vec<_> = present_hosts.iter().map(|(name, host)| address_of(name, host)).collect();
-        let mut hosts = prior.hosts.known()?.clone();
-        hosts.retain(|name, host| !present.contains(&address_of(name, host)));
-        let left: BTreeSet<_> = hosts.keys().cloned().collect();
-        if left.is_empty() {
+        let present_addresses: Vec<_> = present_hosts.iter().map(|(name, host)| address_of(name, host)).collect();
+        let mut left_hosts = prior.hosts.known()?.clone();
+        left_hosts.retain(|name, host| !present_addresses.contains(&address_of(name, host)));
+        let left_names: BTreeSet<_> = left_hosts.keys().cloned().collect();
+        if left_names.is_empty() {
             return None;
         }
 
-        let mut all = present_hosts.clone();
-        all.extend(hosts.clone());
+        // If a name has moved to a new machine, it stands for the old machine here, with the old key.
+        let mut all_hosts = present_hosts.clone();
+        all_hosts.extend(left_hosts.clone());
         let mut keys = present_keys.clone();
-        keys.retain(|name, _| !left.contains(name));
-        keys.extend(prior.host_keys.entries().into_iter().filter(|(name, _)| left.contains(name)));
+        keys.retain(|name, _| !left_names.contains(name));
+        keys.extend(prior.host_keys.entries().into_iter().filter(|(name, _)| left_names.contains(name)));
 
+        // Include the present hosts if that gives a valid definition, so that no other run restarts one of them meanwhile.
         let with_hosts = |hosts| definition(&FleetModel { hosts: Field::Known(hosts), ..self.planned.clone() }, &keys);
-        // The other hosts are included if that is valid, so that no other run restarts one of them meanwhile.
-        let all = with_hosts(all);
-        let definition = if self.engine.validate(&all).is_ok() { all } else { with_hosts(hosts) };
-        Some((definition, left))
+        let with_all_hosts = with_hosts(all_hosts);
+        let definition =
+            if self.engine.validate(&with_all_hosts).is_ok() { with_all_hosts } else { with_hosts(left_hosts) };
+        Some(LeftMachines { definition, names: left_names })
     }
 }
 

@@ -133,7 +133,7 @@ impl Resource for MirrorResource {
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
 
-        // An ephemeral secret may differ in each run, so other changes must not send it.
+        // Secrets are sent only when `source` changes, because an ephemeral secret may differ in each run.
         let secrets = if planned.source == prior.source { MirrorSecrets::default() } else { config.secrets() };
         let request = MirrorRequest::Update { name, spec: Box::new(planned.spec()), secrets };
         let updated = match connection.admin.change_mirror(&request).await {
@@ -151,7 +151,7 @@ impl Resource for MirrorResource {
         if prior.is_deleted() {
             return ResourceOutcome::deleted();
         }
-        // The plan's check is repeated here: a replacement that the user asks for plans no destroy.
+        // The plan's check is repeated here, because Terraform does not call `plan_destroy` for `-replace`.
         if let Some(error) = deletion_protection_error(&prior) {
             return ResourceOutcome::new(Some(prior), private).with(error);
         }
@@ -164,10 +164,9 @@ impl Resource for MirrorResource {
         };
 
         match connection.admin.mirror_request(&MirrorRequest::Delete { name }).await {
-            Err(error) if !error.is_not_found() => {
-                ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error))
-            }
-            _ => ResourceOutcome::deleted(),
+            Ok(_) => ResourceOutcome::deleted(),
+            Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
+            Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error)),
         }
     }
 
@@ -179,7 +178,7 @@ impl Resource for MirrorResource {
     }
 }
 
-/// The state as the cluster has it, and a warning about it.
+/// Reads a mirror. Returns its new state, which is `None` if it has left no trace, and perhaps a warning.
 async fn refresh(
     admin: &dyn ClusterAdmin,
     state: MirrorModel,
@@ -191,8 +190,8 @@ async fn refresh(
         Err(error) => return Err(error),
     }
 
-    // A deletion is a failover too, so a mirror whose topics remain stays in the state. If it were created again, it
-    // could take the topics back from the applications that have moved to them.
+    // The mirror was deleted, which has made its topics writable. While they exist, it stays in the state. Otherwise
+    // Terraform would create it again, and it could take the topics back from the applications that now write to them.
     let origins = admin.mirror_request(&MirrorRequest::Origins).await?;
     let has_left_topics = origins
         .iter()

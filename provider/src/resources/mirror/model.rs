@@ -260,7 +260,10 @@ fn map_field(map: &BTreeMap<String, String>) -> Field<StringMap> {
     if map.is_empty() { Field::Null } else { Field::Known(entries.collect()) }
 }
 
-/// Takes from `actual` only what differs from `expected`. So the state keeps what the cluster does not know: versions of
+/// Copies changes in the cluster into the state. `expected` is the state converted to the brokers' form and back, and
+/// `actual` is what the brokers have.
+///
+/// Only values in which these two differ are replaced. So the state keeps what the cluster does not know: versions of
 /// secrets, and the spelling of a time, a default or an empty list.
 fn with_differences(state: &Value, expected: &Value, actual: &Value) -> Value {
     if expected == actual {

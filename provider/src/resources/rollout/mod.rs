@@ -44,12 +44,13 @@ model! {
 }
 
 impl RolloutModel {
-    fn target(&self, earlier: BTreeSet<String>) -> Target {
+    /// What the rollout waits for. A broker that reports no revision counts as current, unless its incarnation is outdated.
+    fn target(&self, outdated_incarnations: BTreeSet<String>) -> Target {
         Target {
             version: self.version.known().cloned(),
             revision: self.revision.known().cloned(),
             brokers: self.brokers.as_i64().and_then(|count| usize::try_from(count).ok()).unwrap_or(1),
-            without_revision: WithoutRevision::CurrentExcept(earlier),
+            without_revision: WithoutRevision::CurrentExcept(outdated_incarnations),
         }
     }
 
@@ -191,15 +192,16 @@ impl Resource for RolloutResource {
             return ResourceOutcome::new(Some(planned), private);
         }
 
-        // The brokers that ran before have to go only if the revision changes. In a rollback, they are the wanted ones.
+        // The brokers that ran before have to go only if the revision changes. A rollback after a failure plans the revision
+        // that is still in the state, so those brokers may stay.
         let is_replacement = prior.revision.known().is_some() && prior.revision != planned.revision;
-        let earlier = if is_replacement { stored_incarnations(&private) } else { BTreeSet::new() };
+        let outdated_incarnations = if is_replacement { stored_incarnations(&private) } else { BTreeSet::new() };
 
-        match self.wait(planned, earlier).await {
+        match self.wait(planned, outdated_incarnations).await {
             Ok(outcome) => outcome,
             Err(error) => {
-                // The prior values with another status give both a retry and a rollback something to apply. The new
-                // protection is stored anyway, because a cluster that does not come up has to be removable.
+                // Keep the prior values, marked incomplete: the next plan then shows a change, whether the user retries or rolls
+                // back. The new protection is stored anyway, because a cluster that does not come up has to be removable.
                 let state = RolloutModel { protection, ..prior }.with_status(INCOMPLETE);
                 ResourceOutcome::new(Some(state), private).with(error)
             }
@@ -232,11 +234,11 @@ impl RolloutResource {
         Self { session }
     }
 
-    /// Waits for the rollout. `earlier` has the incarnations that are known to have another revision.
+    /// Waits for the rollout. `outdated_incarnations` are the broker processes that are known to have another revision.
     async fn wait(
         &self,
         planned: RolloutModel,
-        earlier: BTreeSet<String>,
+        outdated_incarnations: BTreeSet<String>,
     ) -> Result<ResourceOutcome<RolloutModel>, Diagnostic> {
         let timeout =
             parse_duration(planned.timeout.text()).map_err(|problem| invalid_attribute("timeout", problem))?;
@@ -244,7 +246,7 @@ impl RolloutResource {
         let connection = connection.map_err(|failure| self.session.change_error("wait for the rollout", &failure))?;
 
         let mut cluster = ObservedCluster::new(&self.session, connection).await;
-        let target = planned.target(earlier);
+        let target = planned.target(outdated_incarnations);
         let status = tokio::select! {
             result = rollout::wait(&mut cluster, &target, Timeout::WithoutProgress(timeout)) => result.map_err(rollout_error)?,
             () = self.session.stopped() => {
