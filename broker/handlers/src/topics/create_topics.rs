@@ -1,6 +1,6 @@
 //! CreateTopics: validates the topics of a request, charges the quota, and creates them together.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -32,13 +32,15 @@ impl RequestHandler for CreateTopicsRequest {
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
         let brokers = services.cluster.membership.ids();
 
+        // A duplicate name gets only one result, which may be its denial.
+        let mut reported: HashSet<_> = results.iter().map(|result| result.name.clone()).collect();
         let mut names = Vec::new();
         let mut wanted = Vec::new();
         for topic in request.topics {
             let name = topic.name.clone();
-            if duplicates.iter().any(|other| other == name.as_str()) {
-                let is_reported = results.iter().any(|result| result.name == name);
-                if !is_reported {
+            if duplicates.contains(name.as_str()) {
+                let is_first_report = reported.insert(name.clone());
+                if is_first_report {
                     let message = format!("duplicate topic '{}' in the request", name.as_str());
                     results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
                 }
@@ -88,7 +90,7 @@ impl RequestHandler for CreateTopicsRequest {
     }
 }
 
-fn duplicate_names(topics: &[CreatableTopic]) -> Vec<String> {
+fn duplicate_names(topics: &[CreatableTopic]) -> HashSet<String> {
     let mut times_named: HashMap<&str, usize> = HashMap::new();
     for topic in topics {
         *times_named.entry(&topic.name).or_default() += 1;
@@ -145,9 +147,10 @@ fn check_assignments(topic: &CreatableTopic, replicas: usize, brokers: &[i32]) -
 
     let mut indexes: Vec<_> = topic.assignments.iter().map(|assignment| assignment.partition_index).collect();
     indexes.sort_unstable();
-    let consecutive = indexes.iter().enumerate().all(|(at, index)| at as i32 == *index);
-    let even = replicas > 0 && topic.assignments.iter().all(|assignment| assignment.broker_ids.len() == replicas);
-    if !consecutive || !even {
+    let are_consecutive = indexes.iter().enumerate().all(|(at, index)| at as i32 == *index);
+    let have_equal_replicas =
+        replicas > 0 && topic.assignments.iter().all(|assignment| assignment.broker_ids.len() == replicas);
+    if !are_consecutive || !have_equal_replicas {
         let message =
             "a manual assignment must list partitions 0, 1, 2 … once each, with the same number of replicas".to_owned();
         return Err((ResponseError::InvalidReplicaAssignment, message));
