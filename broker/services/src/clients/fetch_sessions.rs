@@ -1,7 +1,10 @@
 //! Fetch sessions (KIP-227): a consumer names its partitions once, then only what changes.
 //!
-//! A session keeps its subscriptions between requests, so that a fetch reads only the partitions that it names, that had more to
-//! read, or that have changed. What no subscription reports, such as a new log start or a lost lease, is found by a full read.
+//! A *subscription* is a future that completes when its partition changes. A session keeps its subscriptions between requests,
+//! so a fetch reads only the partitions that it names, that had more to read, or that have changed.
+//!
+//! Subscriptions do not report everything, for example a new log start offset or a lost lease. So from time to time a fetch
+//! makes a *full read* of all partitions of its session.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -31,7 +34,8 @@ const MIN_EVICTION_AGE: Duration = Duration::from_secs(120);
 const FULL_READ_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
 const MIN_FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FULL_READ_INTERVAL: Duration = Duration::from_secs(5);
-/// Subscriptions need three times the memory of their sessions, so they end with their request once sessions have this size.
+/// Once all sessions together exceed this size, subscriptions are no longer kept between requests: they need three times
+/// as much memory as their sessions.
 const MAX_SUBSCRIBED_BYTES: usize = limits::FETCH_SESSION_BYTES / 4;
 const COUNT_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSIONS as u64);
 const MEMORY_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSION_BYTES as u64);
@@ -39,6 +43,8 @@ const MEMORY_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSION_BYTES as u64
 const INITIAL_EPOCH: i32 = 0;
 /// Epoch of requests without a session, or that end one.
 const FINAL_EPOCH: i32 = -1;
+/// The session id that tells a client that it has no session.
+const NO_SESSION: i32 = 0;
 
 /// A partition as the request names it: by topic name, or since version 13 by topic id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -60,7 +66,7 @@ pub struct FetchPosition {
     pub is_subscribed: bool,
 }
 
-/// Each is ready when its partition has changed.
+/// Each future completes with the key of its partition when that partition has changed.
 pub type Subscriptions = FuturesUnordered<BoxFuture<'static, FetchKey>>;
 
 impl FetchPosition {
@@ -84,7 +90,7 @@ struct FetchSession {
     partitions: IndexMap<FetchKey, FetchPosition>,
     /// Partitions that the next fetch reads, in an order in which none starves.
     unfinished: IndexSet<FetchKey>,
-    /// `None` while a fetch has them, and if it has not returned them.
+    /// `None` while a fetch is using the subscriptions, or if the last fetch did not hand them back.
     subscriptions: Option<Subscriptions>,
     /// When all partitions were last read, and the catalog's version at that time.
     last_full_read: (Instant, u64),
@@ -130,8 +136,11 @@ impl FetchSessions {
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
             sessions.end(id, principal);
             let partitions = requested_partitions(request);
-            let session_id =
-                if epoch == INITIAL_EPOCH { sessions.start(principal, &partitions, catalog_version) } else { 0 };
+            let session_id = if epoch == INITIAL_EPOCH {
+                sessions.start(principal, &partitions, catalog_version)
+            } else {
+                NO_SESSION
+            };
             let plan =
                 FetchPlan { partitions, session_id, incremental: false, is_full: true, next_epoch: 1, catalog_version };
             return Ok((plan, Subscriptions::new()));
@@ -164,7 +173,7 @@ impl FetchSessions {
         Ok((plan, subscriptions.unwrap_or_default()))
     }
 
-    /// Adds the partitions whose subscriptions have ended.
+    /// Adds the changed partitions to the plan. Their subscriptions have completed, so they are marked as unsubscribed.
     pub fn add_changed(&self, plan: &mut FetchPlan, changed: &[FetchKey]) {
         if !plan.is_full
             && let Some(session) = self.sessions.lock().by_id.get(&plan.session_id)
@@ -191,7 +200,7 @@ impl FetchSessions {
     pub fn continue_throttled(&self, request: &FetchRequest, principal: &Principal) -> Result<i32, ResponseError> {
         if matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
             self.sessions.lock().end(request.session_id, principal);
-            return Ok(0);
+            return Ok(NO_SESSION);
         }
         self.sessions.lock().advance(request, principal).map(|_| request.session_id)
     }
@@ -203,7 +212,7 @@ impl FetchSessions {
             return plan.session_id;
         }
         self.sessions.lock().end(plan.session_id, principal);
-        0
+        NO_SESSION
     }
 
     /// Records what the response tells about each partition of the plan, and which ones the next fetch reads.
@@ -358,7 +367,8 @@ impl SessionTable {
             return false;
         }
 
-        // A session that has grown is counted already, so its last byte is checked.
+        // The growth of an existing session is already in `self.bytes`, and `bytes` is then 0. To treat new and grown
+        // sessions alike, ask the limit whether it would admit the last byte of the total.
         let before_last_byte = (self.bytes + bytes).saturating_sub(1) as u64;
         MEMORY_LIMIT.admits(before_last_byte, 1, || {
             let held: usize = own().map(|session| session.bytes).sum();
@@ -382,7 +392,7 @@ impl SessionTable {
     fn start(&mut self, principal: &Principal, partitions: &IndexMap<FetchKey, FetchPosition>, version: u64) -> i32 {
         let bytes = partitions.keys().map(estimated_bytes).sum();
         if partitions.is_empty() || partitions.len() > limits::PARTITIONS_PER_FETCH {
-            return 0;
+            return NO_SESSION;
         }
 
         let now = Instant::now();
@@ -390,7 +400,7 @@ impl SessionTable {
             let oldest = self.by_id.iter().min_by_key(|(_, session)| session.last_used);
             match oldest {
                 Some((&id, session)) if now.duration_since(session.last_used) >= MIN_EVICTION_AGE => self.remove(id),
-                _ => return 0,
+                _ => return NO_SESSION,
             }
         }
 

@@ -1,8 +1,12 @@
 //! Batches of idempotent producers that this broker has refused with a retriable error.
 //!
-//! Producers have several batches in flight. If one were appended while an earlier one is on its way again, that one could
-//! never be written. Clients retry from their oldest batch on, so a sequence that does not advance has nothing before it.
-//! The broker keeps this, because the partition may not exist yet and the client may reconnect.
+//! A producer has several batches in flight. If a later batch were appended before the retry of a refused batch arrives,
+//! the refused batch could never be written, because its sequence would be too low.
+//!
+//! Clients retry from their oldest batch on. So a batch whose sequence is not above the last refused sequence starts a round
+//! of retries, and no earlier batch is outstanding.
+//!
+//! This state is not kept by the partition, which may not exist yet, or by the connection, because the client may reconnect.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -41,8 +45,8 @@ struct Refusals {
 }
 
 impl Refusals {
-    /// Whether a batch before `sequence` is still expected. One for a deleted topic of the same name is not: another broker
-    /// may have written it there.
+    /// Whether the retry of a batch before `sequence` is still expected. A batch for a deleted topic of the same name does
+    /// not count, because another broker may have written it to that topic.
     fn awaits_lower_than(&self, sequence: i32, topic_id: Uuid) -> bool {
         is_before(self.lowest_sequence, sequence)
             && self.lowest_refused_at.elapsed() < REORDER_WINDOW
@@ -79,15 +83,16 @@ pub struct RefusedBatches {
 }
 
 impl RefusedBatches {
+    /// Says whether the producer still has to retry batches that come before this one.
     pub fn earlier_than(&self, batch: SentBatch<'_>) -> EarlierBatches {
         let Some((key, sequence)) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
         // The client may have sent its earlier batches with the id of a deleted topic of this name.
-        let unnamed = self.key(SentBatch { topic: "", ..batch });
+        let key_without_topic = self.key(SentBatch { topic: "", ..batch }).map(|(key, _)| key);
         self.update(|entries| match entries.get(key) {
             Some(refused) if is_before(refused.last_sequence, sequence) => EarlierBatches::Pending,
             Some(refused) if refused.awaits_lower_than(sequence, batch.topic_id) => EarlierBatches::Pending,
             Some(_) => EarlierBatches::Completed,
-            None if unnamed.is_some_and(|(key, _)| entries.get(key).is_some()) => EarlierBatches::Pending,
+            None if key_without_topic.is_some_and(|key| entries.get(key).is_some()) => EarlierBatches::Pending,
             None => EarlierBatches::Unknown,
         })
     }
@@ -119,6 +124,7 @@ impl RefusedBatches {
         }
     }
 
+    /// Like [`Self::key`], but returns `None` without parsing the batch while the table is empty.
     fn key_if_any(&self, batch: SentBatch<'_>) -> Option<(u64, i32)> {
         if self.has_entries.load(Ordering::Acquire) { self.key(batch) } else { None }
     }
@@ -130,6 +136,7 @@ impl RefusedBatches {
         Some((self.hasher.hash_one(key), header.base_sequence))
     }
 
+    /// Runs `change` under the lock, after starting a new generation if the current one is full or old.
     fn update<T>(&self, change: impl FnOnce(&mut Generations) -> T) -> T {
         let entries = &mut *self.generations.lock();
         if entries.current.len() >= MAX_ENTRIES || entries.rotated_at.is_none_or(|at| at.elapsed() >= RETRY_WINDOW) {

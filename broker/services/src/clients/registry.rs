@@ -18,7 +18,8 @@ use crate::usage::peers::Query;
 
 /// How long a client is listed after its last connection.
 const DEPARTED_TIME: Duration = Duration::from_secs(3_600);
-/// After this many new clients, those that had left before the first of them are forgotten. Clients can invent ids.
+/// Clients can invent ids, so the registry is swept after this many new clients. A sweep forgets the clients that had left
+/// before the previous sweep.
 const SWEEP_CLIENTS: usize = 2_000;
 const SHOWN_REBALANCES: usize = 10;
 
@@ -29,7 +30,9 @@ pub struct ClientRegistry(Mutex<Clients>);
 #[derive(Default)]
 struct Clients {
     by_name: BTreeMap<ClientName, Client>,
+    /// How many clients have ever been added.
     added: usize,
+    /// The time of the last sweep.
     swept: Option<Instant>,
 }
 
@@ -43,6 +46,7 @@ struct Client {
 }
 
 impl Clients {
+    /// Forgets the clients without connections that left before this time. With `None`, no departure is old enough.
     fn forget_departed(&mut self, before: Option<Instant>) {
         self.by_name.retain(|_, client| {
             let has_left_recently = client.left.is_some_and(|left| before.is_none_or(|before| left > before));
@@ -57,8 +61,8 @@ impl ClientRegistry {
         if !clients.by_name.contains_key(name) {
             clients.added += 1;
             if clients.added.is_multiple_of(SWEEP_CLIENTS) {
-                let swept = clients.swept.replace(Instant::now());
-                clients.forget_departed(swept);
+                let previous_sweep = clients.swept.replace(Instant::now());
+                clients.forget_departed(previous_sweep);
             }
         }
 
@@ -79,8 +83,8 @@ impl ClientRegistry {
         }
 
         // A renamed connection no longer counts here. A name that never had another connection is forgotten.
-        let connects = client.activity.counts[Count::Connects as usize].fetch_sub(1, Relaxed);
-        if connects == 1 {
+        let connects_before = client.activity.counts[Count::Connects as usize].fetch_sub(1, Relaxed);
+        if connects_before == 1 {
             clients.remove(name);
         }
     }

@@ -22,7 +22,7 @@ impl ClusterServices {
                 let is_held = self.catalog.image().broker_settings.holds(feature);
                 Err(ControlError { code, reason: refusal_reason(feature, is_held) })
             }
-            // Members of groups retry this error, but not those of the catalog.
+            // Members of groups retry COORDINATOR_NOT_AVAILABLE, but not the catalog's own error codes.
             Err(ChangeError::Catalog(error)) if is_for_groups => {
                 Err(ControlError { code: CoordinatorNotAvailable, ..error.into() })
             }
@@ -76,7 +76,11 @@ impl ClusterServices {
         }
 
         if !is_active() {
-            self.catalog.change(|image| Ok((request_records(image, feature, !image.has_format(feature)), ()))).await?;
+            let requested = self.catalog.change(|image| {
+                let is_wanted = !image.has_format(feature);
+                Ok((request_records(image, feature, is_wanted), ()))
+            });
+            requested.await?;
             self.wait_for_feature(feature).await;
         }
 
@@ -86,9 +90,11 @@ impl ClusterServices {
             if is_active() && !image.has_format(feature) {
                 records.extend(CatalogRecord::format_of(feature));
             }
-            let switches = !records.is_empty();
-            records.extend(request_records(image, feature, false));
-            Ok((records, switches))
+            let switches_format = !records.is_empty();
+
+            let is_wanted = false;
+            records.extend(request_records(image, feature, is_wanted));
+            Ok((records, switches_format))
         });
         if switched.await? {
             tracing::info!(format = feature.format(), "cluster switched format");

@@ -18,7 +18,7 @@ use crate::limits;
 
 /// Interval at which the owners of shards are checked.
 const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Time in which a broker that has just joined gets one of the existing shards, unless those have just moved.
+/// A broker that has just joined gets one of the existing shards within this time, unless shards have recently changed owners.
 const JOIN_TIME: Duration = Duration::from_secs(5);
 
 /// Why no partition can be moved.
@@ -44,6 +44,12 @@ impl MoveError {
     }
 }
 
+/// The outcome of the catalog change in [`ClusterServices::plan_moves`].
+struct Planned<T> {
+    result: T,
+    switches_format: bool,
+}
+
 impl ClusterServices {
     pub fn can_move_partitions(&self) -> Result<(), MoveError> {
         if self.membership.is_single_broker() {
@@ -54,17 +60,20 @@ impl ClusterServices {
         if is_active { Ok(()) } else { Err(MoveError::NotActive) }
     }
 
-    /// Stores the intents in one catalog change. Results are in the order of the requests.
+    /// Stores the requested moves in one catalog change. Results are in the order of the requests.
     pub async fn start_moves(
         &self,
         requests: &[MoveRequest],
         now_ms: i64,
     ) -> Result<Vec<Result<(), MoveRefusal>>, MoveError> {
-        let start = self.admit_moves(requests.iter().map(|request| request.partition).collect()).await;
-        self.plan_moves(now_ms, |_, plan| requests.iter().map(|request| start(plan, request)).collect()).await
+        let start_move = self.admit_moves(requests.iter().map(|request| request.partition).collect()).await;
+        self.plan_moves(now_ms, |_, plan| requests.iter().map(|request| start_move(plan, request)).collect()).await
     }
 
-    /// Returns [`MovePlan::start`] for these partitions, which refuses the damaged ones: their move would never end.
+    /// Finds out which of these partitions are damaged, and returns a function to use in place of [`MovePlan::start`].
+    /// That function refuses the damaged partitions, because their moves would never end.
+    ///
+    /// There are two steps because the search for damage is asynchronous, and the code that builds a plan cannot wait.
     pub async fn admit_moves(
         &self,
         ids: Vec<PartitionId>,
@@ -76,7 +85,8 @@ impl ClusterServices {
         }
     }
 
-    /// Stores what `decide` adds to a plan. It is called again if another change came first.
+    /// Lets `decide` fill a plan, stores the plan, and returns the result of `decide`.
+    /// If another catalog change comes first, `decide` is called again with the newer image.
     pub async fn plan_moves<T: Send>(
         &self,
         now_ms: i64,
@@ -88,15 +98,16 @@ impl ClusterServices {
             let mut plan = MovePlan::new(image, now_ms);
             let result = decide(image, &mut plan);
             let records = plan.into_records();
-            let switches = !image.has_format(Feature::PartitionMoves) && !records.is_empty();
-            Ok::<_, Infallible>((records, (result, switches)))
+            // A cluster's first move also switches the catalog to the format that has moves.
+            let switches_format = !image.has_format(Feature::PartitionMoves) && !records.is_empty();
+            Ok::<_, Infallible>((records, Planned { result, switches_format }))
         });
 
-        let (result, switched) = changed.await.map_err(|ChangeError::Catalog(error)| error)?;
-        if switched {
-            tracing::info!(format = 6, "cluster switched format");
+        let planned = changed.await.map_err(|ChangeError::Catalog(error)| error)?;
+        if planned.switches_format {
+            tracing::info!(format = Feature::PartitionMoves.format(), "cluster switched format");
         }
-        Ok(result)
+        Ok(planned.result)
     }
 
     /// Adds data shards until each of these brokers has one, or the time is up. Returns the last view.
@@ -104,22 +115,26 @@ impl ClusterServices {
         self.can_move_partitions()?;
 
         let started = Instant::now();
-        let mut has_added = false;
+        let mut has_added_shards = false;
         loop {
             let view = self.membership.view().unwrap_or_default();
-            let count = self.catalog.image().data_shards;
-            let lacking: Vec<_> = brokers.iter().copied().filter(|id| !has_shard(&view, *id)).collect();
-            if lacking.is_empty() || started.elapsed() >= limits::SHARD_WAIT {
+            let shard_count = self.catalog.image().data_shards;
+            let brokers_without_shard: Vec<_> = brokers.iter().copied().filter(|id| !has_shard(&view, *id)).collect();
+            if brokers_without_shard.is_empty() || started.elapsed() >= limits::SHARD_WAIT {
                 return Ok(view);
             }
 
-            // A shard without an owner may be on its way to one of them.
-            if view.shards.len() >= count as usize {
-                let is_overdue = !has_added && started.elapsed() >= JOIN_TIME;
-                let more = lacking.iter().map(|id| shards_to_add(&view, *id, is_overdue)).max().unwrap_or(0);
-                if more > 0 {
-                    self.catalog.add_data_shards((count + more).min(lockgate_common::limits::SHARDS)).await?;
-                    has_added = true;
+            // The controller may be about to give an unowned shard to one of these brokers, so wait for that first.
+            let all_shards_have_owners = view.shards.len() >= shard_count as usize;
+            if all_shards_have_owners {
+                let is_overdue = !has_added_shards && started.elapsed() >= JOIN_TIME;
+                let new_shards =
+                    brokers_without_shard.iter().map(|id| shards_to_add(&view, *id, is_overdue)).max().unwrap_or(0);
+                if new_shards > 0 {
+                    self.catalog
+                        .add_data_shards((shard_count + new_shards).min(lockgate_common::limits::SHARDS))
+                        .await?;
+                    has_added_shards = true;
                 }
             }
             sleep(VIEW_CHECK_INTERVAL).await;
@@ -127,21 +142,31 @@ impl ClusterServices {
     }
 }
 
-/// Returns how many new shards it takes for one to go to `broker`. They go to the brokers without one, and last to the
-/// controller, which has shard 0.
+/// Returns how many shards have to be added so that `broker` gets one, or 0 if none should be added now.
+/// `is_overdue` means that the broker has not got an existing shard within [`JOIN_TIME`].
 fn shards_to_add(view: &View, broker: BrokerId, is_overdue: bool) -> u32 {
     let is_controller = |id: BrokerId| view.controller_id == Some(id);
-    let accepting: Vec<_> = view.brokers.iter().filter(|(_, broker)| !broker.draining).map(|(id, _)| *id).collect();
-
-    // Shards are never removed, so none is added while an even spread of the existing ones may still give the broker one.
-    let shard_of_controller = if is_controller(broker) { 0 } else { 1 };
-    let is_enough = view.shards.len() + shard_of_controller >= accepting.len();
-    if !accepting.contains(&broker) || (is_enough && !is_overdue) {
+    let eligible_brokers: Vec<_> =
+        view.brokers.iter().filter(|(_, state)| !state.draining).map(|(id, _)| *id).collect();
+    if !eligible_brokers.contains(&broker) {
         return 0;
     }
 
-    let turn = |id: BrokerId| (is_controller(id), id);
-    accepting.into_iter().filter(|&id| turn(id) <= turn(broker) && !has_shard(view, id)).count() as u32
+    // Shards are never removed, so none is added while an even spread of the existing ones may still give the broker one.
+    // The controller owns shard 0, and is therefore the last to get a data shard.
+    let shards_needed = if is_controller(broker) { eligible_brokers.len() } else { eligible_brokers.len() - 1 };
+    if view.shards.len() >= shards_needed && !is_overdue {
+        return 0;
+    }
+
+    // New shards go to the brokers without one in the order of their ids, again with the controller last.
+    // So it takes a shard for each broker in that queue, up to and including this one.
+    let waiting_brokers = eligible_brokers.into_iter().filter(|&id| !has_shard(view, id));
+    if is_controller(broker) {
+        waiting_brokers.count() as u32
+    } else {
+        waiting_brokers.filter(|&id| id <= broker && !is_controller(id)).count() as u32
+    }
 }
 
 fn has_shard(view: &View, broker: BrokerId) -> bool {

@@ -1,4 +1,6 @@
 //! Limits the configs of groups that do not exist. They stay in the catalog until they are deleted.
+//!
+//! A group's *holder* is the principal that gave it its first config. The group counts against that principal's share of the limit.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -28,6 +30,7 @@ pub(crate) fn holder_of(configs: &Configs) -> Option<&str> {
     configs.get(HOLDER_CONFIG).map(String::as_str)
 }
 
+/// Counts the groups of each holder.
 pub(crate) fn by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
     let mut held = HashMap::new();
     for holder in image.group_configs.values().filter_map(holder_of) {
@@ -45,24 +48,26 @@ pub(crate) async fn check(
 ) {
     let image = access.image();
     let principal = access.session().principal.as_str();
-    let mut added = 0;
+    let mut added_groups = 0;
     // Counting what the principal holds reads all configs, so it is done once, and only beyond the limit.
-    let mut stored = None;
+    let mut held_groups = None;
 
     for alteration in alterations {
         if !sets_first_configs(image, alteration) {
             continue;
         }
 
-        let is_within_limit = limit().admits(image.group_configs.len() as u64 + added, 1, || {
-            let stored = stored.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0));
-            Some(*stored + added)
+        let is_within_limit = limit().admits(image.group_configs.len() as u64 + added_groups, 1, || {
+            let held = held_groups.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0));
+            Some(*held + added_groups)
         });
-        let is_admitted =
-            if is_within_limit { Ok(true) } else { services.has_group(&alteration.resource_name, leases).await };
+        if is_within_limit {
+            added_groups += 1;
+            continue;
+        }
 
-        match is_admitted {
-            Ok(true) => added += 1,
+        match services.has_group(&alteration.resource_name, leases).await {
+            Ok(true) => added_groups += 1,
             Ok(false) => alteration.edits = Err(refusal(limit().0, "groups that do not exist")),
             Err(reason) => {
                 let message = format!("cannot check whether the group exists ({reason}); try again");
@@ -79,7 +84,7 @@ fn sets_first_configs(image: &CatalogImage, alteration: &ConfigAlteration) -> bo
         && edits.iter().any(|(_, edit)| *edit != ConfigEdit::Delete)
 }
 
-/// Keeps or adds the holder in the configs that a group has after a change.
+/// Enforces [`MAX_GROUPS_WITH_CONFIGS`], and writes the holder into `after`, the group's configs after the change.
 pub(crate) fn admit(
     image: &CatalogImage,
     access: &Access,
@@ -88,11 +93,13 @@ pub(crate) fn admit(
 ) -> Result<(), ConfigsError> {
     after.remove(HOLDER_CONFIG);
     let groups = image.group_configs.len() as u64;
-    let most = SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS).0;
-    if before.is_empty() && !after.is_empty() && groups >= most {
-        return Err(refusal(most, "further groups"));
+    let SharedLimit(max_groups) = SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS);
+    let gets_first_configs = before.is_empty() && !after.is_empty();
+    if gets_first_configs && groups >= max_groups {
+        return Err(refusal(max_groups, "further groups"));
     }
 
+    // While only a few groups have configs, no holders are recorded.
     let holder = if before.is_empty() && groups >= limit().little() {
         Some(access.session().principal.as_str())
     } else {

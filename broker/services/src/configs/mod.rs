@@ -105,14 +105,17 @@ pub async fn alter(
 
     let changed = services.cluster.catalog.change(|image| {
         let mut records = Vec::new();
-        let results: Vec<_> = alterations
-            .iter()
-            .map(|alteration| {
-                let node_id = services.cluster.membership.id();
-                records.extend(decide_change(image, &services.config, node_id, access, alteration)?);
-                Ok(())
-            })
-            .collect();
+        let mut results = Vec::with_capacity(alterations.len());
+        for alteration in &alterations {
+            let node_id = services.cluster.membership.id();
+            match decide_change(image, &services.config, node_id, access, alteration) {
+                Ok(new_records) => {
+                    records.extend(new_records);
+                    results.push(Ok(()));
+                }
+                Err(error) => results.push(Err(error)),
+            }
+        }
         if validate_only {
             records.clear();
         }
@@ -140,7 +143,7 @@ pub async fn alter(
     results
 }
 
-/// Makes the checks that have to wait. They come first, because a change of the catalog is decided without waiting.
+/// Runs the asynchronous checks, which cannot be part of the catalog change. A failed check replaces the edits with its error.
 async fn check_before_change(
     services: &Services,
     access: &Access,
@@ -184,7 +187,8 @@ pub(crate) fn warn_of_tiered_storage(cluster: &ClusterServices, topic: &str, con
     }
 }
 
-/// Values are logged only if the change was made. No config of ours is a secret, but clients also try Kafka's passwords.
+/// Describes an alteration for the audit log. Values are left out if it was refused: Lockgate has no secret configs, but a client
+/// may have tried to set one of Kafka's passwords.
 fn audit_text(alteration: &ConfigAlteration, is_made: bool) -> String {
     let name = alteration.resource_name.as_str();
     let mut text = match alteration.resource_type {

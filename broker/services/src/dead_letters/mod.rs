@@ -2,6 +2,8 @@
 //!
 //! The broker writes dead letters with its own rights, so the rights of the user who sets the configs are checked instead. That user is
 //! stored with them, because the group can subscribe to more topics later.
+//!
+//! *Copies* are dead letters that contain the original record. Their *author* is the user who switched them on.
 
 mod sources;
 mod status;
@@ -136,7 +138,7 @@ pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration
     for (name, edit) in edits {
         match edit {
             ConfigEdit::Set(value) => configs.insert(name.clone(), value.trim().to_owned()),
-            _ => configs.remove(name),
+            ConfigEdit::Delete | ConfigEdit::Append(_) | ConfigEdit::Subtract(_) => configs.remove(name),
         };
     }
 

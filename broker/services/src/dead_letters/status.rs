@@ -99,7 +99,8 @@ impl Services {
         match self.dead_letter_topic(image, &name) {
             Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(image) => {
                 let partitions = self.config.default_partitions.unsigned_abs().into();
-                let mut admission = TopicAdmission::new(self, image, false);
+                let is_final = false;
+                let mut admission = TopicAdmission::new(self, image, is_final);
                 let error = admission.admit_to_namespace(&name, partitions, Some(&new_topic_configs())).err()?;
                 Some(format!("the dead letter topic cannot be created: {error}"))
             }

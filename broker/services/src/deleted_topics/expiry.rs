@@ -15,8 +15,8 @@ use crate::control::ControlError;
 use crate::limits::{PURGE_CHECK_INTERVAL, PURGE_HEADROOM_BYTES, PURGE_HEADROOM_DIVISOR, PURGE_RETRY_PAUSE};
 use crate::{Services, topics};
 
-/// Runs on every broker, and acts on the controller. `clock` is that of retention, so that one broker's wrong clock
-/// purges nothing early.
+/// Runs on every broker, but purges only while the broker is the controller. `clock` has to be the clock that retention uses,
+/// so that a wrong system time on one broker purges nothing early.
 pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>) {
     let catalog = &services.cluster.catalog;
     let mut changes = catalog.watch();
@@ -64,14 +64,14 @@ async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), Control
     Ok(())
 }
 
-/// Purges a topic unless it was restored and deleted again. A broker that stops completes that first.
+/// Purges a topic, unless it was restored and deleted again meanwhile. A shutdown waits for the purge to complete.
 async fn finish(cluster: &ClusterServices, retained: &RetainedTopic, cause: &'static str) -> Result<(), ControlError> {
     let logs = &cluster.logs;
     let cluster = cluster.clone();
     let id = retained.topic.id;
     let deletion = retained.deletion.clone();
 
-    let purged = async move { purge(&cluster, id, cause, |now| now.deletion == deletion).await.map(drop) };
+    let purged = async move { purge(&cluster, id, cause, |current| current.deletion == deletion).await.map(drop) };
     logs.run_to_completion(purged).await.unwrap_or(Ok(()))
 }
 
@@ -81,18 +81,24 @@ fn missing_bytes(space: StorageSpace, reserve_bytes: u64) -> u64 {
     if space.total == 0 { 0 } else { reserve_bytes.saturating_add(headroom).saturating_sub(space.free) }
 }
 
-/// Returns the topics that were deleted first and together have `bytes`. Empty ones are left out, since they free nothing.
-fn oldest_with<'a>(image: &'a CatalogImage, sizes: &HashMap<Uuid, u64>, mut bytes: u64) -> Vec<&'a RetainedTopic> {
+/// Returns the earliest deleted topics that together free `bytes_to_free`. Empty topics are left out.
+fn oldest_with<'a>(
+    image: &'a CatalogImage,
+    sizes: &HashMap<Uuid, u64>,
+    mut bytes_to_free: u64,
+) -> Vec<&'a RetainedTopic> {
     let mut oldest: Vec<_> = image.retained.values().collect();
     oldest.sort_by_key(|retained| retained.deletion.deleted_ms);
 
-    oldest.retain(|retained| {
+    let mut chosen = Vec::new();
+    for retained in oldest {
         let size = sizes.get(&retained.topic.id).copied().unwrap_or(0);
-        let is_needed = bytes > 0 && size > 0;
-        bytes = bytes.saturating_sub(size);
-        is_needed
-    });
-    oldest
+        if bytes_to_free > 0 && size > 0 {
+            chosen.push(retained);
+            bytes_to_free = bytes_to_free.saturating_sub(size);
+        }
+    }
+    chosen
 }
 
 /// Ends the grace period of a topic, if `is_meant` accepts it. In a cluster, the owners of its shards then delete its partitions.

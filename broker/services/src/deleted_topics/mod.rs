@@ -76,7 +76,8 @@ async fn restore(
         && *name != deleted.name
     {
         let renamed = Topic { name: name.clone(), ..Topic::clone(deleted) };
-        topics::TopicAdmission::new(services, &image, true).admit_renamed(&renamed, deleted.name.as_str())?;
+        let is_final = true;
+        topics::TopicAdmission::new(services, &image, is_final).admit_renamed(&renamed, deleted.name.as_str())?;
     }
 
     let cluster = services.cluster.clone();
@@ -101,7 +102,8 @@ async fn restore(
     .await
 }
 
-/// Finds a deleted topic that the session may restore (Create) or purge (Delete). Owners learn nothing about other ids.
+/// Finds a deleted topic that the session may restore (Create) or purge (Delete). The owner of a namespace gets the same error
+/// for an unknown id as for another owner's topic, and so cannot probe for ids.
 fn authorize<'a>(
     access: &Access,
     image: &'a CatalogImage,

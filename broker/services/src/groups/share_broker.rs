@@ -119,13 +119,13 @@ impl Services {
         // It runs in a task of its own, because a creation must not be cancelled halfway.
         let services = Arc::clone(self);
         let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
-        let create = async move { create_topics(&services, &session, vec![wanted], false).await.pop() };
+        let validate_only = false;
+        let create = async move { create_topics(&services, &session, vec![wanted], validate_only).await.pop() };
 
-        match self.admin.running_changes.spawn(create).await {
-            Ok(Some(Ok(topic))) => Ok(topic),
-            Ok(Some(Err(error))) => Err(format!("cannot create the topic: {error}").into()),
-            Ok(None) | Err(_) => Err(DeadLetterTopicError::Missing.into()),
-        }
+        let Ok(Some(created)) = self.admin.running_changes.spawn(create).await else {
+            return Err(DeadLetterTopicError::Missing.into());
+        };
+        created.map_err(|error| format!("cannot create the topic: {error}").into())
     }
 
     /// Stores a batch in a partition that this broker leads, as a producer with `acks=all` would.

@@ -42,7 +42,8 @@ struct Watermarks {
     ends: HashMap<PartitionId, Offset>,
 }
 
-/// Shows which records have just arrived. Those of a backfill have old timestamps, but have not waited for their consumers.
+/// The last two samples of the high watermarks, which show what records have arrived lately. This keeps backfilled records,
+/// whose timestamps are old, from looking as if they had waited long for their consumers.
 #[derive(Default)]
 pub(super) struct Arrivals {
     earlier: Option<Watermarks>,
@@ -50,10 +51,11 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// The longest time for which a record can have been there, if it is known to be new.
+    /// An upper bound for the time since a record was appended. `None` unless it arrived after the earlier sample.
     fn longest_wait(&self, partition: PartitionId, offset: Offset) -> Option<Duration> {
         let earlier = self.earlier.as_ref()?;
-        if offset >= *earlier.ends.get(&partition)? { Some(earlier.at.elapsed()) } else { None }
+        let earlier_watermark = *earlier.ends.get(&partition)?;
+        if offset >= earlier_watermark { Some(earlier.at.elapsed()) } else { None }
     }
 }
 
@@ -83,6 +85,7 @@ impl Services {
         is_visible: impl Fn(&str) -> bool,
     ) -> Vec<Option<Backlog>> {
         let image = self.cluster.catalog.image();
+        // Group the indexes of `positions` by the peer to ask. `None` stands for this broker.
         let mut by_leader: HashMap<Option<Address>, Vec<usize>> = HashMap::new();
         for (index, position) in positions.iter().enumerate() {
             let Some(topic) = image.topic(&position.topic) else { continue };
@@ -114,7 +117,7 @@ impl Services {
         backlogs
     }
 
-    /// The result ends early if the time is up.
+    /// Reads the backlogs in order. If [`READ_TIME`] runs out, the result is shorter than `positions`.
     pub(super) async fn own_backlogs(&self, positions: Vec<ReadPosition>) -> Vec<Option<Backlog>> {
         let reads = stream::iter(positions).map(|position| self.own_backlog(position)).buffered(CONCURRENT_READS);
         reads.take_until(tokio::time::sleep(READ_TIME)).collect().boxed().await
@@ -149,14 +152,14 @@ impl Services {
         match cached {
             Some(NextRecord::Found { .. }) => return cached,
             Some(NextRecord::NoneBelow(end)) if end == bounds.high_watermark => return cached,
-            _ => {}
+            Some(NextRecord::NoneBelow(_)) | None => {}
         }
 
         let next = match partition.next_record(from).await.ok()? {
             Some(record) => NextRecord::Found { offset: record.offset, timestamp: record.timestamp },
             None => NextRecord::NoneBelow(bounds.high_watermark),
         };
-        // A record of an open transaction may still be aborted.
+        // A record of an open transaction may still be aborted, so it is not cached.
         if matches!(next, NextRecord::Found { offset, .. } if offset >= bounds.last_stable) {
             return Some(next);
         }

@@ -30,6 +30,7 @@ impl Effective<'_> {
 
 /// How a value misses its rule.
 struct Deviation {
+    /// How far a number is outside of its range, or `u64::MAX` for a value that is not among the allowed ones.
     distance: u64,
     expected: String,
 }
@@ -85,10 +86,13 @@ impl<'a> Rules<'a> {
         let Some(namespace) = image.namespaces.of(ResourceType::Topic, name) else { return Ok(()) };
         let before = Effective { own: &topic.configs, defaults };
         let after = Effective { own: configs, defaults };
-        enforce(namespace, Rules::new(namespace).of_configs(name, Some(before), after), true)
+        let violations = Rules::new(namespace).of_configs(name, Some(before), after);
+        let is_final = true;
+        enforce(namespace, violations, is_final)
     }
 
-    /// Returns the name that the rules apply to, which is without the prefix for dead letters. An exempt topic has none.
+    /// Returns the name that the rules apply to, or `None` if the topic is exempt.
+    /// In the namespace `shop.`, the dead letter topic `dlq.shop.orders` is checked as `shop.orders`.
     fn subject_to_rules<'n>(&self, name: &'n str) -> Option<&'n str> {
         let StoredNamespace { spec, dead_letter_prefix, .. } = self.namespace;
         let own_name = match dead_letter_prefix {
@@ -112,8 +116,8 @@ impl<'a> Rules<'a> {
             let value = after.value_of(config);
             let Some(Deviation { distance, expected }) = deviation(rule, &value) else { continue };
             if let Some(before) = before {
-                let old = before.value_of(config);
-                if old == value || deviation(rule, &old).is_some_and(|old| distance < old.distance) {
+                let old_value = before.value_of(config);
+                if old_value == value || deviation(rule, &old_value).is_some_and(|old| distance < old.distance) {
                     continue;
                 }
             }
@@ -148,7 +152,8 @@ fn deviation(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Optio
     }
 }
 
-/// Refuses violations, unless the namespace only reports them. They are logged then, if `is_final` says that the change is stored.
+/// Turns violations into an error. A namespace with `report_only` logs them instead, but only if `is_final` says that the change
+/// is about to be stored: a change is checked more than once.
 pub(crate) fn enforce(namespace: &StoredNamespace, violations: Vec<String>, is_final: bool) -> Result<(), TopicError> {
     if violations.is_empty() {
         return Ok(());
@@ -179,7 +184,8 @@ pub(crate) fn check_new_defaults(
             let violations = rules.of_configs(topic.name.as_str(), Some(before), after);
             // One topic is enough to refuse the change, or to report it.
             if !violations.is_empty() {
-                enforce(namespace, violations, true)?;
+                let is_final = true;
+                enforce(namespace, violations, is_final)?;
                 break;
             }
         }

@@ -16,6 +16,7 @@ pub(crate) fn partition_limit(brokers: usize) -> SharedLimit {
     SharedLimit::fixed(PARTITIONS_PER_BROKER as usize * brokers.saturating_sub(1).max(1))
 }
 
+/// Counts the partitions of each holder, which is the principal that created the topic.
 pub(crate) fn partitions_by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
     let mut held = HashMap::new();
     for topic in image.stored_topics() {
@@ -32,6 +33,7 @@ pub(crate) struct TopicAdmission<'a> {
     image: &'a CatalogImage,
     /// The change is about to be stored, so violations that are only reported are logged.
     is_final: bool,
+    /// The partitions that were admitted so far, which `image` does not have.
     added: u64,
     /// The partitions of each principal. They are counted only when the limit is reached.
     held: Option<HashMap<&'a str, u64>>,
@@ -52,7 +54,8 @@ impl<'a> TopicAdmission<'a> {
         self.admit(grown, more, None)
     }
 
-    /// Admits a deleted topic that comes back under another name. Its partitions still count, except in another namespace.
+    /// Admits a deleted topic that is restored under another name. Its partitions kept counting while it was deleted, so they
+    /// are added only if the new name is in another namespace.
     pub(crate) fn admit_renamed(&mut self, topic: &Topic, old_name: &str) -> Result<(), TopicError> {
         let old = self.image.namespaces.of(ResourceType::Topic, old_name);
         let new = self.image.namespaces.of(ResourceType::Topic, topic.name.as_str());
@@ -91,13 +94,14 @@ impl<'a> TopicAdmission<'a> {
     /// Whether the topic's holder may add partitions although the cluster is at its limit.
     fn has_reserve(&mut self, topic: &Topic, limit: SharedLimit, used: u64, more: u64) -> bool {
         let Some(holder) = topic.holder.as_deref() else { return false };
-        let all = self.held.get_or_insert_with(|| partitions_by_holder(self.image));
-        let held = all.get(holder).copied().unwrap_or(0);
+        let by_holder = self.held.get_or_insert_with(|| partitions_by_holder(self.image));
+        let held = by_holder.get(holder).copied().unwrap_or(0);
         limit.admits(used, more, || Some(held + self.added))
-            || limit.admits_after_failover(all.values().copied(), held, self.added + more)
+            || limit.admits_after_failover(by_holder.values().copied(), held, self.added + more)
     }
 
-    /// The rules for names and configs apply only with `configs`, which a topic that merely grows does not pass.
+    /// Checks that the topic's namespace has room for `more` partitions. For a new topic, its name and `configs` are also checked
+    /// against the namespace's rules. For a topic that only grows, `configs` is `None`.
     pub(crate) fn admit_to_namespace(
         &mut self,
         name: &str,

@@ -28,6 +28,7 @@ pub async fn create_topics(
     create_with_origins(services, session, wanted.into_iter().map(|topic| (topic, None)).collect(), validate_only).await
 }
 
+/// Like [`create_topics`]. A topic's origin names the mirror that fills it, if there is one.
 pub(crate) async fn create_with_origins(
     services: &Services,
     session: &Session,
@@ -50,6 +51,7 @@ pub(crate) async fn create_with_origins(
     results
 }
 
+/// `holder` is the principal against whose share of the partition limit the topics count.
 async fn create(
     services: &Services,
     holder: &str,
@@ -65,7 +67,9 @@ async fn create(
     acknowledgement::admit_topics(services, &mut topics).await;
     if services.cluster.membership.is_single_broker() {
         for (position, error) in create_partitions(services, &topics).await {
-            if let Ok(topic) = std::mem::replace(&mut topics[position], Err(TopicError::Log(error))) {
+            // Several partitions of a topic may fail. Only the first failure finds the topic here, and cleans up.
+            let previous = std::mem::replace(&mut topics[position], Err(TopicError::Log(error)));
+            if let Ok(topic) = previous {
                 delete_partitions(&services.cluster, &topic, 0).await;
             }
         }
@@ -85,7 +89,8 @@ fn validate_topics(
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
     let before = services.cluster.catalog.image();
     let mut image = CatalogImage::clone(&before);
-    let mut admission = TopicAdmission::new(services, &before, false);
+    let is_final = false;
+    let mut admission = TopicAdmission::new(services, &before, is_final);
     let mut collision_keys = CollisionKeys::new(&image, wanted.iter().map(|(topic, _)| topic.name.as_str()));
 
     let mut topics = Vec::with_capacity(wanted.len());
@@ -94,9 +99,11 @@ fn validate_topics(
             topic.holder = Some(holder.into());
             admission.admit_topic(&topic)?;
 
-            let former = services.admin.former_shards.get(&topic.name, topic.partitions);
-            let others = assign_shards(services, &image, &former, topic.partitions - former.len() as i32)?;
-            topic.shards = [former, others].concat();
+            // A recreated topic gets the shards of its deleted predecessor, and new ones only for further partitions.
+            let former_shards = services.admin.former_shards.get(&topic.name, topic.partitions);
+            let new_shards =
+                assign_shards(services, &image, &former_shards, topic.partitions - former_shards.len() as i32)?;
+            topic.shards = [former_shards, new_shards].concat();
             Ok(Arc::new(topic))
         });
 
@@ -115,9 +122,9 @@ async fn record_topics(
     topics: Vec<Result<Arc<Topic>, TopicError>>,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
     let created: Vec<_> = topics.iter().flatten().cloned().collect();
-    let refused =
+    let changed =
         services.cluster.catalog.change(|image| Ok::<_, Infallible>(decide_records(services, image, &created)));
-    let mut refused = match refused.await {
+    let mut refused = match changed.await {
         Ok(refused) => refused,
         // The result of the change is unknown, so the partitions stay. The next start sets them aside if their topics do not exist.
         Err(ChangeError::Catalog(error)) => {
@@ -130,15 +137,20 @@ async fn record_topics(
 
     let mut results = Vec::with_capacity(topics.len());
     for result in topics {
-        results.push(match result {
-            Ok(topic) if let Some(error) = refused.remove(&topic.id) => {
+        let Ok(topic) = &result else {
+            results.push(result);
+            continue;
+        };
+
+        match refused.remove(&topic.id) {
+            Some(error) => {
                 if services.cluster.membership.is_single_broker() {
-                    delete_partitions(&services.cluster, &topic, 0).await;
+                    delete_partitions(&services.cluster, topic, 0).await;
                 }
-                Err(error)
+                results.push(Err(error));
             }
-            result => result,
-        });
+            None => results.push(result),
+        }
     }
 
     for topic in results.iter().flatten() {
@@ -157,7 +169,8 @@ fn decide_records(
     created: &[Arc<Topic>],
 ) -> (Vec<CatalogRecord>, HashMap<Uuid, TopicError>) {
     let collision_keys = CollisionKeys::new(image, created.iter().map(|topic| topic.name.as_str()));
-    let mut admission = TopicAdmission::new(services, image, true);
+    let is_final = true;
+    let mut admission = TopicAdmission::new(services, image, is_final);
 
     let mut records = Vec::new();
     let mut refused = HashMap::new();
@@ -233,7 +246,8 @@ fn validate_topic(
     })
 }
 
-/// Topics by their collision keys, for all topics of a request. Empty if none of them can collide.
+/// Finds names that differ only in `.` and `_`, which have the same collision key. The index is built once for a request, and
+/// stays empty if no requested name has one of these characters.
 #[derive(Default)]
 pub(super) struct CollisionKeys(HashMap<String, TopicName>);
 
@@ -271,8 +285,12 @@ async fn create_partitions(services: &Services, topics: &[Result<Arc<Topic>, Top
         }
     }
 
-    let created = stream::iter(ids)
-        .map(|(position, id, config)| async move { (position, services.cluster.logs.open(id, config, true).await) })
-        .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
+    let may_create = true;
+    let created =
+        stream::iter(ids)
+            .map(|(position, id, config)| async move {
+                (position, services.cluster.logs.open(id, config, may_create).await)
+            })
+            .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
     created.filter_map(|(position, opened)| future::ready(opened.err().map(|error| (position, error)))).collect().await
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt, future, stream};
+use futures_util::{StreamExt, stream};
 use lockgate_auth::Session;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 
@@ -54,7 +54,8 @@ async fn grow(
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
     let wanted = topic_with_partitions(services, &image, &topic, holder, count)?;
-    TopicAdmission::new(services, &image, false).admit_partitions(&wanted, count - topic.partitions)?;
+    let is_final = false;
+    TopicAdmission::new(services, &image, is_final).admit_partitions(&wanted, count - topic.partitions)?;
     if validate_only {
         return Ok(());
     }
@@ -67,7 +68,8 @@ async fn grow(
         // Configs may have changed meanwhile. If partitions were added, this change fails.
         let current = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
         let grown = Arc::new(topic_with_partitions(services, image, current, holder, count)?);
-        TopicAdmission::new(services, image, true).admit_partitions(&grown, count - current.partitions)?;
+        let is_final = true;
+        TopicAdmission::new(services, image, is_final).admit_partitions(&grown, count - current.partitions)?;
         Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown))], grown))
     });
     let grown = changed.await?;
@@ -83,20 +85,21 @@ async fn grow(
 
 /// Creates a single broker's partitions from `first` on. If one fails, all of them are deleted again.
 async fn create_new_partitions(services: &Services, topic: &Topic, first: i32) -> Result<(), TopicError> {
-    let created = stream::iter(partitions_from(services, topic, first))
-        .map(|(id, config)| services.cluster.logs.open(id, config, true))
+    let may_create = true;
+    let openings = stream::iter(partitions_from(services, topic, first))
+        .map(|(id, config)| services.cluster.logs.open(id, config, may_create))
         .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
 
     // Waits for all partitions, so that none is created after the others are deleted.
-    let created = created.fold(Ok(()), |created, opened| future::ready(created.and(opened.map(drop))));
-    if let Err(error) = created.await {
+    let errors: Vec<_> = openings.map(Result::err).collect().await;
+    if let Some(error) = errors.into_iter().flatten().next() {
         delete_partitions(&services.cluster, topic, first).await;
         return Err(error.into());
     }
     Ok(())
 }
 
-/// A topic with more partitions. One without a holder gets this one.
+/// Returns the topic as it is with `count` partitions. If they count against no principal yet, they will count against `holder`.
 fn topic_with_partitions(
     services: &Services,
     image: &CatalogImage,

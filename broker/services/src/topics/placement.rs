@@ -6,30 +6,34 @@ use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::View;
 use lockgate_cluster_state::balancer::{OwnedShard, place_partitions};
 
-/// Chooses one shard of each broker. `None` while shards are about to change their owners: then only all shards together
-/// are sure to be spread over all brokers.
+/// Chooses the shards of `count` new partitions, using one shard of each broker.
+///
+/// Returns `None` while shards are about to change owners. The caller then spreads the partitions over all shards, because the
+/// chosen ones might end up on the same broker.
 pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32], count: usize) -> Option<Vec<u32>> {
     // The controller spreads shards by their number, and counts its own shard 0.
-    let mut held = BTreeMap::new();
+    let mut shard_counts = BTreeMap::new();
     for (&id, broker) in &view.brokers {
         if !broker.draining {
             let is_controller = view.controller_id == Some(id);
-            held.insert(id, if is_controller { 1 } else { 0 });
+            shard_counts.insert(id, if is_controller { 1 } else { 0 });
         }
     }
 
     let mut shards = Vec::new();
     for shard in 1..=image.data_shards {
+        // Give up if the shard has no owner, or its owner is draining.
         let owner = view.shards.get(&shard)?.owner;
-        *held.get_mut(&owner)? += 1;
+        *shard_counts.get_mut(&owner)? += 1;
         let partitions = image.shard_loads.get(&shard).map_or(0, |count| count.unsigned_abs());
         shards.push(OwnedShard { shard, owner, zone: &view.brokers[&owner].zone, partitions });
     }
 
-    // Shards are about to change their owners while they are not spread evenly.
+    // The controller moves shards until the counts differ by at most one. If it has no data shard itself, it takes one from
+    // any broker that has two.
     let controller_is_idle = shards.iter().all(|shard| Some(shard.owner) != view.controller_id);
-    let most = if controller_is_idle { 1 } else { held.values().min()? + 1 };
-    if held.values().any(|count| *count > most) {
+    let max_if_even = if controller_is_idle { 1 } else { shard_counts.values().min()? + 1 };
+    if shard_counts.values().any(|shard_count| *shard_count > max_if_even) {
         return None;
     }
 

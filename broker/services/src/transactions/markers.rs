@@ -28,35 +28,34 @@ pub struct LocalMarkerWriter {
 }
 
 impl LocalMarkerWriter {
-    pub async fn try_write(&self, topic: &str, partition: i32, marker: EndMarker) -> Result<(), LogError> {
-        match CoordinatorKind::from_topic(topic) {
+    /// Appends the marker to a partition of this broker, and waits until it is durable.
+    pub async fn try_write(&self, topic_name: &str, index: i32, marker: EndMarker) -> Result<(), LogError> {
+        match CoordinatorKind::from_topic(topic_name) {
             // The marker also commits or drops the transaction's pending offsets.
-            Some(CoordinatorKind::Group) => return self.groups.end_transaction(partition, marker).await,
+            Some(CoordinatorKind::Group) => return self.groups.end_transaction(index, marker).await,
             Some(CoordinatorKind::Transaction) | None => {}
         }
 
         let image = self.cluster.catalog.image();
         // A deleted or renamed topic is addressed by an alias of its id.
-        let is_former = parse_id_alias(topic).is_some();
-        let index = partition;
-        let Some(topic) = find_topic(&image, topic, index) else {
-            return Err(self.missing_partition_error(topic, index).await);
+        let is_former_topic = parse_id_alias(topic_name).is_some();
+        let Some(topic) = find_topic(&image, topic_name, index) else {
+            return Err(self.missing_partition_error(topic_name, index).await);
         };
         let found = self.cluster.logs.get(topic.partition_id(index));
         let partition = match found {
-            // A peer leads it, or this broker is opening it: its transaction is still open.
+            // The partition exists and still needs the marker, but a peer leads it, or this broker is still opening it.
             Err(LogError::UnknownPartition) if !self.cluster.membership.is_single_broker() => {
                 return Err(LogError::NotLeader);
             }
             found => found?,
         };
 
-        if is_former {
+        if is_former_topic {
             // Without an open transaction, the marker was meant for the topic that has taken over the name.
             let bounds = self.cluster.partition(topic, index)?.bounds();
-            if bounds.last_stable == bounds.log_end
-                && !has_open_transaction(&partition.active_producers()?, marker.producer_id)
-            {
+            let is_all_stable = bounds.last_stable == bounds.log_end;
+            if is_all_stable && !has_open_transaction(&partition.active_producers()?, marker.producer_id) {
                 return self.cluster.confirm_lease(topic, index).await;
             }
         }

@@ -1,4 +1,10 @@
-//! What requests about transactions share: verification with the coordinator of a transactional id, at this broker or a peer.
+//! Verifies transactional writes with the coordinator of their transactional id, which is this broker or a peer.
+//!
+//! Before a partition accepts the first write of a transaction, the coordinator has to confirm that the partition belongs to the
+//! transaction. But the transaction may end between that answer and the append, and no marker would then ever close the write.
+//!
+//! A *guard* prevents this. It is a value that changes when a transaction marker reaches the partition. It is read before the
+//! coordinator is asked, and the append fails if it has changed since.
 
 mod markers;
 mod producer_ids;
@@ -6,6 +12,7 @@ mod producer_ids;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use lockgate_cluster_state::Address;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
@@ -17,61 +24,52 @@ pub use self::markers::{ClusterMarkerWriter, LocalMarkerWriter};
 pub use self::producer_ids::ProducerIdAllocator;
 use crate::Services;
 use crate::cluster::{CoordinatorKey, LeaderLocation};
+use crate::peers::PeerBrokers;
 
-/// How often a coordinator at a peer is asked again because an earlier transaction ended here meanwhile.
+/// The number of times that a coordinator at a peer is asked, if the guard changes during each request.
 const VERIFICATION_ATTEMPTS: usize = 3;
 
 impl Services {
-    /// Asks the coordinator of a transactional id which partitions do not belong to the transaction.
+    /// Asks the coordinator to verify the partitions of a transaction, or to add them to it.
     ///
-    /// Also returns the value that `guard` had before the coordinator answered, and after all earlier transactions had ended.
-    /// An append with that guard fails if the transaction ends in between.
+    /// Returns the guard to append with, and the partitions that do *not* belong to the transaction.
     pub async fn verify_transaction<G: PartialEq>(
         &self,
         verification: VerifyPartitionsRequest,
         leases: &ConfirmedLeases,
-        guard: impl Fn() -> Result<G, ResponseError>,
+        read_guard: impl Fn() -> Result<G, ResponseError>,
     ) -> Result<(G, TransactionPartitions), ResponseError> {
         let coordinator = self.cluster.coordinator_location(CoordinatorKey::TransactionalId(&verification.id));
         match (coordinator, &self.cluster.peers) {
             (LeaderLocation::ThisBroker, _) => {
                 let id = verification.id.clone();
                 let answer = async {
+                    // The markers of the previous transaction would change the guard, so wait until they are written.
                     self.transactions.wait_for_completion(&verification.id).await?;
-                    let guard = guard()?;
-                    Ok((guard, self.add_or_verify(verification).await?))
+                    let guard = read_guard()?;
+                    let missing_partitions = self.add_or_verify(verification).await?;
+                    Ok((guard, missing_partitions))
                 };
                 self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, answer).await
             }
             (LeaderLocation::Peer(address), Some(peers)) => {
-                if !verification.is_within_limits() {
-                    return Err(ResponseError::InvalidRequest);
-                }
-
-                for _ in 0..VERIFICATION_ATTEMPTS {
-                    let before = guard()?;
-                    let missing = peers.add_or_verify(address.clone(), verification.clone()).await?;
-                    // An end that arrives meanwhile may belong to the previous transaction: the coordinator waited for it.
-                    if guard()? == before {
-                        return Ok((before, missing));
-                    }
-                }
-                Err(ResponseError::ConcurrentTransactions)
+                verify_at_peer(peers.as_ref(), address, verification, read_guard).await
             }
             (LeaderLocation::Peer(_) | LeaderLocation::Unavailable, _) => Err(ResponseError::CoordinatorNotAvailable),
         }
     }
 
-    /// Answers the request of a peer.
+    /// Answers a peer as the coordinator. Returns the partitions that do not belong to the transaction.
     pub async fn verify_transaction_for_peer(
         &self,
         verification: VerifyPartitionsRequest,
     ) -> Result<TransactionPartitions, ResponseError> {
-        // A partition that this broker's catalog does not have yet would count as deleted when the transaction ends.
+        // If this broker's catalog lags behind and lacks a partition, the peer has to retry. Otherwise the coordinator would
+        // take the partition for deleted when the transaction ends, and write no marker to it.
         let image = self.cluster.catalog.image();
         for (topic, indexes) in &verification.partitions {
-            let known = image.topic(topic).map_or(0, |topic| topic.partitions);
-            if !indexes.iter().all(|index| (0..known).contains(index)) {
+            let partition_count = image.topic(topic).map_or(0, |topic| topic.partitions);
+            if !indexes.iter().all(|index| (0..partition_count).contains(index)) {
                 return Err(ResponseError::CoordinatorLoadInProgress);
             }
         }
@@ -87,25 +85,50 @@ impl Services {
         let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
         let Some(topic) = topic else { return FoundTransactions::default() };
 
-        // The leases are checked before the search too, because a state may be from the shard that its partition has just left.
-        let leased: Vec<_> =
+        // Each partition of the transaction topic needs its lease both before and during the search. If the partition moves in
+        // between, the search may read stale state from the old shard, while the later check sees the lease of the new shard.
+        let leased_before: Vec<_> =
             (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
-        let has_lease = |index| leased.contains(&index) && self.cluster.has_state_lease(&topic, index, leases);
+        let has_lease = |index| leased_before.contains(&index) && self.cluster.has_state_lease(&topic, index, leases);
         self.transactions.find_by_producers(&producer_ids.into_iter().collect(), has_lease).await
     }
 
+    /// Returns the partitions that do not belong to the transaction. After adding them, there are none.
     async fn add_or_verify(
         &self,
         verification: VerifyPartitionsRequest,
     ) -> Result<TransactionPartitions, ResponseError> {
         let VerifyPartitionsRequest { id, producer, partitions, add } = verification;
         if add {
-            let added = self.transactions.add_partitions(&id, producer, partitions, TRANSACTION_VERSION_2).await;
-            added.map(|()| TransactionPartitions::new())
+            self.transactions.add_partitions(&id, producer, partitions, TRANSACTION_VERSION_2).await?;
+            Ok(TransactionPartitions::new())
         } else {
             self.transactions.verify_partitions(&id, producer, &partitions).await
         }
     }
+}
+
+/// Does [`Services::verify_transaction`] with a coordinator at another broker.
+async fn verify_at_peer<G: PartialEq>(
+    peers: &dyn PeerBrokers,
+    address: Address,
+    verification: VerifyPartitionsRequest,
+    read_guard: impl Fn() -> Result<G, ResponseError>,
+) -> Result<(G, TransactionPartitions), ResponseError> {
+    if !verification.is_within_limits() {
+        return Err(ResponseError::InvalidRequest);
+    }
+
+    for _ in 0..VERIFICATION_ATTEMPTS {
+        let guard = read_guard()?;
+        let missing_partitions = peers.add_or_verify(address.clone(), verification.clone()).await?;
+        if read_guard()? == guard {
+            return Ok((guard, missing_partitions));
+        }
+        // A marker arrived during the request. That need not be an error: it may have ended the previous transaction, whose
+        // markers the coordinator awaits before it answers. So ask again with the new guard.
+    }
+    Err(ResponseError::ConcurrentTransactions)
 }
 
 /// The partition of the offsets topic that has a group's offsets.

@@ -1,6 +1,7 @@
 //! Producer ids, allocated in blocks. The catalog records a block before its first id is used, so no id is used twice.
 //!
-//! A restore takes the catalog back, while producers keep their ids. So ids also grow with the clock.
+//! A restore from a backup resets the catalog's counter, while running producers keep their ids. To avoid handing those ids
+//! out again, blocks normally start at a number that is derived from the current time.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -71,16 +72,18 @@ impl ProducerIdGenerator for ProducerIdAllocator {
     }
 }
 
-/// While the catalog is ahead of the clock, only the random `skip` of a process's first block avoids the ids that a restore
-/// has forgotten.
-fn block_start(next: i64, now_ms: i64, skip: i64) -> i64 {
-    let by_clock = now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(IDS_PER_MS);
-    if (next..MAX_ID_BY_CLOCK).contains(&by_clock) {
-        by_clock
-    } else if next < MAX_ID_WITH_SKIP {
-        next + skip
+/// Chooses the first id of a new block, which is at least `next_unused`.
+///
+/// The clock cannot be used while the catalog's counter is ahead of it. Then the random `skip` makes it unlikely that the block
+/// has ids that were handed out before a restore.
+fn block_start(next_unused: i64, now_ms: i64, skip: i64) -> i64 {
+    let id_by_clock = now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(IDS_PER_MS);
+    if (next_unused..MAX_ID_BY_CLOCK).contains(&id_by_clock) {
+        id_by_clock
+    } else if next_unused < MAX_ID_WITH_SKIP {
+        next_unused + skip
     } else {
-        next
+        next_unused
     }
 }
 

@@ -31,48 +31,46 @@ impl Services {
         request: FreeRequest,
     ) -> Result<Freed, ControlError> {
         let query = Query::Free(request.clone());
-        let (mut freed, (of_peers, missing)) =
+        let (mut freed, peer_answers) =
             tokio::join!(self.free_own(access, leases, &request), self.ask_peers::<Freed>(access.session(), &query));
+        let (freed_by_peers, missing_brokers) = peer_answers;
 
-        for part in of_peers {
+        for part in freed_by_peers {
             freed.add(part);
         }
-        freed.errors.extend(missing);
+        freed.errors.extend(missing_brokers);
         Ok(freed)
     }
 
     /// Frees the groups and transactional ids that this broker coordinates.
     pub(super) async fn free_own(&self, access: &Access, leases: &ConfirmedLeases, request: &FreeRequest) -> Freed {
         let mut freed = Freed::default();
-        let mut permitted = |mut ids: Vec<Arc<str>>, operation, resource| {
-            let found = ids.len();
-            ids.retain(|id| access.allows_unaudited(operation, resource, id));
-            freed.denied += (found - ids.len()) as u64;
-            ids
-        };
-        let groups = permitted(self.groups.find_unused(request), Operation::Delete, ResourceType::Group);
-        let ids = permitted(self.transactions.find_unused(request), Operation::Write, ResourceType::TransactionalId);
-        let configs =
-            permitted(self.find_unused_configs(request, leases), Operation::AlterConfigs, ResourceType::Group);
+        let mut groups = self.groups.find_unused(request);
+        freed.denied += remove_denied(&mut groups, access, Operation::Delete, ResourceType::Group);
+        let mut transactional_ids = self.transactions.find_unused(request);
+        freed.denied += remove_denied(&mut transactional_ids, access, Operation::Write, ResourceType::TransactionalId);
+        let mut configs = self.find_unused_configs(request, leases);
+        freed.denied += remove_denied(&mut configs, access, Operation::AlterConfigs, ResourceType::Group);
 
         if request.dry_run {
             freed.groups = groups.len() as u64;
             freed.group_names = groups.iter().take(FREED_PER_REQUEST).map(|id| id.to_string()).collect();
-            freed.transactional_ids = ids.len() as u64;
+            freed.transactional_ids = transactional_ids.len() as u64;
             freed.group_configs = configs.len() as u64;
             return freed;
         }
 
         let groups = &groups[..groups.len().min(FREED_PER_REQUEST)];
-        let ids = &ids[..ids.len().min(FREED_PER_REQUEST)];
+        let transactional_ids = &transactional_ids[..transactional_ids.len().min(FREED_PER_REQUEST)];
         let configs = &configs[..configs.len().min(CONFIGS_PER_REQUEST)];
-        let Some(first) = groups.iter().chain(ids).chain(configs).next() else { return freed };
+        let Some(first) = groups.iter().chain(transactional_ids).chain(configs).next() else { return freed };
+
         let resource = format!(
             "prefix={:?} holder={:?} groups={} transactional_ids={} group_configs={} first={first}",
             request.prefix,
             request.holder.as_deref().unwrap_or_default(),
             groups.len(),
-            ids.len(),
+            transactional_ids.len(),
             configs.len()
         );
         let entry = self.audit().begin(access.session(), "FreeUnused", resource);
@@ -82,7 +80,7 @@ impl Services {
         freed.groups = deleted_groups.len() as u64;
         freed.group_names.extend(deleted_groups);
 
-        let deleted_ids = delete_all(ids, &mut error, |id| async move {
+        let deleted_ids = delete_all(transactional_ids, &mut error, |id| async move {
             let deleted = self.transactions.delete_unused(&id, request);
             self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, deleted).await
         })
@@ -94,7 +92,7 @@ impl Services {
             Err(lockgate_catalog::ChangeError::Catalog(failure)) => error = Some(failure.code()),
         }
 
-        // Some may be deleted, so the entry stays without a known result after an error.
+        // Some deletions may have succeeded despite an error. The audit log takes a timeout to mean an unknown outcome.
         entry.end(error.map(|_| ResponseError::RequestTimedOut));
         if let Some(error) = error {
             freed.errors.push(format!("broker {}: {error}", self.cluster.membership.id()));
@@ -117,12 +115,13 @@ impl Services {
         entry.end(match deleted {
             Ok(true) => None,
             Ok(false) => Some(ResponseError::NonEmptyGroup),
-            // It may be deleted all the same.
+            // The outcome is unknown: the group may have been deleted despite the error.
             Err(_) => Some(ResponseError::RequestTimedOut),
         });
         deleted
     }
 
+    /// Returns the ids of the selected groups that have configs but do not exist, among those that this broker coordinates.
     fn find_unused_configs(&self, request: &FreeRequest, leases: &ConfirmedLeases) -> Vec<Arc<str>> {
         if !request.group_configs {
             return Vec::new();
@@ -136,6 +135,13 @@ impl Services {
         });
         unused.map(|(group, _)| group.as_str().into()).collect()
     }
+}
+
+/// Removes the ids for which the caller may not do the operation. Returns how many were removed.
+fn remove_denied(ids: &mut Vec<Arc<str>>, access: &Access, operation: Operation, resource: ResourceType) -> u64 {
+    let count_before = ids.len();
+    ids.retain(|id| access.allows_unaudited(operation, resource, id));
+    (count_before - ids.len()) as u64
 }
 
 /// Returns the ids that were deleted. If a deletion fails, the first such error replaces `error`.

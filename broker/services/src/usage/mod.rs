@@ -1,4 +1,7 @@
-//! Who uses how much: the limits that all principals share, and the namespaces.
+//! Reports how much of each limit is in use, and the storage and traffic of namespaces and principals.
+//!
+//! A limit applies to the whole cluster, to one broker, or to one namespace. Its *holders* are the principals or namespaces
+//! that use it, and a report lists the largest of them.
 
 mod free;
 pub(crate) mod peers;
@@ -17,6 +20,7 @@ use lockgate_common::limits::{QUOTA_BUCKETS, QUOTA_ENTITIES};
 use lockgate_coordinator::group::limits::MAX_BYTES;
 use lockgate_coordinator::runtime::{Admission, Coordinator};
 use lockgate_share_groups::limits::SHARE_SESSION_PARTITIONS;
+use uuid::Uuid;
 
 use self::peers::Query;
 pub use self::peers::count_namespaces;
@@ -28,14 +32,30 @@ use crate::configs::group_limit;
 use crate::control::ControlError;
 use crate::{Services, topics};
 
+/// Audits a denied request about `subject`, and returns its error.
 pub fn denial(access: &Access, subject: &str) -> ControlError {
     access.log_denied(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
     let reason = format!("this request about {subject} needs Describe on the cluster, or an owner of the namespace");
     ControlError { code: ResponseError::ClusterAuthorizationFailed, reason }
 }
 
+/// Builds the report of one limit. `max` is `None` if it is unlimited, and `holders` has names with their amounts.
 pub fn limit(name: &str, used: u64, max: Option<u64>, holders: Vec<(String, u64)>) -> LimitUsage {
     LimitUsage { name: name.to_owned(), broker: None, used, max, holders }
+}
+
+fn limit_without_holders(name: &str, used: u64, max: Option<u64>) -> LimitUsage {
+    limit(name, used, max, Vec::new())
+}
+
+fn limit_from_holdings(name: &str, holdings: &Holdings, max: u64) -> LimitUsage {
+    limit(name, holdings.total(), Some(max), holdings.largest())
+}
+
+/// Reports the limit on a coordinator's entries, which are groups or transactional ids.
+fn coordinator_limit(name: &str, entry_count: usize, admission: &Admission) -> LimitUsage {
+    let SharedLimit(max) = admission.limit;
+    limit(name, entry_count as u64, Some(max), admission.holdings.largest())
 }
 
 impl Services {
@@ -46,10 +66,11 @@ impl Services {
             return Err(denial(access, "usage"));
         }
 
-        let (of_peers, missing_brokers) = self.ask_peers::<Usage>(access.session(), &Query::Usage).await;
-        let mut usage = Usage { missing_brokers, ..self.own_usage(true) };
-        for other in of_peers {
-            add(&mut usage, other);
+        let (peer_usages, missing_brokers) = self.ask_peers::<Usage>(access.session(), &Query::Usage).await;
+        let with_holders = true;
+        let mut usage = Usage { missing_brokers, ..self.own_usage(with_holders) };
+        for peer_usage in peer_usages {
+            add(&mut usage, peer_usage);
         }
 
         if !sees_all {
@@ -59,12 +80,13 @@ impl Services {
     }
 
     /// Returns this broker's part of the usage, and the limits of the whole cluster.
+    /// Finding the holders of the cluster's limits reads much of the catalog, so it is done only if `with_holders` is set.
     pub fn own_usage(&self, with_holders: bool) -> Usage {
         let image = self.cluster.catalog.image();
         let broker = Some(self.cluster.membership.id());
-        let own = self.broker_limits().into_iter().map(|limit| LimitUsage { broker, ..limit });
+        let broker_limits = self.broker_limits().into_iter().map(|limit| LimitUsage { broker, ..limit });
         Usage {
-            limits: self.cluster_limits(&image, with_holders).into_iter().chain(own).collect(),
+            limits: self.cluster_limits(&image, with_holders).into_iter().chain(broker_limits).collect(),
             namespaces: if image.namespaces.is_empty() { Vec::new() } else { self.namespace_usage(&image) },
             principals: self.clients.traffic.of_principals(),
             missing_brokers: Vec::new(),
@@ -72,57 +94,48 @@ impl Services {
     }
 
     fn cluster_limits(&self, image: &CatalogImage, with_holders: bool) -> Vec<LimitUsage> {
-        let holders = |count: fn(&CatalogImage) -> HashMap<&str, u64>| {
-            if with_holders { largest(count(image)) } else { Vec::new() }
-        };
-        let partitions = topics::partition_limit(self.cluster.membership.ids().len());
-        let configs = group_limit::limit();
+        let SharedLimit(max_partitions) = topics::partition_limit(self.cluster.membership.ids().len());
+        let SharedLimit(max_groups) = group_limit::limit();
 
-        let mut limits = vec![
-            limit(
-                "partitions",
-                image.partitions.unsigned_abs(),
-                Some(partitions.0),
-                holders(topics::partitions_by_holder),
-            ),
-            limit(
-                "groups_with_configs",
-                image.group_configs.len() as u64,
-                Some(configs.0),
-                holders(group_limit::by_holder),
-            ),
-            limit(
-                "acls",
-                image.acls.len() as u64,
-                Some(MAX_BINDINGS as u64),
-                holders(|image| acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref))),
-            ),
-            limit("users", image.users.len() as u64, Some(MAX_USERS as u64), Vec::new()),
-            limit("quotas", image.quotas.len() as u64, Some(QUOTA_ENTITIES as u64), Vec::new()),
-        ];
+        let mut partitions = limit_without_holders("partitions", image.partitions.unsigned_abs(), Some(max_partitions));
+        let mut groups =
+            limit_without_holders("groups_with_configs", image.group_configs.len() as u64, Some(max_groups));
+        let mut acls = limit_without_holders("acls", image.acls.len() as u64, Some(MAX_BINDINGS as u64));
+        let users = limit_without_holders("users", image.users.len() as u64, Some(MAX_USERS as u64));
+        let quotas = limit_without_holders("quotas", image.quotas.len() as u64, Some(QUOTA_ENTITIES as u64));
+
+        if with_holders {
+            partitions.holders = largest(topics::partitions_by_holder(image));
+            groups.holders = largest(group_limit::by_holder(image));
+            acls.holders = largest(acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref)));
+        }
+
+        let mut limits = vec![partitions, groups, acls, users, quotas];
         limits.extend(self.schemas.usage(&image.namespaces, with_holders));
         limits
     }
 
     fn broker_limits(&self) -> Vec<LimitUsage> {
-        let of = |name, held: &Holdings, max: u64| limit(name, held.total(), Some(max), held.largest());
-        let entries = |name, used: usize, admission: &Admission| {
-            limit(name, used as u64, Some(admission.limit.0), admission.holdings.largest())
-        };
         let groups = self.groups.runtime();
         let transactions = self.transactions.runtime();
         let config = &self.config;
         let [sessions, session_partitions] = self.share.session_holdings();
+        let SharedLimit(max_group_bytes) = SharedLimit::fixed(MAX_BYTES);
+        let SharedLimit(max_session_partitions) = SharedLimit::fixed(SHARE_SESSION_PARTITIONS);
 
         let mut limits = vec![
-            entries("groups", groups.partitions.entry_count(), &groups.admission),
-            of("group_memory_bytes", self.groups.memory_holdings(), SharedLimit::fixed(MAX_BYTES).0),
-            entries("transactional_ids", transactions.partitions.entry_count(), &transactions.admission),
-            of("share_sessions", &sessions, config.share_groups.max_sessions as u64),
-            of("share_session_partitions", &session_partitions, SharedLimit::fixed(SHARE_SESSION_PARTITIONS).0),
-            of("connections", &self.clients.connections, config.limits.connections as u64),
-            of("request_bytes", &self.clients.request_memory, config.limits.in_flight_bytes as u64),
-            limit("quota_clients", self.clients.quotas.bucket_count() as u64, Some(QUOTA_BUCKETS as u64), Vec::new()),
+            coordinator_limit("groups", groups.partitions.entry_count(), &groups.admission),
+            limit_from_holdings("group_memory_bytes", self.groups.memory_holdings(), max_group_bytes),
+            coordinator_limit("transactional_ids", transactions.partitions.entry_count(), &transactions.admission),
+            limit_from_holdings("share_sessions", &sessions, config.share_groups.max_sessions as u64),
+            limit_from_holdings("share_session_partitions", &session_partitions, max_session_partitions),
+            limit_from_holdings("connections", &self.clients.connections, config.limits.connections as u64),
+            limit_from_holdings("request_bytes", &self.clients.request_memory, config.limits.in_flight_bytes as u64),
+            limit_without_holders(
+                "quota_clients",
+                self.clients.quotas.bucket_count() as u64,
+                Some(QUOTA_BUCKETS as u64),
+            ),
         ];
         limits.extend(self.clients.fetch_sessions.usage());
         limits
@@ -134,40 +147,56 @@ impl Services {
         let groups = self.groups.runtime().admission.count_of(prefix);
         let transactional_ids = self.transactions.runtime().admission.count_of(prefix);
         vec![
-            limit("partitions", partitions, limits.partitions, Vec::new()),
-            limit("groups", groups, limits.groups, Vec::new()),
-            limit("transactional_ids", transactional_ids, limits.transactional_ids, Vec::new()),
-            limit("acls", acls, Some(namespace.acl_limit()), Vec::new()),
+            limit_without_holders("partitions", partitions, limits.partitions),
+            limit_without_holders("groups", groups, limits.groups),
+            limit_without_holders("transactional_ids", transactional_ids, limits.transactional_ids),
+            limit_without_holders("acls", acls, Some(namespace.acl_limit())),
         ]
     }
 
     fn namespace_usage(&self, image: &CatalogImage) -> Vec<NamespaceUsage> {
-        let prefix_of =
-            |id| Some(&*image.namespaces.of(ResourceType::Topic, image.stored_topic(id)?.name.as_str())?.spec.prefix);
-
-        let mut partitions = HashMap::<_, u64>::new();
-        let mut bytes = HashMap::<_, u64>::new();
+        let mut partitions_by_prefix = HashMap::<&str, u64>::new();
         for topic in image.stored_topics() {
-            *partitions.entry(prefix_of(topic.id)).or_default() += u64::from(topic.partitions.unsigned_abs());
+            if let Some(prefix) = namespace_prefix(image, topic.id) {
+                *partitions_by_prefix.entry(prefix).or_default() += u64::from(topic.partitions.unsigned_abs());
+            }
         }
-        for (id, size) in self.cluster.logs.sizes() {
-            *bytes.entry(prefix_of(id.topic)).or_default() += size;
-        }
-        let acls = acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref));
 
-        image
-            .namespaces
-            .iter()
-            .map(|namespace| {
-                let prefix = namespace.spec.prefix.as_str();
-                let [produced_bytes, fetched_bytes] = self.clients.traffic.of_namespace(prefix);
-                let partitions = partitions.get(&Some(prefix)).copied().unwrap_or(0);
-                let stored_bytes = bytes.get(&Some(prefix)).copied().unwrap_or(0);
-                let limits = self.namespace_limits(namespace, partitions, acls.get(prefix).copied().unwrap_or(0));
-                NamespaceUsage { prefix: prefix.to_owned(), stored_bytes, produced_bytes, fetched_bytes, limits }
-            })
-            .collect()
+        let mut bytes_by_prefix = HashMap::<&str, u64>::new();
+        for (partition, bytes) in self.cluster.logs.sizes() {
+            if let Some(prefix) = namespace_prefix(image, partition.topic) {
+                *bytes_by_prefix.entry(prefix).or_default() += bytes;
+            }
+        }
+
+        let acls_by_prefix = acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref));
+
+        let mut usages = Vec::new();
+        for namespace in image.namespaces.iter() {
+            let prefix = namespace.spec.prefix.as_str();
+            let [produced_bytes, fetched_bytes] = self.clients.traffic.of_namespace(prefix);
+            let stored_bytes = bytes_by_prefix.get(prefix).copied().unwrap_or(0);
+            let partitions = partitions_by_prefix.get(prefix).copied().unwrap_or(0);
+            let acls = acls_by_prefix.get(prefix).copied().unwrap_or(0);
+
+            let limits = self.namespace_limits(namespace, partitions, acls);
+            usages.push(NamespaceUsage {
+                prefix: prefix.to_owned(),
+                stored_bytes,
+                produced_bytes,
+                fetched_bytes,
+                limits,
+            });
+        }
+        usages
     }
+}
+
+/// Returns the prefix of the namespace that a topic is in, if any.
+fn namespace_prefix(image: &CatalogImage, topic_id: Uuid) -> Option<&str> {
+    let topic = image.stored_topic(topic_id)?;
+    let namespace = image.namespaces.of(ResourceType::Topic, topic.name.as_str())?;
+    Some(&namespace.spec.prefix)
 }
 
 /// Removes everything about other principals and their namespaces.
@@ -183,23 +212,26 @@ fn keep_own_part(usage: &mut Usage, access: &Access) {
     usage.limits.retain(|limit| !limit.holders.is_empty());
 }
 
-/// Adds the part of another broker.
-fn add(usage: &mut Usage, other: Usage) {
-    usage.limits.extend(other.limits.into_iter().filter(|limit| limit.broker.is_some()));
-    for part in other.namespaces {
-        let Ok(at) = usage.namespaces.binary_search_by(|own| own.prefix.cmp(&part.prefix)) else { continue };
-        let own = &mut usage.namespaces[at];
-        own.stored_bytes += part.stored_bytes;
-        own.produced_bytes += part.produced_bytes;
-        own.fetched_bytes += part.fetched_bytes;
+/// Adds the report of another broker to `usage`.
+fn add(usage: &mut Usage, peer: Usage) {
+    // Limits without a broker apply to the whole cluster, and `usage` has them already.
+    usage.limits.extend(peer.limits.into_iter().filter(|limit| limit.broker.is_some()));
+
+    // Namespaces are sorted by their prefixes.
+    for part in peer.namespaces {
+        let Ok(position) = usage.namespaces.binary_search_by(|known| known.prefix.cmp(&part.prefix)) else { continue };
+        let total = &mut usage.namespaces[position];
+        total.stored_bytes += part.stored_bytes;
+        total.produced_bytes += part.produced_bytes;
+        total.fetched_bytes += part.fetched_bytes;
     }
 
     let mut principals = BTreeMap::<String, PrincipalUsage>::new();
-    for part in usage.principals.drain(..).chain(other.principals) {
-        let sum = principals.entry(part.principal.clone()).or_default();
-        let produced_bytes = sum.produced_bytes + part.produced_bytes;
-        let fetched_bytes = sum.fetched_bytes + part.fetched_bytes;
-        *sum = PrincipalUsage { produced_bytes, fetched_bytes, ..part };
+    for part in usage.principals.drain(..).chain(peer.principals) {
+        let total = principals.entry(part.principal.clone()).or_default();
+        total.principal = part.principal;
+        total.produced_bytes += part.produced_bytes;
+        total.fetched_bytes += part.fetched_bytes;
     }
     usage.principals = principals.into_values().collect();
 }

@@ -69,12 +69,19 @@ pub async fn count_namespaces(services: Arc<Services>) {
         }
         drop(image);
 
+        // Images share their namespaces until one of them changes, so comparing the pointers is enough.
         let changed = versions.wait_for(|_| !Arc::ptr_eq(&namespaces, &catalog.image().namespaces)).map(drop);
-        if namespaces.is_empty() { changed.await } else { timeout(COUNT_INTERVAL, changed).await.unwrap_or(()) }
+        if namespaces.is_empty() {
+            changed.await;
+        } else {
+            // Count again after the interval, or earlier if the namespaces change.
+            let _ = timeout(COUNT_INTERVAL, changed).await;
+        }
     }
 }
 
 impl Services {
+    /// The admissions of groups and of transactional ids, in the order in which brokers exchange their counts.
     fn admissions(&self) -> [&Admission; 2] {
         [&self.groups.runtime().admission, &self.transactions.runtime().admission]
     }
@@ -175,7 +182,11 @@ impl Services {
 
     pub(crate) async fn answer_usage_query(&self, request: RelayedRequest) -> Result<Bytes, String> {
         Ok(match serde_json::from_slice(&request.body).map_err(|error| error.to_string())? {
-            Query::Usage => to_json(&self.own_usage(false)),
+            Query::Usage => {
+                // The broker that asks finds the holders of the cluster's limits in its own catalog.
+                let with_holders = false;
+                to_json(&self.own_usage(with_holders))
+            }
             Query::Counts => to_json(&self.admissions().map(Admission::own_counts)),
             Query::Prefix(prefix) => to_json(&self.count_own_prefix(&prefix)),
             Query::HasGroup(group) => to_json(&self.has_own_group(&group, &ConfirmedLeases::NONE)?),

@@ -33,9 +33,10 @@ pub struct Traffic {
     principals: Counters,
 }
 
-fn add(counters: &Counters, name: &str, most: usize, direction: Direction, bytes: u64) {
+/// Counts bytes for a name. Once there are `max_names`, new names are counted as [`OTHERS`].
+fn add(counters: &Counters, name: &str, max_names: usize, direction: Direction, bytes: u64) {
     let known = counters.read();
-    let name = if known.len() < most || known.contains_key(name) { name } else { OTHERS };
+    let name = if known.len() < max_names || known.contains_key(name) { name } else { OTHERS };
     if let Some(counters) = known.get(name) {
         counters[direction as usize].fetch_add(bytes, Ordering::Relaxed);
         return;
@@ -51,6 +52,7 @@ fn read(counters: &[AtomicU64; 2]) -> [u64; 2] {
 }
 
 impl Traffic {
+    /// Adapts to the current namespaces: starts or stops counting, and drops the counters that are no longer needed.
     pub(super) fn follow(&self, namespaces: &Namespaces) {
         self.is_counted.store(!namespaces.is_empty(), Ordering::Relaxed);
         self.namespaces.write().retain(|prefix, _| namespaces.get(prefix).is_some());
@@ -59,6 +61,7 @@ impl Traffic {
         }
     }
 
+    /// Returns the produced and the fetched bytes.
     pub(super) fn of_namespace(&self, prefix: &str) -> [u64; 2] {
         self.namespaces.read().get(prefix).map(read).unwrap_or_default()
     }

@@ -191,18 +191,18 @@ impl AutoChoices {
 
 impl ShardChoices {
     fn decide(&mut self, shard: u32, round: &Round<'_>) {
-        let mut bulk = Traffic::default();
+        let mut shared_traffic = Traffic::default();
         for choice in self.topics.values_mut() {
             choice.update(round);
             if choice.shares_flushes(round) {
-                bulk.requests += choice.average.requests;
-                bulk.bytes += choice.average.bytes;
+                shared_traffic.requests += choice.average.requests;
+                shared_traffic.bytes += choice.average.bytes;
             }
         }
 
         for (topic_id, choice) in &mut self.topics {
             let used_bucket = choice.uses_bucket;
-            choice.decide(bulk, round);
+            choice.decide(shared_traffic, round);
             if choice.uses_bucket != used_bucket {
                 tracing::info!(shard, topic_id = %format_id(*topic_id), uses_bucket = choice.uses_bucket, "acknowledgement switched");
             }
@@ -236,18 +236,18 @@ impl TopicChoice {
     /// Notes what the bucket does, or would do, to one of the topic's producers.
     fn examine(&mut self, producer: &Producer, round: &Round<'_>) {
         if self.uses_bucket {
-            // A producer that has less to send keeps the number of its requests.
+            // Both rates have to fall: a producer that merely has less to send makes as many requests as before.
             let current = self.window.traffic.per_second(round.elapsed);
             let is_slowed =
                 current.requests < self.average.requests * SLOWED && current.bytes < self.average.bytes * SLOWED;
             self.window.strain = self.window.strain.max(producer.strain(round.elapsed, is_slowed));
         } else {
-            let waits = (round.prices.flush_interval + WRITE_TIME).div_duration_f64(round.elapsed);
-            self.window.would_be_limited |= would_be_limited(&producer.load, waits);
+            let wait_in_windows = (round.prices.flush_interval + WRITE_TIME).div_duration_f64(round.elapsed);
+            self.window.would_be_limited |= would_be_limited(&producer.load, wait_in_windows);
         }
     }
 
-    /// Adds the window to what is known of the earlier ones.
+    /// Adds the window that has just ended to the moving averages and to the strain.
     fn update(&mut self, round: &Round<'_>) {
         let current = self.window.traffic.per_second(round.elapsed);
         self.measured = (self.measured + round.elapsed).min(round.averaged).max(round.elapsed);
@@ -261,7 +261,8 @@ impl TopicChoice {
             strain => self.strain + strain,
         };
         if self.window.would_be_limited {
-            // The next window does not count either: if the load falls in it, it has many bytes and small batches.
+            // Stay in the journal for the next window too. If the load falls during that window, it shows many bytes but no
+            // full batches, and the bucket would wrongly look suitable.
             self.stay_ends = self.stay_ends.max(round.now + 2 * WINDOW);
         }
     }
@@ -272,28 +273,33 @@ impl TopicChoice {
         round.now >= self.stay_ends && self.average.bytes > self.average.batches * JAVA_BATCH as f64
     }
 
-    /// `bulk` is the traffic of the shard's topics that share their flushes.
-    fn decide(&mut self, bulk: Traffic, round: &Round<'_>) {
+    /// Chooses journal or bucket for the next window. `shared_traffic` is the total of the shard's topics that share flushes.
+    fn decide(&mut self, shared_traffic: Traffic, round: &Round<'_>) {
         let Round { now, prices, .. } = *round;
-        let current = std::mem::take(&mut self.window).traffic.per_second(round.elapsed);
-        let journal = prices.of_copies(self.average.bytes);
-        let mut bucket = prices.of_flushes(self.average.requests);
+        let ended_window = std::mem::take(&mut self.window);
+        let current = ended_window.traffic.per_second(round.elapsed);
+
+        let journal_cost = prices.of_copies(self.average.bytes);
+        let mut bucket_cost = prices.of_flushes(self.average.requests);
         if self.shares_flushes(round) {
-            bucket = bucket.min(prices.of_flushes(bulk.requests) * self.average.bytes / bulk.bytes);
+            // Each topic pays for the shared flushes in proportion to its bytes.
+            bucket_cost =
+                bucket_cost.min(prices.of_flushes(shared_traffic.requests) * self.average.bytes / shared_traffic.bytes);
         }
 
         if !self.uses_bucket {
             // The average stays high for a while after the load has fallen.
-            let is_cheaper_now = is_cheaper(bucket, prices.of_copies(current.bytes));
-            self.uses_bucket = now >= self.stay_ends && is_cheaper_now && is_cheaper(bucket, journal);
+            let is_cheaper_now = is_cheaper(bucket_cost, prices.of_copies(current.bytes));
+            self.uses_bucket = now >= self.stay_ends && is_cheaper_now && is_cheaper(bucket_cost, journal_cost);
             self.strain = 0;
         } else if self.strain >= STRAINED_WINDOWS {
-            // Each return pauses the shard's journal.
+            // Each return to the journal pauses the shard's journal, so the bucket is tried ever more rarely.
             let last_stay = if now >= self.stay_ends + STAY_RESET { round.averaged } else { self.stay };
             self.stay = MAX_STAY.min(last_stay * 2);
             self.uses_bucket = false;
             self.stay_ends = now + self.stay;
-        } else if journal <= bucket || journal < MIN_SAVING / 2.0 {
+        } else if journal_cost <= bucket_cost || journal_cost < MIN_SAVING / 2.0 {
+            // These thresholds are below those for choosing the bucket, so that a topic near them does not flap.
             self.uses_bucket = false;
             self.stay_ends = now + self.stay;
         }
@@ -301,9 +307,11 @@ impl TopicChoice {
 }
 
 /// Whether a producer sends full batches of the default size, and would need more requests in flight than Java allows.
-/// `waits` is the share of the window for which each request would wait for the bucket.
-fn would_be_limited(load: &ConnectionLoad, waits: f64) -> bool {
-    has_small_full_batches(load) && load.requests as f64 * waits >= FULL_PIPELINES[1].start
+/// `wait_in_windows` is the time for which each request would wait for the bucket, divided by the length of the window.
+fn would_be_limited(load: &ConnectionLoad, wait_in_windows: f64) -> bool {
+    let [_, five_requests] = FULL_PIPELINES;
+    let in_flight = load.requests as f64 * wait_in_windows;
+    has_small_full_batches(load) && in_flight >= five_requests.start
 }
 
 fn has_small_full_batches(load: &ConnectionLoad) -> bool {
@@ -321,19 +329,21 @@ impl Producer {
         let [one_request, five_requests] = FULL_PIPELINES;
         let in_flight = load.waited.div_duration_f64(elapsed);
         let waits_with_five = five_requests.contains(&in_flight);
-        let waits_with_one = one_request.contains(&in_flight)
-        // Several requests in a part of the window, as at a producer's start or end, also average one.
-&& self.busy.div_duration_f64(elapsed) >= one_request.start
-        // A producer whose requests overlap can send more of them.
-&& load.waited <= self.busy.mul_f64(MAX_OVERLAP);
+
+        // Several requests in a part of the window, as at a producer's start or end, also average one in flight.
+        let is_always_busy = self.busy.div_duration_f64(elapsed) >= one_request.start;
+        // A producer whose requests overlap is not limited to one.
+        let sends_one_at_a_time = load.waited <= self.busy.mul_f64(MAX_OVERLAP);
+        let waits_with_one = one_request.contains(&in_flight) && is_always_busy && sends_one_at_a_time;
         if !waits_with_one && !waits_with_five {
             return 0;
         }
 
         // A single small request may be that of a program that waits for each record.
-        if (waits_with_one && load.batch_bytes() < SMALL_FULL_BATCH.end)
-            || (waits_with_five && has_small_full_batches(load))
-        {
+        let may_wait_for_each_record = waits_with_one && load.batch_bytes() < SMALL_FULL_BATCH.end;
+        let is_limited_by_batch_size = waits_with_five && has_small_full_batches(load);
+        if may_wait_for_each_record || is_limited_by_batch_size {
+            // This is enough strain to return to the journal at once.
             STRAINED_WINDOWS
         } else if is_slowed || load.bytes / load.requests >= FULL_REQUEST {
             1

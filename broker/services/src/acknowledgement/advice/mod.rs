@@ -1,4 +1,4 @@
-//! Finds the topics that would be faster or cheaper with the other value of `acknowledge`, by this broker's partitions.
+//! Finds the topics that would be faster or cheaper with another value of `acknowledge`, judging by this broker's partitions.
 
 mod auto;
 mod load;
@@ -73,8 +73,8 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
     let topics: Vec<_> = loads.iter().filter_map(|(id, load)| Some((image.topic_by_id(*id)?, load))).collect();
     let mut bucket_requests: HashMap<u32, u64> = HashMap::new();
     for (_, load) in topics.iter().filter(|(topic, _)| !is_journaled(config, topic)) {
-        for (shard, load) in &load.shards {
-            *bucket_requests.entry(*shard).or_default() += load.requests;
+        for (shard, shard_load) in &load.shards {
+            *bucket_requests.entry(*shard).or_default() += shard_load.requests;
         }
     }
 
@@ -84,15 +84,17 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
         let has_journal = is_journaled(config, topic);
         let mut bucket_cost = 0.0;
         let mut journal_cost = 0.0;
-        for (shard, load) in &load.shards {
-            // These requests would go to the shard's bucket if this topic used it.
-            let mut all = bucket_requests.get(shard).copied().unwrap_or(0);
+        for (shard, shard_load) in &load.shards {
+            // Count all requests of the shard that would wait for the bucket if this topic used the bucket.
+            let mut total_requests = bucket_requests.get(shard).copied().unwrap_or(0);
             if has_journal {
-                all += load.requests;
+                total_requests += shard_load.requests;
             }
-            // The topics of a shard share its flushes.
-            bucket_cost += prices.of_flushes(per_second(all)) * load.requests as f64 / all as f64;
-            journal_cost += prices.of_copies(per_second(load.bytes));
+
+            // The topics of a shard share the price of its flushes, in proportion to their requests.
+            bucket_cost +=
+                prices.of_flushes(per_second(total_requests)) * shard_load.requests as f64 / total_requests as f64;
+            journal_cost += prices.of_copies(per_second(shard_load.bytes));
         }
 
         // A broker alone has no journal members.
@@ -113,6 +115,7 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
     advice
 }
 
+/// Whether the producer always has as many requests in flight as it may, and its batches are small but cannot grow.
 fn is_limited(connection: &ConnectionLoad) -> bool {
     let in_flight = connection.waited.div_duration_f64(INTERVAL);
     FULL_PIPELINES.iter().any(|full| full.contains(&in_flight)) && SMALL_FULL_BATCH.contains(&connection.batch_bytes())
@@ -154,6 +157,7 @@ fn per_second(count: u64) -> f64 {
     count as f64 / INTERVAL.as_secs_f64()
 }
 
-fn is_cheaper(other: f64, current: f64) -> bool {
-    current - other >= MIN_SAVING.max(current * MIN_SAVED_SHARE)
+/// Whether switching would save enough to be worth it.
+fn is_cheaper(other_cost: f64, current_cost: f64) -> bool {
+    current_cost - other_cost >= MIN_SAVING.max(current_cost * MIN_SAVED_SHARE)
 }
