@@ -18,6 +18,8 @@ use crate::RequestContext;
 
 /// Allows one line per minute for each combination of message, topic and principal, and 100 lines in total.
 static RECORDS_LOG: LazyLock<LogLimiter<[String; 3]>> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60), 100));
+/// A client id in the log is cut at this length.
+const CLIENT_ID_CHARACTERS: usize = 128;
 
 /// The name of a topic that a request gives by name or by id. It is empty if there is no such topic.
 pub fn topic_name(services: &Services, name: &str, id: Uuid) -> String {
@@ -42,7 +44,8 @@ fn is_routine(error: ResponseError) -> bool {
 
 impl RequestContext {
     pub(crate) fn count_error(&self, api: ApiKey, code: i16, topic: &str, detail: &str) {
-        // A new coordinator knows nothing of a rebalance that was running. Members that were removed see that in other responses.
+        // Healthy members get UNKNOWN_MEMBER_ID here if the coordinator changes during a rebalance. A member that was really
+        // removed also gets the error in other responses, where it is counted.
         let is_rebalance = matches!(api, ApiKey::JoinGroup | ApiKey::SyncGroup);
         if is_rebalance && code == ResponseError::UnknownMemberId.code() {
             return;
@@ -96,8 +99,9 @@ impl RequestContext {
             for topic in topics {
                 let name = topic.name.as_ref().map_or("", |name| name);
                 // Kafka Streams looks for its own topics before it creates them.
-                let is_of_streams = name.ends_with("-repartition") || name.ends_with("-changelog");
-                if !is_of_streams || topic.error_code != ResponseError::UnknownTopicOrPartition.code() {
+                let is_streams_topic = name.ends_with("-repartition") || name.ends_with("-changelog");
+                let is_expected = is_streams_topic && topic.error_code == ResponseError::UnknownTopicOrPartition.code();
+                if !is_expected {
                     count(topic.error_code, name);
                 }
             }
@@ -141,7 +145,7 @@ impl RequestContext {
     fn log_records(&self, message: &str, topic: &str, reason: &str) {
         let principal = self.session.principal.as_str();
         if let Some(suppressed) = RECORDS_LOG.admit([message, topic, principal].map(str::to_owned), Instant::now()) {
-            let client_id = printable(self.client_id.as_deref().unwrap_or_default(), 128);
+            let client_id = printable(self.client_id.as_deref().unwrap_or_default(), CLIENT_ID_CHARACTERS);
             tracing::warn!(topic, principal, client_id, host = %self.session.host, reason, suppressed, "{message}");
         }
     }

@@ -51,8 +51,8 @@ pub async fn dispatch<M: Send>(
     }
 
     let fetch_request: FetchRequest = request.decode()?;
-    // `lockgate consume` tests its rights with a fetch of no bytes beyond the end.
-    let expected_code = if fetch_request.max_bytes == 0 { ResponseError::OffsetOutOfRange.code() } else { 0 };
+    // `lockgate consume` tests its rights by fetching 0 bytes beyond the log's end. That error is intended, and not counted.
+    let is_probe = fetch_request.max_bytes == 0;
     let correlation_id = request.correlation_id;
     if memory.is_some() {
         context.detach();
@@ -60,9 +60,11 @@ pub async fn dispatch<M: Send>(
     let response = fetch(&services, &context, fetch_request, (request, memory)).await;
 
     for topic in &response.topics {
-        if let Some(failed) =
-            topic.partitions.iter().find(|partition| ![0, expected_code].contains(&partition.error_code))
-        {
+        let first_failure = topic.partitions.iter().find(|partition| {
+            let is_intended = is_probe && partition.error_code == ResponseError::OffsetOutOfRange.code();
+            partition.error_code != 0 && !is_intended
+        });
+        if let Some(failed) = first_failure {
             context.count_error(ApiKey::Fetch, failed.error_code, &topic_name(&services, &topic.name, topic.id), "");
         }
     }
@@ -148,7 +150,7 @@ async fn handle<R: RequestHandler>(
     }
 
     let response = R::encode_response(response, request)?;
-    // Handlers of quotas, such as CreateTopics, report it in their response.
+    // Handlers that charge a quota, such as CreateTopics, have put the throttle time into their response.
     let throttle_ms = throttle_time_ms(request.api, context.version, &response);
     Ok(ThrottledResponse { response, throttle_ms })
 }

@@ -1,5 +1,5 @@
-//! AlterPartitionReassignments: moves each partition to a shard of the first broker of its replicas. The others are only
-//! checked, because partitions have no replicas.
+//! AlterPartitionReassignments: moves each partition to a shard of the first broker in its list of replicas. The other brokers
+//! in the list only have to exist, because Lockgate's partitions have no replicas.
 
 use std::cmp::Reverse;
 
@@ -50,7 +50,7 @@ impl RequestHandler for AlterPartitionReassignmentsRequest {
         }
 
         if membership.is_single_broker() {
-            // The only valid target has the partition already.
+            // The only valid target is this broker, which has the partition already.
             let results = checked.into_iter().map(|reassignment| match reassignment?.broker {
                 Some(_) => Ok(()),
                 None => Err(refusal(MoveRefusal::NotInProgress)),
@@ -133,18 +133,20 @@ async fn reassign(
     context: &RequestContext,
     checked: &[Result<Reassignment, Refusal>],
 ) -> Result<Vec<Result<(), Refusal>>, MoveError> {
-    let brokers = checked.iter().flatten().filter_map(|one| one.broker).collect();
+    let brokers = checked.iter().flatten().filter_map(|reassignment| reassignment.broker).collect();
     let view = services.cluster.provide_shards(&brokers).await?;
     let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
     let reason = format!("requested by {principal}");
-    let start_move = services.cluster.admit_moves(checked.iter().flatten().map(|one| one.partition).collect()).await;
+
+    let partitions = checked.iter().flatten().map(|reassignment| reassignment.partition).collect();
+    let start_move = services.cluster.admit_moves(partitions).await;
     let offline = damage::offline_shards(services, &view).await;
 
     let planned = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
         checked
             .iter()
-            .map(|one| {
-                let Reassignment { partition, broker } = one.clone()?;
+            .map(|reassignment| {
+                let Reassignment { partition, broker } = reassignment.clone()?;
                 let reason = reason.clone();
                 let Some(broker) = broker else { return plan.cancel(partition, reason).map_err(refusal) };
 
@@ -169,8 +171,15 @@ async fn reassign(
 /// Partitions are kept together because every busy shard costs requests to the bucket.
 fn choose_shard(image: &CatalogImage, view: &View, partition: PartitionId, broker: BrokerId) -> Option<u32> {
     let current = image.moves.running.get(&partition).map(|running| running.to).or_else(|| image.shard_of(partition));
-    let own = view.shards.iter().filter(|(_, shard)| shard.owner == broker).map(|(number, _)| *number);
-    own.max_by_key(|shard| (Some(*shard) == current, image.shard_loads.get(shard), Reverse(*shard)))
+    if let Some(current) = current
+        && view.shards.get(&current).is_some_and(|shard| shard.owner == broker)
+    {
+        return Some(current);
+    }
+
+    // Among equally full shards, the lowest number wins.
+    let owned = view.shards.iter().filter(|(_, shard)| shard.owner == broker).map(|(number, _)| *number);
+    owned.max_by_key(|shard| (image.shard_loads.get(shard), Reverse(*shard)))
 }
 
 fn refusal(refusal: MoveRefusal) -> Refusal {
@@ -188,9 +197,9 @@ fn refusal(refusal: MoveRefusal) -> Refusal {
 
 /// As in Kafka, each partition has the error, too.
 fn request_error(request: &AlterPartitionReassignmentsRequest, error: Refusal) -> AlterPartitionReassignmentsResponse {
-    response(request, std::iter::repeat(Err(error.clone())))
-        .with_error_code(error.0.code())
-        .with_error_message(Some(error.1.into()))
+    let response = response(request, std::iter::repeat(Err(error.clone())));
+    let (code, message) = error;
+    response.with_error_code(code.code()).with_error_message(Some(message.into()))
 }
 
 /// `results` are in the order of the request's partitions.

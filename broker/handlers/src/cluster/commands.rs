@@ -61,7 +61,7 @@ async fn run<C: Command, F>(access: &Access, field: &[u8], handle: impl FnOnce(C
 where
     F: Future<Output = Result<C::Response, ControlError>>,
 {
-    // Like Kafka's own requests, it is refused without a message.
+    // The first guard is checked before parsing. As with Kafka's own requests, its refusal has no message.
     check(access, C::GUARD, C::SUBJECT).map_err(|error| ControlError { reason: String::new(), ..error })?;
     let command: C = parse(field)?;
     check(access, command.further_guard(), C::SUBJECT)?;
@@ -89,7 +89,7 @@ fn check(access: &Access, guard: Guard, subject: &str) -> Result<(), ControlErro
 
 fn parse<C: Command>(field: &[u8]) -> Result<C, ControlError> {
     serde_json::from_slice(field).map_err(|error| {
-        // Other messages quote the value, which may be a secret.
+        // Only serde's messages about field names are passed on. Its others quote the value, which may be a secret.
         let text = error.to_string();
         let detail = if ["unknown field", "missing field"].iter().any(|start| text.starts_with(start)) {
             text

@@ -6,6 +6,10 @@ use lockgate_cluster_state::BrokerId;
 use lockgate_common::extensions::{FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation};
 use lockgate_services::control::{ClusterControl, ControlError, invalid};
 
+/// The field of a drain command has a broker id of four bytes, followed by one of these actions.
+const DRAIN: u8 = 1;
+const RESUME: u8 = 0;
+
 /// A command, with the tagged field that holds its arguments.
 enum CommandField<'a> {
     Drain(&'a Bytes),
@@ -77,8 +81,8 @@ pub(super) fn audited_command(request: &ElectLeadersRequest) -> Option<(&'static
     let cluster = format!("Cluster:{}", lockgate_catalog::acl::CLUSTER_NAME);
     Some(match command_field(request)? {
         CommandField::Drain(field) => {
-            let (id, drain) = field.split_first_chunk()?;
-            let operation = if drain == [1] { "DrainBroker" } else { "ResumeBroker" };
+            let (id, action) = field.split_first_chunk()?;
+            let operation = if action == [DRAIN] { "DrainBroker" } else { "ResumeBroker" };
             (operation, format!("Broker:{}", BrokerId::from_be_bytes(*id)))
         }
         CommandField::Forget(address) => ("ForgetBroker", format!("Broker:{}", String::from_utf8_lossy(address))),
@@ -99,8 +103,8 @@ pub(super) fn audited_command(request: &ElectLeadersRequest) -> Option<(&'static
 }
 
 async fn drain(control: &dyn ClusterControl, field: &[u8]) -> Result<(), ControlError> {
-    match *field {
-        [a, b, c, d, drain @ (0 | 1)] => control.drain(BrokerId::from_be_bytes([a, b, c, d]), drain == 1).await,
+    match field.split_first_chunk() {
+        Some((id, &[action @ (DRAIN | RESUME)])) => control.drain(BrokerId::from_be_bytes(*id), action == DRAIN).await,
         _ => Err(invalid(format!(
             "tagged field {LOCKGATE_TAG} must be a broker id (4 bytes), followed by 1 to drain it or 0 to resume it"
         ))),

@@ -20,6 +20,8 @@ use crate::{RequestContext, RequestHandler};
 
 /// First version with the protocol of each member.
 const MEMBER_TYPE: i16 = 1;
+/// The codes of member types.
+const UNKNOWN: i8 = -1;
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
@@ -31,26 +33,30 @@ impl RequestHandler for ConsumerGroupDescribeRequest {
     ) -> ConsumerGroupDescribeResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
-        let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
+        let mut groups = Vec::new();
+        for group in request.group_ids {
+            let is_first_mention = seen.insert(group.clone());
+            if !is_first_mention {
+                continue;
+            }
 
-        let described_groups = named.map(|group| {
             let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
                 services.groups.describe_consumer_group(&group)
             });
-            let described = match found {
+            let mut described = match found {
                 Ok(description) => group_description(group, description, &access, context.version),
                 Err(error) => group_error(group, error),
             };
             if request.include_authorized_operations && described.error_code == 0 {
-                let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
-                return described.with_authorized_operations(operations);
+                described.authorized_operations =
+                    access.authorized_operations(ResourceType::Group, &described.group_id);
             }
-            described
-        });
+            groups.push(described);
+        }
 
-        let refused =
-            denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed.into()));
-        ConsumerGroupDescribeResponse::default().with_groups(described_groups.chain(refused).collect())
+        groups
+            .extend(denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed.into())));
+        ConsumerGroupDescribeResponse::default().with_groups(groups)
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> ConsumerGroupDescribeResponse {
@@ -112,7 +118,7 @@ fn member(found: ConsumerGroupMemberDescription, image: &CatalogImage, version: 
         .with_subscribed_topic_regex(wire_optional_str(&found.regex))
         .with_assignment(assignment(found.assignment, image))
         .with_target_assignment(assignment(found.target, image))
-        .with_member_type(if version >= MEMBER_TYPE { kind } else { -1 })
+        .with_member_type(if version >= MEMBER_TYPE { kind } else { UNKNOWN })
 }
 
 /// Deleted topics are left out, because they have no name.

@@ -1,6 +1,6 @@
 //! DescribeShareGroupOffsets: the start offsets of share groups, with their lag.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::GroupId;
@@ -39,7 +39,12 @@ impl RequestHandler for DescribeShareGroupOffsetsRequest {
 
         let mut denied_topics: HashMap<_, _> = denied.topics.into_iter().collect();
         let mut seen = HashSet::new();
-        for group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+        for group in request.groups {
+            let is_first_mention = seen.insert(group.group_id.clone());
+            if !is_first_mention {
+                continue;
+            }
+
             let id = group.group_id.clone();
             groups.push(match describe(services, context, &access, group).await {
                 Ok(mut topics) => {
@@ -76,13 +81,17 @@ async fn describe(
     let offsets: HashMap<_, _> =
         offsets.iter().map(|offset| (PartitionId { topic: offset.topic, index: offset.partition }, offset)).collect();
 
-    // Only partitions that have a start offset have a lag, so only their ends are looked up.
-    let started = topics
-        .iter()
-        .filter_map(|topic| Some((image.topic(&topic.topic_name)?.id, &topic.partitions)))
-        .flat_map(|(topic, indexes)| indexes.iter().map(move |&index| PartitionId { topic, index }))
-        .filter(|id| offsets.get(id).is_some_and(|offset| offset.snapshot.is_some()))
-        .collect();
+    // Only partitions that have a start offset have a lag, so only their end offsets are looked up.
+    let mut started = BTreeSet::new();
+    for requested in &topics {
+        let Some(topic) = image.topic(&requested.topic_name) else { continue };
+        for &index in &requested.partitions {
+            let partition = PartitionId { topic: topic.id, index };
+            if offsets.get(&partition).is_some_and(|offset| offset.snapshot.is_some()) {
+                started.insert(partition);
+            }
+        }
+    }
     let ends = end_offsets(&services.cluster, image, context, started).await;
 
     let described = topics.into_iter().map(|topic| {
@@ -119,10 +128,11 @@ fn partition_response(id: PartitionId, offset: Option<&ShareOffset>, ends: &EndO
     let response = without_offset(id.index).with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch));
     let Some(snapshot) = offset.and_then(|offset| offset.snapshot.as_ref()) else { return response };
     let response = response.with_start_offset(snapshot.start_offset());
-    // Clients drop a partition with an error, so without its leader only the lag is missing.
-    let Some(&end) = ends.get(&id) else { return response };
-    // As in Kafka, deleted records count until the group has fetched again.
-    response.with_lag(snapshot.lag(0..end))
+
+    // If the leader is unavailable, only the lag is left out. With an error, clients would drop the whole partition.
+    let Some(&end_offset) = ends.get(&id) else { return response };
+    // The range starts at 0 because, as in Kafka, deleted records count as lag until the group has fetched again.
+    response.with_lag(snapshot.lag(0..end_offset))
 }
 
 fn without_offset(index: i32) -> ResponsePartition {

@@ -40,6 +40,7 @@ impl RequestHandler for JoinGroupRequest {
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator),
         };
 
+        // The outer error means that this broker is not the coordinator, the inner one that the coordinator refused the member.
         match joined {
             Ok(Ok(joined)) => join_response(joined, context.version),
             Ok(Err(refused)) => error_response(&refused, context.version),

@@ -73,10 +73,10 @@ async fn unbatched_response(
 ) -> OffsetFetchResponse {
     let AuthorizedRequest { request, denied, access, .. } = request;
     let requested = request.topics.map(|topics| topics.into_iter().map(topic_indexes).collect());
-    let stable = request.require_stable;
+    let require_stable = request.require_stable;
 
     let group = CoordinatorKey::Group(&request.group_id);
-    let read_offsets = fetch_offsets(&services.groups, &access, &request.group_id, requested.clone(), stable);
+    let read_offsets = fetch_offsets(&services.groups, &access, &request.group_id, requested.clone(), require_stable);
     let mut topics = match services.cluster.as_coordinator(group, &context.leases, read_offsets).await {
         Ok(topics) => topics,
         Err(error) if context.version < GROUP_ERROR => topic_errors(requested.unwrap_or_default(), error),
@@ -98,7 +98,12 @@ async fn batched_response(
 
     let mut seen = HashSet::new();
     let mut groups = Vec::new();
-    for group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+    for group in request.groups {
+        let is_first_mention = seen.insert(group.group_id.clone());
+        if !is_first_mention {
+            continue;
+        }
+
         let denied = denied_topics.remove(&group.group_id).unwrap_or_default();
         groups.push(group_response(services, context, &access, group, denied, request.require_stable).await);
     }
@@ -113,11 +118,12 @@ async fn group_response(
     access: &Access,
     mut group: OffsetFetchRequestGroup,
     denied: Vec<OffsetFetchRequestTopics>,
-    stable: bool,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    // The guard has filled in the names of the topics whose ids it knows.
+    // Authorization has filled in the name for each known topic id, so the topics without a name are unknown.
+    // They are taken out of the request, and answered with an error.
     let has_ids = context.version >= TOPIC_IDS;
-    let unknown = match &mut group.topics {
+    let unknown_topics = match &mut group.topics {
         Some(topics) if has_ids => topics.extract_if(.., |topic| topic.name.is_empty()).map(unknown_topic).collect(),
         _ => Vec::new(),
     };
@@ -126,7 +132,7 @@ async fn group_response(
     let member = group.member_id.as_deref();
     let read_offsets = async {
         services.groups.check_fetch(&group.group_id, member, group.member_epoch)?;
-        fetch_offsets(&services.groups, access, &group.group_id, requested, stable).await
+        fetch_offsets(&services.groups, access, &group.group_id, requested, require_stable).await
     };
     let key = CoordinatorKey::Group(&group.group_id);
     let mut topics = match services.cluster.as_coordinator(key, &context.leases, read_offsets).await {
@@ -137,7 +143,7 @@ async fn group_response(
     let refused = denied.into_iter().map(batched_topic_indexes).collect();
     topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
     if has_ids {
-        topics = with_ids(topics, access.image()).chain(unknown).collect();
+        topics = with_ids(topics, access.image()).chain(unknown_topics).collect();
     }
     OffsetFetchResponseGroup::default().with_group_id(group.group_id).with_topics(topics)
 }
@@ -147,15 +153,16 @@ async fn fetch_offsets(
     access: &Access,
     group: &GroupId,
     requested: RequestedTopics,
-    stable: bool,
+    require_stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopics>, ResponseError> {
     let image = access.image();
     coordinator
         .read_offsets(group, |offsets| match requested {
-            Some(topics) => {
-                topics.into_iter().map(|(name, indexes)| topic_offsets(offsets, image, name, indexes, stable)).collect()
-            }
-            None => all_offsets(offsets, image, access, stable),
+            Some(topics) => topics
+                .into_iter()
+                .map(|(name, indexes)| topic_offsets(offsets, image, name, indexes, require_stable))
+                .collect(),
+            None => all_offsets(offsets, image, access, require_stable),
         })
         .await
 }
@@ -165,10 +172,10 @@ fn topic_offsets(
     image: &CatalogImage,
     name: TopicName,
     indexes: Vec<i32>,
-    stable: bool,
+    require_stable: bool,
 ) -> OffsetFetchResponseTopics {
     let partitions = indexes.into_iter().map(|index| {
-        if stable && offsets.is_unstable(&name, index) {
+        if require_stable && offsets.is_unstable(&name, index) {
             unstable_partition(index)
         } else {
             partition_response(index, offsets.get(&name, index).filter(|value| value.is_current(image, &name)))
@@ -182,7 +189,7 @@ fn all_offsets(
     offsets: &GroupOffsets,
     image: &CatalogImage,
     access: &Access,
-    stable: bool,
+    require_stable: bool,
 ) -> Vec<OffsetFetchResponseTopics> {
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     let mut last_topic = None;
@@ -199,7 +206,7 @@ fn all_offsets(
         }
 
         if is_visible && let Some(topic) = topics.last_mut() {
-            topic.partitions.push(if stable && offsets.is_unstable(name, index) {
+            topic.partitions.push(if require_stable && offsets.is_unstable(name, index) {
                 unstable_partition(index)
             } else {
                 partition_response(index, Some(value))
@@ -209,7 +216,7 @@ fn all_offsets(
     topics
 }
 
-/// Omits topics that this broker does not know yet.
+/// Adds the topic ids to a response. Topics that this broker does not know yet are left out.
 fn with_ids(
     topics: Vec<OffsetFetchResponseTopics>,
     image: &CatalogImage,

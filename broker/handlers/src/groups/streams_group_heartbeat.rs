@@ -72,7 +72,8 @@ async fn heartbeat(
     let cluster = &services.cluster;
     let group = CoordinatorKey::Group(&request.group_id);
 
-    // The format rules out a downgrade, so a request for another kind of group, or at the wrong broker, does not switch to it.
+    // The first streams group switches the cluster's format, which rules out a downgrade. So check first that this broker is the
+    // coordinator, and that the id does not belong to another kind of group.
     if heartbeat.is_joining() && !cluster.catalog.image().has_format(Feature::StreamsGroups) {
         cluster.as_coordinator_sync(group, &context.leases, || {
             services.groups.check_streams_group_id(&request.group_id)
@@ -96,10 +97,12 @@ async fn create_topics(
             .topic_configs
             .into_iter()
             .map(|config| CreatableTopicConfig::default().with_name(config.key).with_value(Some(config.value)));
+        // The broker's default is 0 in a topology, and -1 in CreateTopics.
+        let replication_factor = if topic.replication_factor == 0 { -1 } else { topic.replication_factor };
         CreatableTopic::default()
             .with_name(topic.name.into())
             .with_num_partitions(topic.partitions)
-            .with_replication_factor(if topic.replication_factor == 0 { -1 } else { topic.replication_factor })
+            .with_replication_factor(replication_factor)
             .with_configs(configs.collect())
     });
 

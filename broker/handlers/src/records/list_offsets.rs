@@ -47,8 +47,8 @@ impl RequestHandler for ListOffsetsRequest {
         let committed = request.isolation_level == READ_COMMITTED;
         for topic in merge_topics(request.topics) {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for (requested, repeated) in deduplicate_partitions(&topic.partitions) {
-                let found = if repeated {
+            for UniquePartition { requested, is_repeated } in deduplicate_partitions(&topic.partitions) {
+                let found = if is_repeated {
                     Err(ResponseError::InvalidRequest)
                 } else {
                     find_offset(&services.cluster, context, access.image(), &topic.name, requested, committed).await
@@ -89,16 +89,22 @@ fn merge_topics(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
     merged
 }
 
-/// Each partition once, and whether the request has it more than once.
-fn deduplicate_partitions(partitions: &[ListOffsetsPartition]) -> Vec<(&ListOffsetsPartition, bool)> {
+struct UniquePartition<'a> {
+    requested: &'a ListOffsetsPartition,
+    /// Whether the request names the partition more than once.
+    is_repeated: bool,
+}
+
+/// Returns each partition once, in the order of the request.
+fn deduplicate_partitions(partitions: &[ListOffsetsPartition]) -> Vec<UniquePartition<'_>> {
     let mut places: HashMap<_, usize> = HashMap::with_capacity(partitions.len());
-    let mut unique: Vec<(&ListOffsetsPartition, bool)> = Vec::with_capacity(partitions.len());
+    let mut unique: Vec<UniquePartition<'_>> = Vec::with_capacity(partitions.len());
     for partition in partitions {
         match places.entry(partition.partition_index) {
-            Entry::Occupied(place) => unique[*place.get()].1 = true,
+            Entry::Occupied(place) => unique[*place.get()].is_repeated = true,
             Entry::Vacant(place) => {
                 place.insert(unique.len());
-                unique.push((partition, false));
+                unique.push(UniquePartition { requested: partition, is_repeated: false });
             }
         }
     }
@@ -200,7 +206,10 @@ mod tests {
         let merged = merge_topics(vec![topic("a", &[0, 1]), topic("b", &[0]), topic("a", &[2, 0])]);
         let partitions = |topic: &ListOffsetsTopic| {
             let unique = deduplicate_partitions(&topic.partitions).into_iter();
-            (topic.name.to_string(), unique.map(|(one, twice)| (one.partition_index, twice)).collect::<Vec<_>>())
+            (
+                topic.name.to_string(),
+                unique.map(|one| (one.requested.partition_index, one.is_repeated)).collect::<Vec<_>>(),
+            )
         };
         let actual: Vec<_> = merged.iter().map(partitions).collect();
         let expected = [("a", vec![(0, true), (1, false), (2, false)]), ("b", vec![(0, false)])];

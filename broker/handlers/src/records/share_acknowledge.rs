@@ -92,6 +92,7 @@ fn find_session(
     Ok(session)
 }
 
+/// Waits until the group's coordinator has stored the acknowledgements, and returns the result for each partition.
 pub(crate) async fn confirm(services: &Services, applied: Applied) -> Outcomes {
     let written = applied.wait_for_coordinator().await;
     // The lease has to hold after the write, so the one that the request has waited for does not count.

@@ -30,7 +30,7 @@ const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
 /// The code of [`AcquireMode::RecordLimit`] in a request.
 const RECORD_LIMIT: i8 = 1;
 
-/// Answers a ShareFetch. `frame` is the memory of its frame, and is released before the request waits.
+/// Answers a ShareFetch. `frame` accounts for the request's memory, and is dropped before the fetch waits.
 pub(crate) async fn share_fetch<F>(
     services: &Arc<Services>,
     context: &RequestContext,
@@ -57,10 +57,11 @@ pub(crate) async fn share_fetch<F>(
         }
     };
 
-    // Records that were acquired first would be locked during the write, while other members wait for them.
+    // Store the acknowledgements before acquiring records. Otherwise the new records would be locked during that write, and
+    // other members could not get them.
     let mut outcomes = confirm(services, applied).await;
     if limits.max_records > 0 && limits.max_bytes > 0 {
-        // A new partition is in the response even if it has no records.
+        // A new partition is in the response even if it has no records. `of` creates its empty entry.
         for id in added {
             outcomes.of(id);
         }
@@ -71,8 +72,8 @@ pub(crate) async fn share_fetch<F>(
     let mut response = fetch_response(outcomes, services, context);
     let bytes = response.records_len();
     for topic in &response.topics {
-        let bytes = topic.partitions.iter().map(|partition| partition.records.len() as u64).sum();
-        services.count_traffic(&context.session, topic.id, Direction::Fetched, bytes);
+        let topic_bytes = topic.partitions.iter().map(|partition| partition.records.len() as u64).sum();
+        services.count_traffic(&context.session, topic.id, Direction::Fetched, topic_bytes);
     }
 
     response.acquisition_lock_timeout_ms = session.group.rules().lock_duration_ms();
@@ -120,6 +121,7 @@ fn start(
         .forgotten_topics_data
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId { topic: topic.topic_id, index: *index }));
+    // There is an entry for each partition that the request names, with or without acknowledgements.
     let added = acknowledgements.keys().copied().collect();
 
     let (session, added) = match request.share_session_epoch {
@@ -148,6 +150,7 @@ fn start(
 }
 
 fn limits(quotas: &ClientQuotas, context: &RequestContext, request: &ShareFetchRequest) -> FetchLimits {
+    // A response uses at most one second of the client's quota.
     let rate = quotas.rate(QUOTA_KEY, context.client());
     let allowance = rate.map_or(usize::MAX, |rate| (rate as usize).max(1));
     let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(allowance);

@@ -16,6 +16,7 @@ use lockgate_services::access::quotas::{entity, records};
 
 use crate::{RequestContext, RequestHandler};
 
+/// The catalog records for one entry of the request, or why the entry is invalid.
 type EntryChange = Result<Vec<CatalogRecord>, String>;
 
 impl RequestHandler for AlterClientQuotasRequest {
@@ -41,9 +42,12 @@ impl RequestHandler for AlterClientQuotasRequest {
                     services.clients.quotas.apply(&services.cluster.catalog.image());
                     audit_changes(context, &records);
                 }
-                let failed =
-                    changes.into_iter().map(|change| change.err().map(|why| (ResponseError::InvalidRequest, why)));
-                request.entries.iter().zip(failed).map(|(entry, failed)| entry_response(entry, failed)).collect()
+                let mut entries = Vec::with_capacity(changes.len());
+                for (entry, change) in request.entries.iter().zip(changes) {
+                    let error = change.err().map(|message| (ResponseError::InvalidRequest, message));
+                    entries.push(entry_response(entry, error));
+                }
+                entries
             }
             Err(ChangeError::Catalog(error)) => request
                 .entries
@@ -94,7 +98,8 @@ fn decide(image: &CatalogImage, entries: &[EntryData]) -> Vec<EntryChange> {
     let mut duplicates = BTreeSet::new();
     for entry in entries {
         let parts: EntityParts = parts(entry);
-        if !seen.insert(parts.clone()) {
+        let is_first_mention = seen.insert(parts.clone());
+        if !is_first_mention {
             duplicates.insert(parts);
         }
     }
@@ -109,7 +114,8 @@ fn decide(image: &CatalogImage, entries: &[EntryData]) -> Vec<EntryChange> {
             }
 
             let records = records(image, &entity, &entry.ops)?;
-            if !image.quotas.contains_key(&entity) && !records.is_empty() {
+            let adds_entity = !image.quotas.contains_key(&entity) && !records.is_empty();
+            if adds_entity {
                 if entities_left == 0 {
                     return Err(format!(
                         "Quota limit reached: there can be at most {} quotas.",
@@ -123,6 +129,7 @@ fn decide(image: &CatalogImage, entries: &[EntryData]) -> Vec<EntryChange> {
         .collect()
 }
 
+/// The types and names that identify an entity, in any order. A name of `None` means the default of that type.
 type EntityParts = BTreeSet<(StrBytes, Option<StrBytes>)>;
 
 fn parts(entry: &EntryData) -> EntityParts {

@@ -1,5 +1,5 @@
 //! AlterUserScramCredentials: creates, replaces and deletes credentials in one catalog change. A user with an error keeps all
-//! credentials; the others change. An upsertion with [`LOCKGATE_TAG`] only creates.
+//! credentials; the others change. An upsertion with [`LOCKGATE_TAG`] may create a credential, but not replace one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -86,14 +86,15 @@ fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> U
 
     let mut changes = UserChanges::new();
     let mut mentioned = BTreeSet::new();
-    let mut users = image.users.len();
+    let mut user_count = image.users.len();
     for (name, mechanism, mut record) in deletions.chain(upsertions) {
-        let is_new = !image.users.contains_key(&**name) && !changes.contains_key(name);
-        if !mentioned.insert((name, mechanism)) {
+        let is_new_user = !image.users.contains_key(&**name) && !changes.contains_key(name);
+        let is_first_mention = mentioned.insert((name, mechanism));
+        if !is_first_mention {
             record = Err(duplicate());
-        } else if is_new && record.is_ok() {
-            if users < MAX_USERS {
-                users += 1;
+        } else if is_new_user && record.is_ok() {
+            if user_count < MAX_USERS {
+                user_count += 1;
             } else {
                 record = Err(too_many_users());
             }
@@ -164,9 +165,11 @@ fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<
     let iterations = upsertion.iterations as u32;
     let salt = upsertion.salt.to_vec();
     let credential = ScramCredential::from_salted(mechanism, &upsertion.salted_password, salt, iterations);
-    let present = image.users.get(upsertion.name.as_str()).and_then(|credentials| credentials.get(&mechanism));
-    // An equal credential has this request's salt: the change is being repeated.
-    if upsertion.unknown_tagged_fields.contains_key(&LOCKGATE_TAG) && present.is_some_and(|own| *own != credential) {
+
+    let may_only_create = upsertion.unknown_tagged_fields.contains_key(&LOCKGATE_TAG);
+    let stored = image.users.get(upsertion.name.as_str()).and_then(|credentials| credentials.get(&mechanism));
+    // An identical credential has the same salt, so it comes from an earlier attempt of this request, and is no conflict.
+    if may_only_create && stored.is_some_and(|stored| *stored != credential) {
         return Err((
             ResponseError::DuplicateResource,
             "The user already has a password for this mechanism".to_owned(),

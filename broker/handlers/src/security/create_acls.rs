@@ -1,4 +1,5 @@
-//! CreateAcls: creates all valid bindings of a request in one catalog change. Owners of namespaces can allow inside them.
+//! CreateAcls: creates all valid bindings of a request in one catalog change. The owner of a namespace may create Allow bindings
+//! for the resources in it.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +41,8 @@ impl RequestHandler for CreateAclsRequest {
             ChangeError::Catalog(error) => (error.code(), error.to_string()),
         });
 
-        let results = request.creations.iter().zip(bindings).map(|(creation, admitted)| {
+        let mut results = Vec::with_capacity(bindings.len());
+        for (creation, admitted) in request.creations.iter().zip(bindings) {
             let error = admitted.err().or_else(|| failure.clone());
             // An ACL that existed already is no change, so it is not audited.
             if let Ok(acl) = binding(creation)
@@ -49,9 +51,9 @@ impl RequestHandler for CreateAclsRequest {
                 let code = error.as_ref().map(|(code, _)| *code);
                 services.audit().log_result(access.session(), "CreateAcls", &acl.to_string(), code);
             }
-            creation_result(error)
-        });
-        CreateAclsResponse::default().with_results(results.collect())
+            results.push(creation_result(error));
+        }
+        CreateAclsResponse::default().with_results(results)
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _context: &RequestContext) -> CreateAclsResponse {
@@ -82,6 +84,7 @@ async fn admit_creations(
         checks.push(checked);
     }
 
+    // `admit` returns one result for each permitted creation. Merge them with the refusals, in the order of the request.
     let mut admitted = admit(services, &permitted).await.into_iter();
     checks
         .into_iter()

@@ -1,5 +1,5 @@
-//! DeleteAcls: deletes all bindings that match one of the filters, in one catalog change. For owners of namespaces,
-//! only those inside them match, and a Deny stays.
+//! DeleteAcls: deletes all bindings that match one of the filters, in one catalog change. The owner of a namespace may delete
+//! only the Allow bindings in it.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +38,7 @@ impl RequestHandler for DeleteAclsRequest {
         });
         let filters: Vec<_> = parsed.collect();
 
+        // The records are kept outside of the change, so that they are audited even if storing them fails.
         let mut planned = Vec::new();
         let deleted = services
             .cluster
@@ -125,6 +126,7 @@ fn apply_filter<'a>(
     let mut matches = Vec::new();
     for binding in found {
         match owner {
+            // An owner does not learn of bindings outside of its namespaces.
             Some(owner) if !owner.owns_acl(binding) => {}
             Some(owner) if binding.permission == Permission::Deny => {
                 let refused = matching(binding)
@@ -141,6 +143,7 @@ fn apply_filter<'a>(
     DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(matches)
 }
 
+/// Audits the denial, and returns its message.
 fn denial(owner: &Access, reason: &str) -> String {
     owner.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     format!("Deleting an ACL that {reason} needs Alter on the cluster.")

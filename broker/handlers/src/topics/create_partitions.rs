@@ -38,9 +38,13 @@ impl RequestHandler for CreatePartitionsRequest {
                 continue;
             }
 
-            let current = access.image().topic(&topic.name).map_or(topic.count, |found| found.partitions);
-            let more = if request.validate_only { 0 } else { topic.count.saturating_sub(current).max(0) };
-            if more > 0 && !quota.take(more) {
+            // The quota is charged for the new partitions. A dry run and an unknown topic cost nothing.
+            let charged_partitions = match access.image().topic(&topic.name) {
+                Some(known) if !request.validate_only => topic.count.saturating_sub(known.partitions).max(0),
+                _ => 0,
+            };
+            let is_within_quota = if charged_partitions > 0 { quota.take(charged_partitions) } else { true };
+            if !is_within_quota {
                 let error = ResponseError::ThrottlingQuotaExceeded;
                 results.push(topic_error(topic.name, error, error.to_string()));
                 continue;
@@ -49,8 +53,8 @@ impl RequestHandler for CreatePartitionsRequest {
             let result =
                 topics::add_partitions(services, &context.session, &topic.name, topic.count, request.validate_only)
                     .await;
-            if result.is_err() && more > 0 {
-                quota.refund(more);
+            if result.is_err() && charged_partitions > 0 {
+                quota.refund(charged_partitions);
             }
             results.push(match result {
                 Ok(_) => CreatePartitionsTopicResult::default().with_name(topic.name),

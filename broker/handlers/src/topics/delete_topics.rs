@@ -54,7 +54,11 @@ impl RequestHandler for DeleteTopicsRequest {
         let mut admitted = Vec::new();
         for topic in topics {
             let known = topic_id(&topic, image).and_then(|id| image.topic_by_id(id));
-            if known.is_none_or(|known| quota.take(known.partitions)) {
+            let is_within_quota = match known {
+                Some(known) => quota.take(known.partitions),
+                None => true,
+            };
+            if is_within_quota {
                 admitted.push(topic);
             } else {
                 let error = ResponseError::ThrottlingQuotaExceeded;
@@ -66,9 +70,9 @@ impl RequestHandler for DeleteTopicsRequest {
         let mut deletions = topics::delete_topics(services, &ids, &context.session).await;
 
         for topic in admitted {
-            let found = topic_id(&topic, image);
-            let known = found.and_then(|id| image.topic_by_id(id));
-            let deleted = found.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
+            let id = topic_id(&topic, image);
+            let known = id.and_then(|id| image.topic_by_id(id));
+            let deleted = id.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
 
             let resource = match (known, &topic.name) {
                 (Some(known), _) => format!("Topic:{}", known.name.as_str()),
@@ -86,10 +90,7 @@ impl RequestHandler for DeleteTopicsRequest {
             results.push(match deleted {
                 Ok(()) => {
                     let name = known.map(|known| wire_topic(known.name.as_str()));
-                    topic_result(topic)
-                        .with_name(name)
-                        .with_topic_id(found.unwrap_or_default())
-                        .with_error_message(None)
+                    topic_result(topic).with_name(name).with_topic_id(id.unwrap_or_default()).with_error_message(None)
                 }
                 Err(TopicError::Unknown) if topic.name.is_none() => {
                     topic_error(topic, ResponseError::UnknownTopicId, "this topic id does not exist".to_owned())
@@ -114,7 +115,7 @@ fn topic_id(topic: &DeleteTopicState, image: &CatalogImage) -> Option<Uuid> {
     }
 }
 
-/// Topics that the request has once, by name or by id, and the others with their error.
+/// Separates the valid topics of a request from the malformed and duplicate ones, which come with an error message.
 fn split_invalid(
     topics: Vec<DeleteTopicState>,
     image: &CatalogImage,
@@ -132,7 +133,8 @@ fn split_invalid(
 
     let mut valid = Vec::new();
     let mut invalid = Vec::new();
-    let mut reported = HashSet::new();
+    let mut reported_ids = HashSet::new();
+    let mut reported_names = HashSet::new();
     for topic in topics {
         let id = topic_id(&topic, image);
         let problem = match &topic.name {
@@ -147,7 +149,11 @@ fn split_invalid(
         };
 
         // Each topic gets one error, as in Kafka. A topic without a known id is told apart by its name.
-        if reported.insert(id.ok_or_else(|| topic.name.clone())) {
+        let is_first_report = match id {
+            Some(id) => reported_ids.insert(id),
+            None => reported_names.insert(topic.name.clone()),
+        };
+        if is_first_report {
             let topic = match id {
                 Some(id) if problem == InvalidTopic::DuplicateId => topic.with_topic_id(id),
                 _ => topic,

@@ -42,7 +42,8 @@ impl RequestHandler for DescribeConfigsRequest {
             DescribeOptions { synonyms: request.include_synonyms, documentation: request.include_documentation };
         let mut seen = HashSet::new();
         for resource in request.resources {
-            if !seen.insert((resource.resource_type, resource.resource_name.clone())) {
+            let is_first_mention = seen.insert((resource.resource_type, resource.resource_name.clone()));
+            if !is_first_mention {
                 continue;
             }
 
@@ -95,10 +96,12 @@ fn describe_resource(
 
     let file = acknowledgement::file_defaults(config);
     let defaults = image.config_defaults(&file);
-    let of_streams = streams_config::definitions().filter(|known| is_described(known, None, image));
+
+    // Dynamic broker configs are the defaults of topics and streams groups. Fixed ones are settings of the config file.
+    let streams_configs = streams_config::definitions().filter(|known| is_described(known, None, image));
     let dynamic = TOPIC_CONFIGS
         .iter()
-        .chain(of_streams)
+        .chain(streams_configs)
         .filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
     let finish = |described: ConfigDescription| described.into_masked_result(config, image, options);
 
@@ -225,7 +228,8 @@ impl ConfigDescription {
         let value = std::mem::replace(&mut effective.value, min_insync::MASKED_VALUE.to_owned());
         let configured = Synonym { source: effective.source, name: min_insync::CONFIGURED_SYNONYM, value };
         self.values.insert(1, configured);
-        // These synonyms are sent unasked, because asking for all would double the response for the sake of one value.
+        // Send this config's synonyms even if the request did not ask for them. A client that wants the configured value would
+        // otherwise have to ask for the synonyms of all configs, which doubles the response.
         self.into_result(DescribeOptions { synonyms: true, ..options })
     }
 

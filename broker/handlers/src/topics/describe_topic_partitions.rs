@@ -30,10 +30,10 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
         let cursor = request.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
         let mut named: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
         let mut denied: BTreeSet<&str> = denied.iter().map(|name| name.as_str()).collect();
-        let all = named.is_empty() && denied.is_empty();
+        let wants_all_topics = named.is_empty() && denied.is_empty();
 
         if let Some((topic, partition)) = cursor {
-            let is_requested = all || named.contains(topic) || denied.contains(topic);
+            let is_requested = wants_all_topics || named.contains(topic) || denied.contains(topic);
             if partition < 0 || !is_requested {
                 // An error of the whole request is returned for each of its topics, as in Kafka.
                 let names = named.iter().chain(&denied);
@@ -45,7 +45,7 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
         }
 
         let limit = request.response_partition_limit.clamp(1, limits::PARTITIONS_PER_PAGE);
-        let page = if all {
+        let page = if wants_all_topics {
             let from = cursor.map_or("", |(topic, _)| topic);
             let names = access
                 .image()
@@ -78,12 +78,13 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
     }
 }
 
-/// A topic with the partitions to describe, or the name and error of another one.
+/// A topic with the range of partitions to describe, or the name and error of a topic that does not exist.
 type TopicOrError<'a> = Result<(Arc<Topic>, Range<i32>), (&'a str, ResponseError)>;
 
 /// The topics of one response, and the cursor of the next one.
 struct TopicPage<'a> {
     topics: Vec<TopicOrError<'a>>,
+    /// The topic and partition at which the next page starts; `None` on the last page.
     next: Option<(&'a str, i32)>,
 }
 
@@ -134,7 +135,7 @@ fn describe(services: &Services, access: &Access, topic: &Topic, partitions: Ran
 }
 
 fn partition(services: &Services, topic: &Topic, index: i32) -> PartitionResponse {
-    // All replicas are in sync, so none is only eligible.
+    // Eligible leader replicas (ELR) are replicas outside of the ISR, and there are none.
     let answer = PartitionResponse::default()
         .with_partition_index(index)
         .with_eligible_leader_replicas(Some(Vec::new()))

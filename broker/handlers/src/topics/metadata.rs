@@ -31,7 +31,7 @@ impl RequestHandler for MetadataRequest {
         request: AuthorizedRequest<Self>,
     ) -> MetadataResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let all = match &request.topics {
+        let wants_all_topics = match &request.topics {
             None => true,
             // Version 0 asks for all topics with an empty list.
             Some(topics) => context.version == 0 && topics.is_empty() && denied.is_empty(),
@@ -44,11 +44,11 @@ impl RequestHandler for MetadataRequest {
         };
 
         let mut found: Vec<_> = denied.into_iter().map(|topic| describer.denied_topic(topic)).collect();
-        if all {
+        if wants_all_topics {
             found.extend(describer.visible_topics());
         } else {
             let wanted = request.topics.unwrap_or_default();
-            // Versions 0 to 3 have no such field and always allow it.
+            // Versions 0 to 3 lack `allow_auto_topic_creation`, and always allow creation.
             let expects_creation = context.version < 4 || request.allow_auto_topic_creation;
             found.extend(describer.requested_topics(wanted, expects_creation).await);
         }
@@ -112,7 +112,8 @@ impl TopicDescriber<'_> {
         let mut missing = Vec::new();
         let mut seen = HashSet::new();
         for topic in wanted {
-            if !seen.insert((topic.name.clone(), topic.topic_id)) {
+            let is_first_mention = seen.insert((topic.name.clone(), topic.topic_id));
+            if !is_first_mention {
                 continue;
             }
             match (find_topic(self.access.image(), &topic), topic.name) {
@@ -125,7 +126,7 @@ impl TopicDescriber<'_> {
         if expects_creation && self.services.config.auto_create_topics {
             found.extend(self.create_topics(missing).await);
         } else {
-            found.extend(missing.into_iter().map(|name| {
+            for name in missing {
                 if expects_creation {
                     let reason = "`auto_create_topics` is false; create the topic, or change the setting";
                     self.services.clients.missing_topics.log(&name, &self.context.session, reason);
@@ -134,8 +135,8 @@ impl TopicDescriber<'_> {
                     Ok(_) => ResponseError::UnknownTopicOrPartition,
                     Err(_) => ResponseError::InvalidTopicException,
                 };
-                topic_error(Some(name), Uuid::nil(), error)
-            }));
+                found.push(topic_error(Some(name), Uuid::nil(), error));
+            }
         }
         found
     }
@@ -156,7 +157,10 @@ impl TopicDescriber<'_> {
             replication_factor: -1,
             configs: BTreeMap::new(),
         });
-        let created = topics::create_topics(self.services, &self.context.session, wanted.collect(), false).await;
+        let validate_only = false;
+        let created =
+            topics::create_topics(self.services, &self.context.session, wanted.collect(), validate_only).await;
+
         let created = allowed.into_iter().zip(created).map(|(name, created)| match created {
             Ok(topic) => self.describe_topic(&topic),
             // Another request created it at the same time: the client retries and finds it.

@@ -71,6 +71,7 @@ async fn add_or_verify(
     let check = |topic: &str, index| check_partition(access, context.version, topic, index);
     let are_valid = topics.iter().all(|topic| topic.partitions.iter().all(|index| check(&topic.name, *index).is_ok()));
     if !are_valid {
+        // One invalid partition keeps all others from being added.
         return topic_results(topics, |topic, index| match check(topic, index) {
             Ok(()) => Err(ResponseError::OperationNotAttempted),
             refused => refused,
@@ -89,11 +90,16 @@ async fn add_or_verify(
     if transaction.verify_only {
         let verified = services.transactions.verify_partitions(id, producer, &partitions);
         let verified = services.cluster.as_coordinator(key, &context.leases, verified).await;
-        return topic_results(topics, |topic, index| match &verified {
-            Ok(missing) if missing.get(&Arc::from(topic)).is_none_or(|missing| !missing.contains(&index)) => Ok(()),
-            Ok(_) if context.version >= ABORTABLE => Err(ResponseError::TransactionAbortable),
-            Ok(_) => Err(ResponseError::InvalidTxnState),
-            Err(error) => Err(client_error(*error)),
+        return topic_results(topics, |topic, index| {
+            let missing = verified.as_ref().map_err(|error| client_error(*error))?;
+            let is_missing = missing.get(&Arc::from(topic)).is_some_and(|indexes| indexes.contains(&index));
+            if !is_missing {
+                Ok(())
+            } else if context.version >= ABORTABLE {
+                Err(ResponseError::TransactionAbortable)
+            } else {
+                Err(ResponseError::InvalidTxnState)
+            }
         });
     }
 

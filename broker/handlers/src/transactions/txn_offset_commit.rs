@@ -98,11 +98,12 @@ async fn verify_and_commit(
         MEMBERS.. => (request.generation_id, request.member_id.clone(), request.group_instance_id.clone()),
         _ => (-1, Default::default(), None),
     };
-    let who = identity(&request.group_id, generation, &member, &instance);
+    let committer = identity(&request.group_id, generation, &member, &instance);
 
-    // Only a transaction's first commit for this group gets a guard, and has to be verified.
-    let begin = || services.groups.begin_verification(&request.group_id, producer);
-    let mut guard = begin()?;
+    // Only a transaction's first commit for this group has to be verified. It gets a guard, which makes the commit fail if
+    // the transaction ends after the verification.
+    let read_guard = || services.groups.begin_verification(&request.group_id, producer);
+    let mut guard = read_guard()?;
     if guard.is_some() {
         let verification = VerifyPartitionsRequest {
             id: owned_str(&request.transactional_id),
@@ -110,21 +111,23 @@ async fn verify_and_commit(
             partitions: offsets_partition(&request.group_id, &services.groups)?,
             add: context.version >= IMPLICIT,
         };
-        let (verified, missing) =
-            services.verify_transaction(verification, &context.leases, begin).await.map_err(client_error)?;
-        if !missing.is_empty() {
+        let (verified_guard, missing_partitions) =
+            services.verify_transaction(verification, &context.leases, read_guard).await.map_err(client_error)?;
+        if !missing_partitions.is_empty() {
             return Err(match context.version {
                 ABORTABLE.. => ResponseError::TransactionAbortable,
                 _ => ResponseError::InvalidTxnState,
             });
         }
-        guard = verified;
+        guard = verified_guard;
     }
 
     if context.version >= TOPIC_IDS {
-        services.groups.check_commit_version(&who, true)?;
+        let has_member_epochs = true;
+        services.groups.check_commit_version(&committer, has_member_epochs)?;
     }
-    let commit = TransactionalOffsetCommit { member: who, producer, guard, offsets };
+
+    let commit = TransactionalOffsetCommit { member: committer, producer, guard, offsets };
     match services.groups.commit_transactional_offsets(requester, commit).await {
         Err(ResponseError::StaleMemberEpoch) if context.version < TOPIC_IDS => Err(ResponseError::IllegalGeneration),
         result => result,

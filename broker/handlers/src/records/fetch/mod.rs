@@ -3,6 +3,9 @@
 //!
 //! No read waits for a bucket. A fetch returns what is in memory and starts the loads of the rest, which run concurrently and
 //! outlive it.
+//!
+//! A partition is *cold* if its next records are only in the bucket. A *gap* is a read that returns nothing but an empty batch,
+//! which moves the client past offsets that have no records.
 
 mod read;
 mod response;
@@ -37,19 +40,21 @@ const TOPIC_IDS: i16 = 13;
 /// First version whose clients are known to handle empty batches. Older ones get as few of them as possible, and an empty
 /// batch alone does not end their wait: they may not move past it, and would ask again at once.
 const EMPTY_BATCHES: i16 = 12;
-/// A response with nothing but empty batches is this much later than the client's limit, which is rounded down. Before that
-/// limit, segmentio/kafka-go takes such a response as a reason to go back to offset 1.
+/// A response that has only gaps is sent this long after the client's maximum wait, which the client has rounded down.
+/// If segmentio/kafka-go gets such a response before its wait is over, it goes back to offset 1.
 const GAP_DELAY: Duration = Duration::from_millis(5);
+/// The code of [`IsolationLevel::ReadCommitted`] in a request.
+const READ_COMMITTED: i8 = 1;
 
-/// Answers a fetch request. `frame` is the memory of its frame, and is released before the request waits.
+/// Answers a fetch request. `frame` accounts for the request's memory, and is dropped before the fetch waits.
 pub async fn fetch<F>(services: &Services, context: &RequestContext, request: FetchRequest, frame: F) -> FetchResponse {
     if let Some(response) = throttled_response(&services.clients, context, &request) {
         return response;
     }
 
-    let version = services.cluster.catalog.image().version;
+    let catalog_version = services.cluster.catalog.image().version;
     let (plan, subscriptions) =
-        match services.clients.fetch_sessions.plan(&request, &context.session.principal, version) {
+        match services.clients.fetch_sessions.plan(&request, &context.session.principal, catalog_version) {
             Ok(planned) => planned,
             Err(error) => return FetchResponse { error_code: error.code(), ..FetchResponse::default() },
         };
@@ -171,7 +176,7 @@ enum WakeUp {
 
 impl<'a> FetchReader<'a> {
     fn new(services: &'a Services, context: &'a RequestContext, request: &FetchRequest, plan: FetchPlan) -> Self {
-        // A response has at most the bytes of one second, so that throttle times stay short. Kafka limits them to its quota windows.
+        // A response uses at most one second of the client's quota, so that throttle times stay short.
         let allowance =
             services.clients.quotas.rate(QUOTA_KEY, context.client()).map_or(usize::MAX, |rate| rate as usize);
         let wait = Duration::from_millis(request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS) as u64);
@@ -183,7 +188,7 @@ impl<'a> FetchReader<'a> {
             plan,
             topics: Vec::new(),
             partitions: Vec::new(),
-            isolation: if request.isolation_level == 1 {
+            isolation: if request.isolation_level == READ_COMMITTED {
                 IsolationLevel::ReadCommitted
             } else {
                 IsolationLevel::ReadUncommitted
@@ -248,7 +253,7 @@ impl<'a> FetchReader<'a> {
         self.into_response(result, subscriptions)
     }
 
-    /// Finds the partitions that were added to the plan.
+    /// Authorizes and looks up the partitions that were added to the plan since the last call.
     fn find_partitions(&mut self) {
         let keys = &self.plan.partitions[self.partitions.len()..];
         let targets = FetchTargets { keys, by_id: self.context.version >= TOPIC_IDS, topics: Vec::new() };
@@ -267,8 +272,9 @@ impl<'a> FetchReader<'a> {
     }
 
     fn is_complete(&self, result: &ReadResult) -> bool {
-        // Records in the bucket count towards `min_bytes`, like those of older segments in Kafka.
-        let min_bytes = if result.cold.is_empty() && !result.has_only_gaps() { self.min_bytes } else { 1 };
+        // Do not wait for `min_bytes` if more records are in the bucket: they count as available, like those of older segments
+        // in Kafka. Gaps alone never complete a fetch, even if `min_bytes` is 0.
+        let min_bytes = if !result.cold.is_empty() || result.has_only_gaps() { 1 } else { self.min_bytes };
         result.has_errors || result.bytes >= min_bytes || Instant::now() >= self.deadline(result)
     }
 
@@ -279,18 +285,16 @@ impl<'a> FetchReader<'a> {
 
     /// Subscribes to the partitions that were read and have no subscription.
     fn subscribe(&mut self, result: &ReadResult, subscriptions: &mut Subscriptions) {
-        let read = self.partitions.iter().zip(&result.partitions);
-        for ((key, position), (partition, fetched)) in self.plan.partitions.iter_mut().zip(read) {
-            if let Ok(partition) = partition
-                && fetched.error_code == 0
-                && !position.is_subscribed
-            {
+        let reads = self.partitions.iter().zip(&result.partitions);
+        for ((key, position), read) in self.plan.partitions.iter_mut().zip(reads) {
+            let (Ok(partition), fetched) = read else { continue };
+            if fetched.error_code == 0 && !position.is_subscribed {
                 position.is_subscribed = true;
                 let mut durable = partition.watch();
                 let key = key.clone();
-                let seen = fetched.high_watermark;
+                let seen_watermark = fetched.high_watermark;
                 subscriptions.push(Box::pin(async move {
-                    let _ = durable.wait_for(|durable| durable.end != seen || durable.failed.is_some()).await;
+                    let _ = durable.wait_for(|durable| durable.end != seen_watermark || durable.failed.is_some()).await;
                     key
                 }));
             }
@@ -313,7 +317,8 @@ impl<'a> FetchReader<'a> {
     }
 
     fn key(&self, at: usize) -> &FetchKey {
-        self.plan.partitions.get_index(at).expect("the partition is in the plan").0
+        let (key, _) = self.plan.partitions.get_index(at).expect("the partition is in the plan");
+        key
     }
 
     /// The lease is checked after every read, because another broker may have taken over while this one was suspended.

@@ -45,8 +45,10 @@ impl FetchReader<'_> {
 
         let mut result = ReadResult { partitions: Vec::with_capacity(self.partitions.len()), ..ReadResult::default() };
         let mut previous = previous.partitions.into_iter();
-        for (at, (partition, (key, position))) in self.partitions.iter().zip(&self.plan.partitions).enumerate() {
-            if let Some(fetched) = previous.next()
+        for (at, (key, position)) in self.plan.partitions.iter().enumerate() {
+            // A partition that is still subscribed has not changed since the previous pass.
+            let previous_read = previous.next();
+            if let Some(fetched) = previous_read
                 && position.is_subscribed
                 && self.is_at_end(at, &fetched)
             {
@@ -54,10 +56,12 @@ impl FetchReader<'_> {
                 continue;
             }
 
-            let left = self.max_bytes.saturating_sub(result.bytes + result.gap_bytes);
-            let fetched = match partition {
+            let bytes_left = self.max_bytes.saturating_sub(result.bytes + result.gap_bytes);
+            // The first batch of a response may exceed the size limits, so that the consumer always makes progress.
+            let at_least_one = result.bytes == 0;
+            let fetched = match &self.partitions[at] {
                 Ok(partition) => {
-                    let read = self.read_partition(partition, key, position, left, result.bytes == 0).await;
+                    let read = self.read_partition(partition, key, position, bytes_left, at_least_one).await;
                     match self.check_lease(at).and(read) {
                         Ok(read) => result.count_read(at, read),
                         Err(error) => self.partition_error(at, &error),
@@ -78,6 +82,7 @@ impl FetchReader<'_> {
         result
     }
 
+    /// Starts loading the records of cold partitions from the bucket.
     fn read_ahead(&self, result: &mut ReadResult) {
         let first_without_load =
             start_loads(&result.cold, self.max_bytes, |cold, bytes| match &self.partitions[cold.at] {
@@ -85,7 +90,8 @@ impl FetchReader<'_> {
                 Err(_) => 0,
             });
 
-        // A partition without a load must not be passed over, but records that did not fit come first.
+        // The session's next fetch starts after `last_served`. If a cold partition got no load, move that point back before it,
+        // so that it does not starve. But records that are in memory and did not fit into this response take precedence.
         if let Some(first_without_load) = first_without_load
             && !self.has_omitted_records(result)
         {
@@ -98,15 +104,15 @@ impl FetchReader<'_> {
 
     /// Whether a partition after the last served one has records in memory, for which the response had no room.
     fn has_omitted_records(&self, result: &ReadResult) -> bool {
-        let later = result.last_served.map_or(0, |at| at + 1);
-        result.partitions.iter().enumerate().skip(later).any(|(at, fetched)| {
-            let end = match self.isolation {
+        let first_unserved = result.last_served.map_or(0, |at| at + 1);
+        result.partitions.iter().enumerate().skip(first_unserved).any(|(at, fetched)| {
+            let end_offset = match self.isolation {
                 IsolationLevel::ReadUncommitted => fetched.high_watermark,
                 IsolationLevel::ReadCommitted => fetched.last_stable,
             };
             let cold = result.cold.binary_search_by_key(&at, |cold| cold.at);
             let is_waiting = cold.is_ok_and(|found| result.cold[found].is_waiting());
-            self.plan.partitions[at].offset < end && !is_waiting
+            self.plan.partitions[at].offset < end_offset && !is_waiting
         })
     }
 
@@ -115,7 +121,7 @@ impl FetchReader<'_> {
         partition: &Partition,
         key: &FetchKey,
         position: &FetchPosition,
-        left: usize,
+        bytes_left: usize,
         at_least_one: bool,
     ) -> Result<PartitionRead, LogError> {
         partition.check_epoch(position.current_epoch)?;
@@ -131,7 +137,7 @@ impl FetchReader<'_> {
             return Ok(PartitionRead { fetched, cold: None, is_gap: false });
         }
 
-        let max_bytes = (position.max_bytes.max(0) as usize).min(left);
+        let max_bytes = (position.max_bytes.max(0) as usize).min(bytes_left);
         let from = position.offset;
         let FilteredFetch { fetched, cold, is_gap } = if self.context.version < EMPTY_BATCHES {
             partition.fetch_without_empty_batches(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?
@@ -166,7 +172,7 @@ impl FetchReader<'_> {
         }
 
         let Some(end) = partition.epoch_end(position.last_fetched_epoch) else {
-            // A partition that has just failed has no epochs, and `check_epoch` returns its error.
+            // A partition that has just failed has no epochs. With -1, which means any epoch, `check_epoch` returns only that failure.
             partition.check_epoch(-1)?;
             return Err(LogError::Refused {
                 code: ResponseError::OffsetOutOfRange,

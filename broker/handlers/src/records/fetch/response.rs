@@ -22,7 +22,8 @@ impl FetchReader<'_> {
         }
 
         let mut unfinished = None;
-        if self.plan.session_id != 0 {
+        let has_session = self.plan.session_id != 0;
+        if has_session {
             unfinished = Some(self.unfinished_partitions(&result).collect());
             self.subscribe(&result, &mut subscriptions);
         }
@@ -31,10 +32,10 @@ impl FetchReader<'_> {
         let mut leaders = Vec::new();
         let mut bytes = 0;
         for (at, fetched) in result.partitions.into_iter().enumerate() {
-            let sent = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
-            let last_sent = std::mem::replace(&mut self.plan.partitions[at].last_sent, sent);
+            let offsets = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
+            let previous_offsets = std::mem::replace(&mut self.plan.partitions[at].last_sent, offsets);
             // A session leaves out the partitions about which there is nothing new to say.
-            if self.plan.incremental && is_empty(&fetched) && last_sent == sent {
+            if self.plan.incremental && is_empty(&fetched) && previous_offsets == offsets {
                 continue;
             }
 

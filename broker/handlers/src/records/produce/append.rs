@@ -190,7 +190,8 @@ impl BatchAppender<'_> {
     }
 
     fn try_append(&mut self, topic: &Topic, data: &PartitionProduceData) -> Result<LogAppendInfo, AppendError> {
-        if !self.seen.insert((topic.id, data.index)) {
+        let is_first_mention = self.seen.insert((topic.id, data.index));
+        if !is_first_mention {
             let message = "duplicate partition in the request";
             return Err(refused(ResponseError::InvalidRequest, message).into());
         }
@@ -214,18 +215,21 @@ impl BatchAppender<'_> {
             sample.route(self.services, topic, &partition, bytes);
         }
         let appended = partition.append_verified(records, self.acks, guard, earlier).map_err(|error| {
-            // Without a lease, the state that refused the batch may be out of date.
-            let error =
-                self.services.cluster.check_lease(topic, data.index, &self.context.leases).err().unwrap_or(error);
-            AppendError { log_start: if has_log_start(&error) { partition.bounds().log_start } else { -1 }, error }
+            // Without a lease, the state that refused the batch may be out of date, so the lease's error takes precedence.
+            let error = match self.services.cluster.check_lease(topic, data.index, &self.context.leases) {
+                Ok(()) => error,
+                Err(lease_error) => lease_error,
+            };
+            let log_start = if has_log_start(&error) { partition.bounds().log_start } else { -1 };
+            AppendError { error, log_start }
         })?;
 
         if !appended.duplicate {
             self.services.clients.refused_batches.note_appended(sent);
         }
         if appended.is_expired {
-            let records = appended.last_offset - appended.base_offset + 1;
-            self.context.report_expired(self.services, topic.name.as_str(), records as u64);
+            let record_count = appended.last_offset - appended.base_offset + 1;
+            self.context.report_expired(self.services, topic.name.as_str(), record_count as u64);
         }
 
         self.services.metrics.count_produced(topic.name.as_str(), bytes);
@@ -239,7 +243,7 @@ impl BatchAppender<'_> {
 
     /// Refuses a batch that lacks its transactional id, has invalid schema ids, or is for a shard without room.
     fn check_batch(&self, topic: &Topic, index: i32, records: &[u8]) -> Result<(), LogError> {
-        // The right to write a transaction was checked by the id in the request.
+        // Transactions are authorized by the request's transactional id, so a batch without one would bypass that check.
         if !self.has_transactional_id && is_transactional(records) {
             return Err(refused(
                 ResponseError::TransactionalIdAuthorizationFailed,

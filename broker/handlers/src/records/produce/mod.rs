@@ -8,7 +8,7 @@ mod verification;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Either};
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::TopicProduceData;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
@@ -97,7 +97,8 @@ pub enum ProduceProgress {
 }
 
 impl ProduceProgress {
-    /// Starts a task of its own, because requests take turns, and the connection's task may wait for a client that does not read.
+    /// Spawns the append as a task. Other requests may be queued behind it, so it must not depend on the connection's task,
+    /// which can be blocked by a client that does not read.
     fn waiting_for(appending: impl Future<Output = PendingProduce> + Send + 'static) -> Self {
         Self::Waiting(AbortOnDropHandle::new(tokio::spawn(appending)))
     }
@@ -116,8 +117,8 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
 
     let Some(moves) = MoveWait::of(services, authorized.access.image(), &authorized.request, context.version) else {
         return match check_and_append(services, context, authorized, options) {
-            Either::Left(appended) => ProduceProgress::Appended(appended),
-            Either::Right(appending) => ProduceProgress::waiting_for(appending),
+            Append::Done(appended) => ProduceProgress::Appended(appended),
+            Append::Deferred(appending) => ProduceProgress::waiting_for(appending),
         };
     };
 
@@ -129,8 +130,8 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
         // The newest catalog has the partitions in their new shards.
         authorized.access = services.access(&context.session);
         match check_and_append(&services, &context, authorized, options) {
-            Either::Left(appended) => appended,
-            Either::Right(appending) => appending.await,
+            Append::Done(appended) => appended,
+            Append::Deferred(appending) => appending.await,
         }
     })
 }
@@ -146,13 +147,18 @@ fn refuse_request(request: &ProduceRequest, error: ResponseError, options: &Prod
     }
 }
 
-/// Returns the result at once, or a future if the request has to wait for checks or for room.
+enum Append {
+    Done(PendingProduce),
+    /// The request first has to wait for checks, or for room in its shards.
+    Deferred(BoxFuture<'static, PendingProduce>),
+}
+
 fn check_and_append(
     services: &Arc<Services>,
     context: &RequestContext,
     authorized: AuthorizedRequest<ProduceRequest>,
     options: ProduceOptions,
-) -> Either<PendingProduce, BoxFuture<'static, PendingProduce>> {
+) -> Append {
     let image = authorized.access.image();
     let verification =
         TransactionVerification::needed_for(&services.cluster, image, &authorized.request, context.version);
@@ -166,13 +172,13 @@ fn check_and_append(
         BackPressure::of(&services.cluster, image, &authorized.request, context.version)
     };
     if !has_checks && back_pressure.is_none() {
-        return Either::Left(append(services, context, authorized, options, &Checks::default()));
+        return Append::Done(append(services, context, authorized, options, &Checks::default()));
     }
 
     let services = Arc::clone(services);
     let mut context = context.clone();
     context.detach();
-    Either::Right(Box::pin(async move {
+    Append::Deferred(Box::pin(async move {
         let mut checks = Checks::default();
         if has_checks {
             checks.schemas = services.schemas.validate(&services, validation).await;
@@ -199,10 +205,14 @@ fn batches_to_validate(
     for data in &request.topic_data {
         let Ok(topic) = topic_of(image, data, version) else { continue };
         let strategies = schema_validation(&topic.configs, &services.topic_defaults(image));
-        if strategies != [None, None] {
-            batches.extend(data.partition_data.iter().filter_map(|data| {
-                Some(SchemaBatch { topic: topic.clone(), index: data.index, strategies, bytes: data.records.clone()? })
-            }));
+        if strategies.iter().all(Option::is_none) {
+            continue;
+        }
+
+        for partition in &data.partition_data {
+            if let Some(bytes) = partition.records.clone() {
+                batches.push(SchemaBatch { topic: topic.clone(), index: partition.index, strategies, bytes });
+            }
         }
     }
     batches

@@ -76,12 +76,12 @@ impl MoveWait {
             }
         };
 
-        // Afterwards the request is refused, as during a failover.
+        // After a timeout the request goes on, and the partitions that have not arrived refuse it, as during a failover.
         let _ = timeout_at(self.deadline, arrived).await;
     }
 }
 
-/// How long to wait for a partition that is moving from or to this broker, and is not open here.
+/// How much longer to wait for a partition. `None` unless it is moving from or to this broker, or has just arrived, and is not open.
 fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Option<Duration> {
     let cluster = &services.cluster;
     let is_own = |shard| cluster.membership.may_read(shard);
@@ -96,7 +96,7 @@ fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Opti
     if is_open { None } else { Some(left) }
 }
 
-/// `since_ms` is from another broker's clock, which may be ahead.
+/// What is left of [`MOVE_WAIT`] after `since_ms`. That time is from another broker's clock, and so may be in the future.
 fn time_left(clock: &dyn Clock, since_ms: i64) -> Option<Duration> {
     let age = Duration::from_millis(clock.now_ms().abs_diff(since_ms));
     MOVE_WAIT.checked_sub(age)

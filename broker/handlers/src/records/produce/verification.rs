@@ -61,7 +61,7 @@ impl TransactionVerification {
         let mut partitions = HashMap::new();
         for data in &request.topic_data {
             let Ok(topic) = topic_of(image, data, version) else { continue };
-            // The log refuses the batch. A transaction with a sealed partition could not be aborted.
+            // A mirrored topic refuses the batch anyway. It must not join the transaction, which could then not be aborted.
             if topic.active_mirror().is_some() {
                 continue;
             }
@@ -71,11 +71,13 @@ impl TransactionVerification {
                 let Some(header) = header.filter(|header| header.attributes.transactional()) else { continue };
                 let batch_producer = (header.producer_id, header.producer_epoch);
                 // A request has one producer. Batches of others are not verified, so the log refuses them.
-                if *producer.get_or_insert(batch_producer) != batch_producer {
+                let first_producer = *producer.get_or_insert(batch_producer);
+                if batch_producer != first_producer {
                     continue;
                 }
 
                 let Ok(log) = cluster.partition(topic, partition.index) else { continue };
+                // The log hands out a guard only if the transaction is not open in this partition yet.
                 if let Ok(Some(_)) = log.begin_verification(header.producer_id, header.producer_epoch) {
                     partitions.insert((topic.id, partition.index), Arc::from(topic.name.as_str()));
                 }
@@ -89,8 +91,8 @@ impl TransactionVerification {
     }
 
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
-        let guards = || Ok(self.begin_verifications(services));
-        let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, guards).await;
+        let read_guards = || Ok(self.begin_verifications(services));
+        let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, read_guards).await;
 
         let not_in_transaction = match self.version {
             ABORTABLE.. => ResponseError::TransactionAbortable,
