@@ -46,7 +46,8 @@ pub fn expected_broker(request: &EncodedRequest) -> Result<ExpectedBroker<'_>, P
 fn decode(body: &[u8]) -> Result<ExpectedBroker<'_>, MalformedRequest> {
     schema::check(ApiKey::ApiVersions as i16, WITH_BROKER, body)?;
 
-    let mut reader = SchemaChecker::new(body, WITH_BROKER, true);
+    let flexible = true;
+    let mut reader = SchemaChecker::new(body, WITH_BROKER, flexible);
     read_text(&mut reader, "ClientSoftwareName")?;
     read_text(&mut reader, "ClientSoftwareVersion")?;
     let cluster_id = read_text(&mut reader, "ClusterId")?;
@@ -56,7 +57,8 @@ fn decode(body: &[u8]) -> Result<ExpectedBroker<'_>, MalformedRequest> {
 
 /// Reads a string that may be null.
 fn read_text<'a>(reader: &mut SchemaChecker<'a>, name: &'static str) -> Result<Option<&'a [u8]>, MalformedRequest> {
-    match reader.read_length(name, true, TEXT_LENGTH_BYTES)? {
+    let nullable = true;
+    match reader.read_length(name, nullable, TEXT_LENGTH_BYTES)? {
         Some(length) => reader.take_bytes(name, length as usize).map(Some),
         None => Ok(None),
     }
@@ -68,7 +70,8 @@ pub fn client_software(request: &EncodedRequest) -> Option<String> {
         return None;
     }
 
-    let mut reader = SchemaChecker::new(&request.body, request.version, true);
+    let flexible = true;
+    let mut reader = SchemaChecker::new(&request.body, request.version, flexible);
     let Ok(Some(name)) = read_text(&mut reader, "ClientSoftwareName") else { return None };
     let Ok(Some(version)) = read_text(&mut reader, "ClientSoftwareVersion") else { return None };
     Some(format!("{:.64} {:.64}", str::from_utf8(name).ok()?, str::from_utf8(version).ok()?))

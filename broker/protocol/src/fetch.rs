@@ -28,6 +28,9 @@ const NODE_ENDPOINTS: i16 = 16;
 /// The tagged fields of a partition.
 const DIVERGING_EPOCH_TAG: u32 = 0;
 const CURRENT_LEADER_TAG: u32 = 1;
+/// The sizes of these two fields: their values, and one byte for their own empty list of tagged fields.
+const DIVERGING_EPOCH_BYTES: usize = size_of::<i32>() + size_of::<i64>() + 1;
+const CURRENT_LEADER_BYTES: usize = size_of::<i32>() + size_of::<i32>() + 1;
 /// The tagged field of the whole response.
 const NODE_ENDPOINTS_TAG: u32 = 0;
 
@@ -91,11 +94,11 @@ impl FetchedPartition {
 
 impl FetchResponse {
     pub fn encode(self, version: i16, correlation_id: i32) -> EncodedResponse {
-        let following: usize = self.records_len();
+        let records_len = self.records_len();
         let frame = start_frame(Message::header_version(version), correlation_id, self.size_hint());
         let mut encoder = FrameEncoder::new(version, version >= FLEXIBLE, frame);
         encoder.put_response(self);
-        encoder.finish(following)
+        encoder.finish(records_len)
     }
 
     pub fn records_len(&self) -> usize {
@@ -104,7 +107,13 @@ impl FetchResponse {
 
     /// Estimates the size of the fields without the records, as the capacity of their buffer.
     fn size_hint(&self) -> usize {
-        64 + self.topics.iter().map(|topic| 32 + topic.name.len() + topic.partitions.len() * 96).sum::<usize>()
+        const RESPONSE_BYTES: usize = 64;
+        const TOPIC_BYTES: usize = 32;
+        const PARTITION_BYTES: usize = 96;
+
+        let topic_sizes =
+            self.topics.iter().map(|topic| TOPIC_BYTES + topic.name.len() + topic.partitions.len() * PARTITION_BYTES);
+        RESPONSE_BYTES + topic_sizes.sum::<usize>()
     }
 }
 
@@ -189,7 +198,7 @@ impl FrameEncoder {
 
         if let Some((epoch, end_offset)) = diverging {
             self.put_varint(DIVERGING_EPOCH_TAG);
-            self.put_varint(4 + 8 + 1);
+            self.put_varint(DIVERGING_EPOCH_BYTES as u32);
             self.frame.put_i32(epoch);
             self.frame.put_i64(end_offset);
             self.put_varint(0);
@@ -197,7 +206,7 @@ impl FrameEncoder {
 
         if let Some((node_id, epoch)) = leader {
             self.put_varint(CURRENT_LEADER_TAG);
-            self.put_varint(4 + 4 + 1);
+            self.put_varint(CURRENT_LEADER_BYTES as u32);
             self.frame.put_i32(node_id);
             self.frame.put_i32(epoch);
             self.put_varint(0);
@@ -210,9 +219,13 @@ impl FrameEncoder {
             return self.put_varint(0);
         }
 
-        let mut field = FrameEncoder::new(self.version, true, BytesMut::new());
+        // The field's size precedes it, so it is encoded into a buffer of its own first.
+        let flexible = true;
+        let mut field = FrameEncoder::new(self.version, flexible, BytesMut::new());
         field.put_node_endpoints(leaders);
-        self.put_varint(1);
+
+        let field_count = 1;
+        self.put_varint(field_count);
         self.put_varint(NODE_ENDPOINTS_TAG);
         self.put_varint(field.frame.len() as u32);
         self.frame.put_slice(&field.frame);

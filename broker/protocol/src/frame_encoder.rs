@@ -7,7 +7,8 @@ use super::EncodedResponse;
 use super::fetch::NodeEndpoint;
 use super::response::{LENGTH_BYTES, finish_frame};
 
-/// Collects the parts of a frame. `frame` has the fields since the last records, which are a part of their own.
+/// Builds a response as a list of parts, so that records are not copied. Fields are written to `frame`. When records follow,
+/// the content of `frame` becomes one part, and the records become the next parts.
 pub(super) struct FrameEncoder {
     pub(super) version: i16,
     /// Flexible versions have tagged fields, and write a length as a varint that is one more, so that 0 can mean null.

@@ -56,7 +56,8 @@ impl ShareFetchResponse {
     pub fn encode(self, version: i16, correlation_id: i32) -> EncodedResponse {
         let records_len = self.records_len();
         let frame = start_frame(Message::header_version(version), correlation_id, self.size_hint());
-        let mut encoder = FrameEncoder::new(version, true, frame);
+        let flexible = true;
+        let mut encoder = FrameEncoder::new(version, flexible, frame);
 
         encoder.frame.put_i32(self.throttle_time_ms);
         put_error(&mut encoder, self.error_code, self.error_message.as_deref());
@@ -83,7 +84,14 @@ impl ShareFetchResponse {
 
     /// Estimates the size of the fields without the records, as the capacity of their buffer.
     fn size_hint(&self) -> usize {
-        64 + self.partitions().map(|partition| 48 + partition.acquired.len() * 19).sum::<usize>()
+        const RESPONSE_BYTES: usize = 64;
+        const PARTITION_BYTES: usize = 48;
+        // Two offsets, the delivery count, and an empty list of tagged fields.
+        const RANGE_BYTES: usize = 2 * size_of::<i64>() + size_of::<i16>() + 1;
+
+        let partition_sizes =
+            self.partitions().map(|partition| PARTITION_BYTES + partition.acquired.len() * RANGE_BYTES);
+        RESPONSE_BYTES + partition_sizes.sum::<usize>()
     }
 
     fn partitions(&self) -> impl Iterator<Item = &SharedPartition> {
@@ -101,7 +109,7 @@ fn put_partition(encoder: &mut FrameEncoder, partition: SharedPartition) {
     put_error(encoder, partition.error_code, partition.error_message.as_deref());
     put_error(encoder, partition.acknowledge_error_code, partition.acknowledge_error_message.as_deref());
 
-    // Kafka sends zeros, too. Clients read the leader only along with an error that asks for it.
+    // Without a leader to report, both fields are 0, as in Kafka. Clients read them only after an error about the leader.
     let (node_id, epoch) = partition.current_leader.unwrap_or_default();
     encoder.frame.put_i32(node_id);
     encoder.frame.put_i32(epoch);

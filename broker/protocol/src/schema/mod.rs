@@ -1,7 +1,7 @@
 //! Checks encoded requests against Kafka's message definitions before they are decoded.
 //!
-//! The decoder allocates as many elements as a request claims to have. Requests that pass this check have them. The check itself
-//! allocates nothing.
+//! The decoder allocates memory for as many elements as a request claims to have. This check makes sure that the request really
+//! contains that many. It allocates nothing itself.
 
 use lockgate_common::limits::REQUEST_ELEMENTS;
 use thiserror::Error;
@@ -19,6 +19,10 @@ const FIXED_HEADER: usize = 8;
 pub(super) const TEXT_LENGTH_BYTES: usize = 2;
 /// The size of the length of bytes or of an array in those versions.
 const ARRAY_LENGTH_BYTES: usize = 4;
+
+/// The values of the byte that precedes a nullable struct.
+const STRUCT_PRESENT: i8 = 1;
+const STRUCT_NULL: i8 = -1;
 
 /// Why a request is not decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -181,9 +185,9 @@ impl<'a> SchemaChecker<'a> {
                 Some(count) => self.check_elements(name, *element, count),
                 None => Ok(()),
             },
-            FieldType::Struct(fields) if nullable => match self.read_array::<1>(name)?[0] as i8 {
-                1 => self.check_fields(fields),
-                -1 => Ok(()),
+            FieldType::Struct(fields) if nullable => match i8::from_be_bytes(self.read_array(name)?) {
+                STRUCT_PRESENT => self.check_fields(fields),
+                STRUCT_NULL => Ok(()),
                 marker => Err(MalformedRequest::Length { field: name, length: i64::from(marker) }),
             },
             FieldType::Struct(fields) => self.check_fields(fields),
@@ -201,8 +205,10 @@ impl<'a> SchemaChecker<'a> {
         if let FieldType::Fixed(size) = element {
             return self.take_bytes(name, count as usize * size).map(drop);
         }
+
+        let nullable = false;
         for _ in 0..count {
-            self.check_value(name, element, false)?;
+            self.check_value(name, element, nullable)?;
         }
         Ok(())
     }
@@ -226,19 +232,20 @@ impl<'a> SchemaChecker<'a> {
         }
     }
 
-    /// Known tagged fields must have exactly the size that they claim, because the decoder ignores it.
+    /// Checks the tagged fields of a struct. Tags have to ascend. A known field must have exactly the size that it claims, because
+    /// the decoder ignores that size, and would otherwise continue at another byte than this check.
     fn check_tags(&mut self, fields: &'static [Field]) -> Result<(), MalformedRequest> {
         const NAME: &str = "tagged fields";
         let count = self.read_varint(NAME)?;
         self.count_elements(count)?;
 
-        let mut next = 0;
+        let mut min_tag = 0;
         for _ in 0..count {
             let tag = self.read_varint(NAME)?;
-            if u64::from(tag) < next {
+            if u64::from(tag) < min_tag {
                 return Err(MalformedRequest::Tag { tag });
             }
-            next = u64::from(tag) + 1;
+            min_tag = u64::from(tag) + 1;
 
             let size = self.read_varint(NAME)? as usize;
             let value = self.take_bytes(NAME, size)?;
@@ -248,9 +255,9 @@ impl<'a> SchemaChecker<'a> {
             }
 
             // The value is checked on its own, as if the request ended with it.
-            let behind = std::mem::replace(&mut self.rest, value);
+            let after_value = std::mem::replace(&mut self.rest, value);
             self.check_value(field.name, field.kind, field.may_be_null(self.version))?;
-            let unused = std::mem::replace(&mut self.rest, behind);
+            let unused = std::mem::replace(&mut self.rest, after_value);
             if !unused.is_empty() {
                 return Err(MalformedRequest::Tag { tag });
             }
@@ -266,6 +273,7 @@ impl<'a> SchemaChecker<'a> {
         width: usize,
     ) -> Result<Option<u32>, MalformedRequest> {
         let length = if self.flexible {
+            // A compact length is stored plus one, so that 0 means null.
             i64::from(self.read_varint(name)?) - 1
         } else if width == TEXT_LENGTH_BYTES {
             i64::from(i16::from_be_bytes(self.read_array(name)?))
@@ -287,6 +295,7 @@ impl<'a> SchemaChecker<'a> {
         Ok(())
     }
 
+    /// Reads an unsigned varint: seven bits in each byte, lowest first. The high bit says that another byte follows.
     fn read_varint(&mut self, field: &'static str) -> Result<u32, MalformedRequest> {
         let mut value = 0u64;
         for shift in [0, 7, 14, 21, 28] {
