@@ -1,6 +1,7 @@
 //! Limits that all principals share, and how much of them each one holds.
 //!
-//! Above a limit is a reserve, which only principals that hold little get. So one that exhausts a limit stops no others.
+//! A *holder* is a principal that uses a part of a limit. On top of each limit there is a *reserve*, which is only for holders
+//! that use *little* of the limit. So a principal that exhausts a limit does not lock out the others.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +13,8 @@ const RESERVE_DIVISOR: u64 = 10;
 const LITTLE_DIVISOR: u64 = 100;
 /// However small the limit, a principal that holds this much may use the reserve: one client has several connections or sessions.
 const LEAST_LITTLE: u64 = 4;
+/// Unused accounts are removed when the number of accounts has doubled and grown by this many, so that scans are rare.
+const PRUNE_SLACK: usize = 64;
 /// A report names at most this many holders for each limit.
 pub const NAMED_HOLDERS: usize = 10;
 
@@ -42,8 +45,9 @@ impl SharedLimit {
         (self.0 / LITTLE_DIVISOR).max(LEAST_LITTLE)
     }
 
-    /// Whether `more` may be added to `used`. Only beyond the limit, `held` is asked how much the principal holds. It returns
-    /// `None` if there is no principal.
+    /// Whether `more` may be added to the total `used`.
+    ///
+    /// `held` returns how much the principal holds, or `None` without a principal. It is called only if the reserve is needed.
     pub fn admits(self, used: u64, more: u64, held: impl FnOnce() -> Option<u64>) -> bool {
         let after = used.saturating_add(more);
         if more == 0 || after <= self.0 {
@@ -54,8 +58,8 @@ impl SharedLimit {
         fits_into_reserve && held().is_some_and(|held| held.saturating_add(more) <= self.little())
     }
 
-    /// Whether `more` may be added where a failover can take the use far beyond the limit. Only the principals that hold
-    /// little then count against the reserve.
+    /// Whether a principal that has `held` may add `more`, although a failover has pushed the total beyond limit and reserve.
+    /// `amounts` has what each principal holds. Only those that hold little count against the reserve here.
     pub fn admits_after_failover(self, amounts: impl Iterator<Item = u64>, held: u64, more: u64) -> bool {
         if held + more > self.little() {
             return false;
@@ -109,12 +113,12 @@ impl Holdings {
         self.accounts().by_holder.get(holder).map_or(0, |account| account.amount.load(Ordering::Relaxed))
     }
 
-    /// Concurrent requests can exceed the limit by their own size.
+    /// Whether the holder may add `more`. Nothing is reserved, so concurrent requests can together exceed the limit.
     pub fn admits(&self, limit: SharedLimit, holder: Option<&str>, more: u64) -> bool {
         limit.admits(self.total(), more, || holder.map(|holder| self.held_by(holder)))
     }
 
-    /// Whether `more` may be added to `used`, which a failover can raise without asking.
+    /// Like [`Self::admits`], for a total `used` that the caller counts, and that a failover can push beyond the limit.
     pub fn admits_at(&self, limit: SharedLimit, used: u64, holder: Option<&str>, more: u64) -> bool {
         if limit.admits(used, more, || holder.map(|holder| self.held_by(holder))) {
             return true;
@@ -142,8 +146,9 @@ impl Holdings {
         }
 
         if accounts.by_holder.len() >= accounts.prune_at {
+            // An account is unused if no `Holding` refers to it.
             accounts.by_holder.retain(|_, account| Arc::strong_count(account) > 1);
-            accounts.prune_at = accounts.by_holder.len() * 2 + 64;
+            accounts.prune_at = accounts.by_holder.len() * 2 + PRUNE_SLACK;
         }
 
         let account = Arc::new(Account { holder: holder.into(), amount: AtomicU64::new(0) });
@@ -152,7 +157,7 @@ impl Holdings {
     }
 }
 
-/// The part of one object in [`Holdings`].
+/// The amount that one object, such as a connection, adds to [`Holdings`]. Dropping it gives the amount back.
 #[derive(Debug)]
 pub struct Holding {
     all: Arc<Holdings>,
@@ -162,8 +167,10 @@ pub struct Holding {
 
 impl Holding {
     pub fn set(&mut self, amount: u64) {
-        // The difference wraps if the amount shrinks, and so do the sums.
-        let difference = amount.wrapping_sub(std::mem::replace(&mut self.amount, amount));
+        // If the amount shrinks, the difference wraps around. `fetch_add` wraps too, and so subtracts.
+        let difference = amount.wrapping_sub(self.amount);
+        self.amount = amount;
+
         self.all.total.fetch_add(difference, Ordering::Relaxed);
         if let Some(account) = &self.account {
             account.amount.fetch_add(difference, Ordering::Relaxed);
@@ -174,11 +181,12 @@ impl Holding {
         self.account.as_ref().map(|account| &*account.holder)
     }
 
-    /// All that its holder has.
+    /// The total of all holdings of the same holder, or `None` without a holder.
     pub fn held(&self) -> Option<u64> {
         self.account.as_ref().map(|account| account.amount.load(Ordering::Relaxed))
     }
 
+    /// Transfers the amount to another holder.
     pub fn assign(&mut self, holder: &str) {
         if self.holder() != Some(holder) {
             *self = self.all.take(Some(holder), self.amount);

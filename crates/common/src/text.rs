@@ -96,7 +96,8 @@ impl<R: Read> Utf8Reader<R> {
         Self { inner, encoding: Encoding::Unknown, raw: Vec::new(), ready: Vec::new(), at: 0 }
     }
 
-    /// Detects the mark. Reads no more than it must: the first line of a terminal may be shorter than a mark.
+    /// Detects the byte order mark. It stops reading as soon as no mark can match: a terminal's first line may be shorter than
+    /// a mark, and a further read would block.
     fn detect(&mut self) -> io::Result<()> {
         loop {
             let marks: [(&[u8], Encoding); 3] = [
@@ -110,8 +111,14 @@ impl<R: Read> Utf8Reader<R> {
                 break;
             }
 
-            let undecided = marks.iter().any(|(mark, _)| mark.starts_with(&self.raw));
-            if !undecided || self.fill()? == 0 {
+            let may_become_mark = marks.iter().any(|(mark, _)| mark.starts_with(&self.raw));
+            if !may_become_mark {
+                self.encoding = Encoding::Bytes;
+                break;
+            }
+
+            let bytes_read = self.fill()?;
+            if bytes_read == 0 {
                 self.encoding = Encoding::Bytes;
                 break;
             }
@@ -123,7 +130,7 @@ impl<R: Read> Utf8Reader<R> {
         Ok(())
     }
 
-    /// Reads more into `raw`.
+    /// Appends input to `raw`. Returns the number of new bytes, which is 0 at the end of the input.
     fn fill(&mut self) -> io::Result<usize> {
         let before = self.raw.len();
         self.raw.resize(before + CHUNK, 0);
@@ -137,26 +144,29 @@ impl<R: Read> Utf8Reader<R> {
         read
     }
 
-    /// Converts the complete characters of `raw`; half a unit or surrogate pair waits for the rest.
-    fn convert(&mut self, big_endian: bool, ended: bool) -> io::Result<()> {
+    /// Converts the complete characters of `raw` into `ready`. An incomplete character at the end stays in `raw`.
+    fn convert(&mut self, big_endian: bool, input_ended: bool) -> io::Result<()> {
         let unit = |pair: &[u8]| {
             if big_endian { u16::from_be_bytes([pair[0], pair[1]]) } else { u16::from_le_bytes([pair[0], pair[1]]) }
         };
 
         // A unit has two bytes. A high surrogate is the first of the two units of a character.
-        let mut complete = self.raw.len() - self.raw.len() % 2;
-        if !ended && complete >= 2 && HIGH_SURROGATES.contains(&unit(&self.raw[complete - 2..])) {
-            complete -= 2;
+        let mut complete_bytes = self.raw.len() - self.raw.len() % 2;
+        let ends_with_high_surrogate =
+            complete_bytes >= 2 && HIGH_SURROGATES.contains(&unit(&self.raw[complete_bytes - 2..]));
+        if ends_with_high_surrogate && !input_ended {
+            complete_bytes -= 2;
         }
-        if ended && self.raw.len() % 2 == 1 {
+        if input_ended && self.raw.len() % 2 == 1 {
             return Err(invalid("it begins like UTF-16, and its last character is incomplete"));
         }
 
-        let text: Result<String, _> = char::decode_utf16(self.raw[..complete].chunks_exact(2).map(unit)).collect();
+        let text: Result<String, _> =
+            char::decode_utf16(self.raw[..complete_bytes].chunks_exact(2).map(unit)).collect();
         let text =
             text.map_err(|_| invalid("it has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8"))?;
 
-        self.raw.drain(..complete);
+        self.raw.drain(..complete_bytes);
         self.ready = text.into_bytes();
         self.at = 0;
         Ok(())

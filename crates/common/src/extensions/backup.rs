@@ -1,4 +1,6 @@
 //! Requests about restore points, and the reports of copies and restores.
+//!
+//! A *restore point* preserves the state of a cluster at one time. A *backup* is another location to which points are copied.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,16 +24,16 @@ pub enum BackupRequest {
 #[serde(default)]
 pub struct RestorePointStatus {
     pub id: String,
-    /// The point has all that was acknowledged before this time.
+    /// The point contains all writes that were acknowledged before this time.
     pub created_ms: i64,
-    /// `None` in a backup, which keeps it until it is deleted.
+    /// When the point expires. `None` in a backup, where points stay until they are deleted.
     pub expires_ms: Option<i64>,
     /// `manual`, `schedule` or `rollout`.
     pub reason: String,
     pub cluster_id: String,
     /// Tells apart the clusters whose points are in one backup. A restored cluster has the original's id, but a new origin.
     pub origin: String,
-    /// Shards that lack some of its objects, or no longer keep them.
+    /// The shards that lack objects of this point, or no longer keep them.
     pub missing_shards: Vec<u32>,
     /// The first damaged objects of each shard.
     pub damaged_objects: Vec<DamagedObject>,

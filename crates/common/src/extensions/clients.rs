@@ -50,7 +50,7 @@ pub struct ClientStatus {
     pub latest_error: Option<ClientEvent>,
 }
 
-/// The newest event is the smallest.
+/// Events are ordered by their age, so the newest one sorts first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClientEvent {
     pub seconds_ago: u64,
@@ -106,6 +106,7 @@ impl ClientStatus {
             "latest_error" => {
                 clients.sort_by_cached_key(|client| (client.latest_error.is_none(), client.latest_error.clone()))
             }
+            // For a column of text all counts are 0, so the text decides.
             _ => clients.sort_by_cached_key(|client| (Reverse(client.count(column)), client.cell(column))),
         }
     }
@@ -113,21 +114,28 @@ impl ClientStatus {
     /// Adds up the clients that have the same name. The result is sorted by name.
     pub fn merge(clients: &mut Vec<Self>) {
         clients.sort_by(|one, other| one.name.cmp(&other.name));
-        clients.dedup_by(|part, sum| {
-            if part.name != sum.name {
-                return false;
-            }
 
-            sum.connections += part.connections;
-            for (name, count) in &part.counts {
-                *sum.counts.entry(name.clone()).or_default() += count;
+        let mut merged: Vec<Self> = Vec::new();
+        for client in clients.drain(..) {
+            match merged.last_mut() {
+                Some(total) if total.name == client.name => total.absorb(client),
+                _ => merged.push(client),
             }
-            if let Some(error) = &part.latest_error
-                && sum.latest_error.as_ref().is_none_or(|newest| error < newest)
-            {
-                sum.latest_error = Some(error.clone());
-            }
-            true
-        });
+        }
+        *clients = merged;
+    }
+
+    /// Adds the numbers of `other`, and keeps the newer of the two errors.
+    fn absorb(&mut self, other: Self) {
+        self.connections += other.connections;
+        for (name, count) in other.counts {
+            *self.counts.entry(name).or_default() += count;
+        }
+
+        if let Some(error) = other.latest_error
+            && self.latest_error.as_ref().is_none_or(|latest| error < *latest)
+        {
+            self.latest_error = Some(error);
+        }
     }
 }

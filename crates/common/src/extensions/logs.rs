@@ -79,7 +79,7 @@ pub struct LogPage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
     pub time_ms: i64,
-    /// The name of the broker's machine. An object has it only in its first line, as it has `broker`.
+    /// The name of the broker's machine. In a stored log object, only the first entry has `host` and `broker`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub host: String,
     /// `None` before the broker has joined.

@@ -79,7 +79,7 @@ pub struct CredentialsQuery {
 #[derive(Serialize, Deserialize)]
 pub struct Credentials {
     pub fingerprint: u64,
-    /// SCRAM credentials by name and mechanism; `None` if they are known.
+    /// SCRAM credentials by name and mechanism; `None` if the query had the current fingerprint.
     pub users: Option<serde_json::Value>,
 }
 
@@ -363,6 +363,7 @@ fn known_fields<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Mir
         MirrorSource { tls: Some(MirrorTls::default()), sasl: Some(MirrorSasl::default()), ..MirrorSource::default() };
     let all = MirrorSpec { source, acls: true, cluster_acls: true, quotas: true, users: true, ..MirrorSpec::default() };
     let mut known = serde_json::to_value(all).map_err(D::Error::custom)?;
+    // An empty `stop_at_offsets` is not serialized, so its name is added here.
     known["stop_at_offsets"] = Value::Null;
 
     let mut spec = Value::deserialize(deserializer)?;

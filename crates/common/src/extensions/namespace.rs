@@ -15,8 +15,8 @@ pub struct Namespace {
     pub topics: TopicRules,
     /// Violations of limits and rules are logged, but not refused. The limit of ACLs always holds.
     pub report_only: bool,
-    /// Whether owners may purge its deleted topics. An update without it keeps the stored value, and a response has it only if it is
-    /// on. Brokers of 0.3.0 refuse the field, so the catalog stores it apart.
+    /// Whether owners may purge the namespace's deleted topics. In an update, `None` keeps the stored value; in a response, it
+    /// means false. Brokers of 0.3.0 refuse the field, so the catalog stores the value outside of this struct.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owners_may_purge: Option<bool>,
 }
@@ -92,7 +92,7 @@ pub struct Identity {
     pub expires_ms: Option<i64>,
     pub host: String,
     pub listener: String,
-    /// Whether the name of a topic can decide if it is valid.
+    /// Whether the cluster has namespaces, so that the rules for a topic may depend on its name.
     pub cluster_has_namespaces: bool,
     /// When the cluster was last restored from a backup, which may have brought back old passwords (milliseconds since 1970).
     #[serde(skip_serializing_if = "Option::is_none")]

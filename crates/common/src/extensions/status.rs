@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{BalancerStatus, NoticedDamage};
 
-/// A cluster as its controller knows it, or a broker that is its whole cluster.
+/// The status of a cluster as its controller knows it, or that of a single broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterStatus {
     pub cluster_id: String,
     /// The broker that leads the catalog.
     pub controller: Option<i32>,
-    /// Every broker is heard, every shard is served, and none is to be moved. Partitions may still move.
+    /// Whether all brokers respond, all shards are served, and no shard has to change its owner. Partitions may still move.
     pub balanced: bool,
     pub catalog_version: u64,
     /// Versions that all brokers of the cluster have activated; empty for a single broker.
@@ -72,7 +72,7 @@ pub struct SettingValue {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct FinalizeRequest {}
 
-/// Raised once every broker of the cluster supports more.
+/// The versions in use. Each is raised once all brokers of the cluster support a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveVersions {
     /// The version of the protocol between brokers.
@@ -96,13 +96,13 @@ pub struct BrokerStatus {
     /// The id of this run of the broker's process.
     pub incarnation: Option<String>,
     pub up_seconds: u64,
-    /// It hands its shards over, or has done so, and takes none.
+    /// Whether the broker is handing over its shards, or has done so. It gets no new ones.
     pub draining: bool,
     /// How much of the catalog it has applied.
     pub catalog_version: u64,
     /// How far its clock is ahead of the controller's; negative when behind.
     pub clock_ahead_ms: i64,
-    /// Also empty if this broker, or the one that was asked for the status, is of an earlier release.
+    /// The broker's problems. They are missing if this broker, or the one that was asked for the status, runs an earlier release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<BrokerProblem>,
 }
@@ -149,9 +149,9 @@ pub struct ShardStatus {
 /// How many brokers have a write of a shard before it is acknowledged, the owner included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalCopies {
-    /// With 1, only the bucket acknowledges.
+    /// The current number of copies. 1 means that there is no journal member, so writes wait for the bucket.
     pub kept: u32,
-    /// The number that the cluster's brokers allow.
+    /// The number of copies that is possible with the cluster's brokers.
     pub wanted: u32,
 }
 

@@ -31,7 +31,7 @@ pub struct LimitUsage {
     pub holders: Vec<(String, u64)>,
 }
 
-/// Bytes in and out count from the start of each broker.
+/// The usage of one namespace. Produced and fetched bytes are counted since the start of each broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NamespaceUsage {
@@ -82,7 +82,7 @@ pub struct FreeRequest {
 #[serde(default)]
 pub struct Freed {
     pub groups: u64,
-    /// A broker names a limited number, and one of 0.3.0 names none.
+    /// The ids of these groups. The list may be incomplete: each broker sends a limited number, and release 0.3.0 sends none.
     pub group_names: BTreeSet<String>,
     pub transactional_ids: u64,
     pub group_configs: u64,

@@ -49,6 +49,7 @@ fn format_attributes(attributes: &[(String, HclExpression)], depth: usize) -> St
     let mut text = String::new();
     let is_object = |(_, value): &(String, HclExpression)| matches!(value, HclExpression::Object(_));
 
+    // A group is a single object, or a run of other attributes.
     for (at, group) in attributes.chunk_by(|a, b| !is_object(a) && !is_object(b)).enumerate() {
         if at > 0 {
             text.push('\n');
@@ -85,7 +86,7 @@ pub fn quoted(text: &str) -> String {
             '\n' => literal.push_str("\\n"),
             '\r' => literal.push_str("\\r"),
             '\t' => literal.push_str("\\t"),
-            // Doubled, the character does not start a template.
+            // `${` and `%{` would start a template. HCL escapes them as `$${` and `%%{`.
             '$' | '%' if letters.peek() == Some(&'{') => literal.extend([letter, letter]),
             // Characters that are invisible or change the order of the text are escaped, too.
             _ if letter.is_control() || is_invisible(letter) => {

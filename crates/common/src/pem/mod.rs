@@ -10,6 +10,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use thiserror::Error;
 
+/// The length of a line of base64 in PEM text (RFC 7468).
+const LINE_LENGTH: usize = 64;
+
 /// Why a text has no certificate or key that can be used. No message quotes it.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum PemError {
@@ -116,7 +119,7 @@ pub fn private_key_text(key: &PrivateKeyDer<'_>) -> String {
 fn encode(label: &str, der: &[u8]) -> String {
     let base64 = base64::prelude::BASE64_STANDARD.encode(der);
     let mut text = format!("-----BEGIN {label}-----\n");
-    for line in base64.as_bytes().chunks(64) {
+    for line in base64.as_bytes().chunks(LINE_LENGTH) {
         text.extend(line.iter().map(|letter| char::from(*letter)));
         text.push('\n');
     }
@@ -130,15 +133,15 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
 
     let mut blocks = Vec::new();
     let mut rest = text;
-    while let Some((_, begun)) = rest.split_once(BEGIN) {
-        let (label, begun) = begun.split_once(DASHES).ok_or(PemError::Damaged)?;
-        let (body, ended) = begun.split_once(END).ok_or(PemError::Damaged)?;
-        let (end, after) = ended.split_once(DASHES).ok_or(PemError::Damaged)?;
-        if end != label || body.contains(BEGIN) {
+    while let Some((_, after_begin)) = rest.split_once(BEGIN) {
+        let (label, after_label) = after_begin.split_once(DASHES).ok_or(PemError::Damaged)?;
+        let (body, after_end) = after_label.split_once(END).ok_or(PemError::Damaged)?;
+        let (end_label, after_block) = after_end.split_once(DASHES).ok_or(PemError::Damaged)?;
+        if end_label != label || body.contains(BEGIN) {
             return Err(PemError::Damaged);
         }
         blocks.push(Block { label, body });
-        rest = after;
+        rest = after_block;
     }
 
     if blocks.is_empty() { Err(PemError::NoBlock) } else { Ok(blocks) }
@@ -154,7 +157,11 @@ impl Block<'_> {
             while let Some(letter) = letters.next() {
                 match letter {
                     // A backslash is dropped, together with the letter of an escaped line break (`\n`, `\r`).
-                    '\\' => drop(letters.next_if(|next| matches!(next, 'n' | 'r'))),
+                    '\\' => {
+                        if matches!(letters.peek(), Some('n' | 'r')) {
+                            letters.next();
+                        }
+                    }
                     letter if letter.is_whitespace() => {}
                     letter => base64.push(letter),
                 }
