@@ -69,6 +69,7 @@ struct HostMasks {
 }
 
 impl HostMasks {
+    /// Adds an ACL for one host, or for all hosts if `host` is `None`.
     fn add(&mut self, host: Option<IpAddr>, operation: Operation, permission: Permission) {
         let Some(host) = host else {
             self.any_host.add(operation, permission);
@@ -115,8 +116,8 @@ impl PatternAcls {
                 masks.merge(hosts.for_host(host));
             }
         } else {
-            let own = self.principals.iter().filter(|(name, _)| groups.binary_search(name).is_ok());
-            for (_, hosts) in own {
+            let of_groups = self.principals.iter().filter(|(name, _)| groups.binary_search(name).is_ok());
+            for (_, hosts) in of_groups {
                 masks.merge(hosts.for_host(host));
             }
         }
@@ -134,6 +135,7 @@ struct ResourceTypeAcls {
 }
 
 impl ResourceTypeAcls {
+    /// The ACLs of a pattern. Adds the pattern if it is new.
     fn pattern(&mut self, pattern_type: PatternType, name: &str) -> &mut PatternAcls {
         match pattern_type {
             PatternType::Literal if name == WILDCARD => &mut self.wildcard,
@@ -169,6 +171,7 @@ pub struct AclIndex {
     types: [ResourceTypeAcls; ResourceType::VARIANTS.len()],
 }
 
+/// The position of the type in `ResourceType::VARIANTS`, and so in `AclIndex::types`.
 fn type_index(resource: ResourceType) -> usize {
     ResourceType::VARIANTS.iter().take_while(|other| **other != resource).count()
 }
@@ -254,9 +257,14 @@ impl AclIndex {
             return true;
         }
 
-        let covered = |name: &str| resources.prefixes(name).any(denies);
-        resources.literal.iter().any(|(name, pattern)| allows(pattern) && !denies(pattern) && !covered(name))
-            || resources.prefixed.iter().any(|(name, pattern)| allows(pattern) && !covered(name))
+        // A prefix matches itself, so this also finds a deny entry of a prefixed pattern itself.
+        let is_denied_by_prefix = |name: &str| resources.prefixes(name).any(denies);
+        let allows_a_literal = resources
+            .literal
+            .iter()
+            .any(|(name, pattern)| allows(pattern) && !denies(pattern) && !is_denied_by_prefix(name));
+        allows_a_literal
+            || resources.prefixed.iter().any(|(name, pattern)| allows(pattern) && !is_denied_by_prefix(name))
     }
 }
 

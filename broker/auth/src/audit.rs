@@ -1,8 +1,8 @@
 //! The audit log: changes, logins, denied operations, failed authentications and moves of partitions, under the log
 //! target `lockgate::audit`.
 //!
-//! A client can cause millions of refusals and logins, so these entries are limited per principal and host, and in
-//! total. The next entry says how many were suppressed.
+//! A client can cause millions of refusals and logins, so these entries are rate limited: for each *source*, which is
+//! one principal on one host, and in total. The next entry that is written says how many were suppressed.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -25,7 +25,7 @@ const SOURCE_RATE: BucketRate = BucketRate { per_second: 1.0, burst_seconds: 20.
 /// member: 5 at once, then one in 50 s.
 const ROUTINE_RATE: BucketRate = BucketRate { per_second: 0.02, burst_seconds: 250.0 };
 /// The limit for the entries of all sources together: 500 at once, then 50 per second.
-/// Clients can invent names, but not disk space.
+/// Without it, a client could fill the disk by claiming a new name for each attempt.
 const TOTAL_RATE: BucketRate = BucketRate { per_second: 50.0, burst_seconds: 10.0 };
 /// Maximum number of pairs of principal and host that have a bucket of their own (32 bytes each).
 const MAX_SOURCES: usize = 10_000;
@@ -58,7 +58,9 @@ struct AuditLimits {
     total: TokenBucket,
     /// The bucket of each source, by a keyed hash of principal and host. Sources with the same hash share a bucket.
     sources: HashMap<u64, TokenBucket>,
+    /// The number of entries that were suppressed since the last written one.
     suppressed: u64,
+    /// When the buckets of idle sources were last removed.
     swept_ms: i64,
 }
 
@@ -170,7 +172,7 @@ impl AuditLog {
         PendingChange { log: self, session, operation, resource: Some(resource) }
     }
 
-    /// Whether a change that some clients make all the time gets an entry now.
+    /// Whether a frequent change of the resource `name` should be logged now. `true` counts against the rate limit.
     pub fn is_routine_change_due(&self, session: &Session, name: &str) -> bool {
         self.admit_entry(&self.routine, (&session.principal, session.host, name)).is_some()
     }
@@ -229,12 +231,22 @@ impl AuditLog {
             Some(limits.sources.entry(source).or_insert(full))
         };
 
-        let is_admitted = bucket.is_none_or(|bucket| bucket.take_one(rate, now_ms).is_ok());
-        if is_admitted && limits.total.take_one(TOTAL_RATE, now_ms).is_ok() {
-            return Some(std::mem::take(&mut limits.suppressed));
+        let is_within_source_rate = match bucket {
+            Some(bucket) => bucket.take_one(rate, now_ms).is_ok(),
+            None => true,
+        };
+        if !is_within_source_rate {
+            limits.suppressed += 1;
+            return None;
         }
-        limits.suppressed += 1;
-        None
+
+        match limits.total.take_one(TOTAL_RATE, now_ms) {
+            Ok(()) => Some(std::mem::take(&mut limits.suppressed)),
+            Err(_) => {
+                limits.suppressed += 1;
+                None
+            }
+        }
     }
 }
 
@@ -244,6 +256,7 @@ pub struct PendingChange<'a> {
     log: &'a AuditLog,
     session: &'a Session,
     operation: &'a str,
+    /// `None` once the result has been logged.
     resource: Option<String>,
 }
 

@@ -59,6 +59,7 @@ pub struct Access {
     audit: Arc<AuditLog>,
     /// Whether the groups of the session's token make it an owner of namespaces.
     owns_through_groups: bool,
+    /// Set by [`Self::watch_denials`].
     first_denial: Option<Arc<OnceLock<Denial>>>,
 }
 

@@ -98,7 +98,9 @@ impl MappingRule {
         // As in Kafka, the pattern has to match the whole subject.
         let pattern = compile_whole(pattern)
             .map_err(|error| InvalidMappingRule::Pattern { rule: text.to_owned(), reason: error.to_string() })?;
-        let replacement = convert_replacement(replacement, pattern.captures_len() - 1);
+        // `captures_len` also counts the whole match.
+        let group_count = pattern.captures_len() - 1;
+        let replacement = convert_replacement(replacement, group_count);
         Ok(Self::Replace { pattern, replacement, case })
     }
 
@@ -120,6 +122,7 @@ pub(crate) fn parse_rules<T, E>(entries: &[impl AsRef<str>], parse: fn(&str) -> 
             continue;
         }
 
+        // The entry is not a single rule, so split it where each further rule begins.
         let mut start = 0;
         let boundaries = entry.char_indices().map(|(at, _)| at).filter(|at| starts_next_rule(entry, *at));
         for end in boundaries.chain([entry.len()]) {
@@ -164,6 +167,8 @@ pub fn excludes_prefix(pattern: &Regex, prefix: &str) -> Option<bool> {
     for byte in prefix.bytes() {
         state = automaton.next_state(&mut cache, state, byte).ok()?;
     }
+
+    // No further input leads from a dead state to a match.
     Some(state.is_dead())
 }
 
@@ -181,6 +186,7 @@ fn convert_pattern(java: &str) -> String {
             pattern.push_str("[[:alnum:]]");
             rest = after;
         } else {
+            // Any other escape is copied together with the escaped character.
             let (character, after) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
             pattern.extend(["\\", character]);
             rest = after;

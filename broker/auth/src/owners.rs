@@ -33,7 +33,7 @@ impl Access {
     }
 
     /// The same access without the ownerships that come from groups.
-    /// A right that outlasts the session may outlast the membership, too.
+    /// It is for rights that outlast the session, because the user may have left the group by then.
     pub fn without_ownership_through_groups(&self) -> Self {
         Self { owns_through_groups: false, ..self.clone() }
     }

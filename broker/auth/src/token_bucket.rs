@@ -22,6 +22,7 @@ impl BucketRate {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TokenBucket {
+    /// Negative while the bucket is in debt.
     tokens: f64,
     refilled_ms: i64,
     /// From this time on the bucket is full, and can be dropped.
@@ -38,12 +39,12 @@ impl TokenBucket {
     }
 
     fn refill(&mut self, rate: BucketRate, now_ms: i64) {
-        let passed = now_ms.saturating_sub(self.refilled_ms).max(0) as f64 / 1000.0;
-        self.tokens = (self.tokens + passed * rate.per_second).min(rate.capacity());
+        let passed_seconds = now_ms.saturating_sub(self.refilled_ms).max(0) as f64 / 1000.0;
+        self.tokens = (self.tokens + passed_seconds * rate.per_second).min(rate.capacity());
         self.refilled_ms = now_ms;
     }
 
-    /// Takes `amount` tokens, or returns them if it is negative. Returns the time until the debt is paid (ms).
+    /// Takes `amount` tokens; a negative amount puts tokens back. Returns the time until the debt is paid (ms).
     pub(super) fn take(&mut self, rate: BucketRate, amount: f64, now_ms: i64) -> f64 {
         self.refill(rate, now_ms);
         let max_debt = -rate.per_second * limits::QUOTA_DEBT_SECONDS;

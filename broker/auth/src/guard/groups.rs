@@ -96,8 +96,10 @@ impl AuthorizeRequest for StreamsGroupHeartbeatRequest {
     }
 }
 
-/// Whether a topic is denied. One that the request gives by id gets its name here, so that guard and handler mean the same
-/// topic. An unknown id keeps its empty name, which no topic has.
+/// Whether the operation on a topic is denied.
+///
+/// If the request identifies the topic by id, this also sets `name`, so that the handler uses the topic that was
+/// checked. An unknown id is not denied: its name stays empty, so the handler finds no topic.
 pub(super) fn is_topic_denied(access: &Access, operation: Operation, id: Uuid, name: &mut TopicName) -> bool {
     if name.is_empty() && !id.is_nil() {
         let Some(topic) = access.image().topic_by_id(id) else { return false };
@@ -134,7 +136,8 @@ impl AuthorizeRequest for OffsetFetchRequest {
     type Denied = DeniedOffsets;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
-        // Up to version 7 an empty name is the group's name. In a batch it means nothing.
+        // Up to version 7, a request is for the one group `group_id`, which may be empty. Later versions list their
+        // groups in `groups` and do not use `group_id`.
         if self.groups.is_empty() {
             require_on_group(access, Operation::Describe, &self.group_id)?;
         }
@@ -153,11 +156,11 @@ impl AuthorizeRequest for OffsetFetchRequest {
 
         for requested in &mut self.groups {
             let Some(topics) = &mut requested.topics else { continue };
-            let topics: Vec<_> = topics
+            let denied_topics: Vec<_> = topics
                 .extract_if(.., |topic| is_topic_denied(access, Operation::Describe, topic.topic_id, &mut topic.name))
                 .collect();
-            if !topics.is_empty() {
-                denied.group_topics.push((requested.group_id.clone(), topics));
+            if !denied_topics.is_empty() {
+                denied.group_topics.push((requested.group_id.clone(), denied_topics));
             }
         }
         Ok(denied)

@@ -101,18 +101,23 @@ impl AuthorizeRequest for DeleteTopicsRequest {
 
 /// The error for a topic that the session may not delete. It does not reveal whether a hidden topic exists.
 fn deletion_refusal(access: &Access, topic: &DeleteTopicState) -> Option<ResponseError> {
-    match &topic.name {
-        Some(name) if access.allows(Operation::Delete, ResourceType::Topic, name) => None,
-        Some(name) if access.image().topic(name).is_none() && access.sees_topic(name) => {
-            Some(ResponseError::UnknownTopicOrPartition)
+    if let Some(name) = &topic.name {
+        if access.allows(Operation::Delete, ResourceType::Topic, name) {
+            return None;
         }
-        Some(_) => Some(ResponseError::TopicAuthorizationFailed),
-        None => match access.image().topic_by_id(topic.topic_id) {
-            Some(found) if !access.sees_topic(found.name.as_str()) => Some(ResponseError::UnknownTopicId),
-            Some(found) if !access.allows(Operation::Delete, ResourceType::Topic, found.name.as_str()) => {
-                Some(ResponseError::TopicAuthorizationFailed)
-            }
-            _ => None,
-        },
+        if access.image().topic(name).is_none() && access.sees_topic(name) {
+            return Some(ResponseError::UnknownTopicOrPartition);
+        }
+        return Some(ResponseError::TopicAuthorizationFailed);
     }
+
+    // The request identifies the topic by id. An unknown id is left to the handler.
+    let found = access.image().topic_by_id(topic.topic_id)?;
+    if !access.sees_topic(found.name.as_str()) {
+        return Some(ResponseError::UnknownTopicId);
+    }
+    if !access.allows(Operation::Delete, ResourceType::Topic, found.name.as_str()) {
+        return Some(ResponseError::TopicAuthorizationFailed);
+    }
+    None
 }

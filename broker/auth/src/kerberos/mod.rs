@@ -34,6 +34,7 @@ pub enum KerberosError {
 /// The keys of `service` in a file.
 pub fn read_keytab(path: &Path, service: &str) -> Result<Keytab, KerberosError> {
     let mut bytes = Vec::new();
+    // One byte beyond the limit lets the parser see that the file is too large.
     File::open(path)
         .and_then(|file| file.take(KEYTAB_BYTES as u64 + 1).read_to_end(&mut bytes))
         .map_err(|error| KerberosError::Unreadable { path: path.to_owned(), error })?;

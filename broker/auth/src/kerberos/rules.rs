@@ -28,11 +28,13 @@ enum Rule {
 
 #[derive(Debug)]
 struct CustomRule {
+    /// The rule applies only to names with this number of components.
     components: usize,
     /// The text before the first parameter.
     prefix: String,
     /// Each parameter with the text after it. 0 is the realm, 1 the first component.
     parameters: Vec<(usize, String)>,
+    /// The rule applies only if the formatted name matches this pattern.
     filter: Option<Regex>,
     substitution: Option<Substitution>,
     case: CaseConversion,
@@ -103,6 +105,7 @@ impl CustomRule {
         let mut filter = None;
         if let Some(inner) = rest.strip_prefix('(') {
             let end = filter_end(inner).ok_or_else(form)?;
+            // The text is a list of rules, and the `)` belongs to a later one.
             if inner[..end].contains("RULE:[") {
                 return Err(form());
             }
@@ -116,7 +119,9 @@ impl CustomRule {
             let (pattern, inner) = inner.split_once('/').ok_or_else(form)?;
             let (replacement, after) = inner.split_once('/').ok_or_else(form)?;
             let pattern = compile(pattern).map_err(invalid)?;
-            let replacement = convert_replacement(replacement, pattern.captures_len() - 1);
+            // `captures_len` also counts the whole match.
+            let group_count = pattern.captures_len() - 1;
+            let replacement = convert_replacement(replacement, group_count);
             substitution = Some(Substitution { pattern, replacement, is_global: after.starts_with('g') });
             rest = after.strip_prefix('g').unwrap_or(after);
         }

@@ -67,7 +67,7 @@ impl QuotaDivider {
         let mut reports = self.reports.lock();
         let is_recent = |report: &UsageReport| now_ms.saturating_sub(report.received_ms) < REPORT_MS;
         if reports.len() + usages.len() > limits::QUOTA_BUCKETS {
-            reports.retain(|_, reports| reports.iter().any(is_recent));
+            reports.retain(|_, quota_reports| quota_reports.iter().any(is_recent));
         }
 
         let mut shares = Vec::with_capacity(usages.len());
@@ -76,12 +76,13 @@ impl QuotaDivider {
                 continue;
             }
 
-            let reports = reports.entry(usage.quota).or_default();
-            reports.retain(|report| is_recent(report) && report.broker != broker);
-            reports.push(UsageReport { broker, received_ms: now_ms, weight: usage.weight() });
+            // The new report replaces the broker's previous one.
+            let quota_reports = reports.entry(usage.quota).or_default();
+            quota_reports.retain(|report| is_recent(report) && report.broker != broker);
+            quota_reports.push(UsageReport { broker, received_ms: now_ms, weight: usage.weight() });
 
-            let total: f32 = reports.iter().map(|report| report.weight).sum();
-            shares.push(QuotaShare { quota: usage.quota, fraction: usage.weight() / total });
+            let total_weight: f32 = quota_reports.iter().map(|report| report.weight).sum();
+            shares.push(QuotaShare { quota: usage.quota, fraction: usage.weight() / total_weight });
         }
         shares
     }

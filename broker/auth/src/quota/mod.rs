@@ -1,8 +1,8 @@
 //! Client quotas: the rates of the catalog, and how long a client that exceeds one has to wait.
 //!
 //! Rates are kept by token buckets that hold one second of the rate (eleven for changes of topics, as in Kafka) and may
-//! go into debt. If a key is not set for any client, checking it costs one relaxed load. In a cluster each broker has a
-//! share of every rate.
+//! go into debt. A *key* is a kind of quota, such as the producer byte rate. If a key is not set for any client,
+//! checking it costs one relaxed atomic load. In a cluster each broker has a share of every rate.
 
 mod buckets;
 #[cfg(test)]
@@ -110,9 +110,9 @@ impl ClientQuotas {
                 applied = Some(Arc::clone(&image.quotas));
             }
 
-            match stop.run_until_cancelled(changes.changed()).await {
-                Some(Ok(())) => {}
-                _ => return,
+            let Some(changed) = stop.run_until_cancelled(changes.changed()).await else { return };
+            if changed.is_err() {
+                return;
             }
         }
     }
@@ -161,6 +161,7 @@ impl ClientQuotas {
         self.charge(key, client, 0.0)
     }
 
+    /// Takes `amount` from the client's bucket. Returns the time (ms) until the bucket is out of debt, without a cap.
     fn take(&self, key: QuotaKey, client: QuotaClient<'_>, amount: f64) -> f64 {
         let rules = self.rules.load();
         let Some((owner, rate)) = rules.find(key, client.user, client.client_id) else { return 0.0 };
@@ -214,17 +215,19 @@ impl ClientQuotas {
         let full = TokenBucket::full(local, now_ms);
         let taken = self.buckets.lock().get_or_insert(quota, full, now_ms).take_one(local, now_ms);
 
-        let (used, wait_ms) = match taken {
-            Ok(()) => (1.0, 0.0),
-            Err(wait_ms) => (0.0, wait_ms),
-        };
-        self.shares.record_usage(quota, used / rate, wait_ms, now_ms);
-        if taken.is_ok() {
-            return Ok(());
+        match taken {
+            Ok(()) => {
+                let wait_ms = 0.0;
+                self.shares.record_usage(quota, 1.0 / rate, wait_ms, now_ms);
+                Ok(())
+            }
+            Err(wait_ms) => {
+                let admitted_connections = 0.0;
+                self.shares.record_usage(quota, admitted_connections / rate, wait_ms, now_ms);
+                let hold_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
+                Err(Duration::from_millis(hold_ms as u64))
+            }
         }
-
-        let wait_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
-        Err(Duration::from_millis(wait_ms as u64))
     }
 
     /// The quota for changes of topics. If `strict`, changes beyond it are refused; otherwise the client waits
@@ -259,7 +262,7 @@ pub struct TopicMutationQuota<'a> {
 impl TopicMutationQuota<'_> {
     const KEY: QuotaKey = QuotaKey::ControllerMutationRate;
 
-    /// Whether this number of partitions may be created or deleted now.
+    /// Charges the quota for creating or deleting partitions. Returns `false`, and charges nothing, if the change is refused.
     pub fn take(&mut self, partitions: i32) -> bool {
         if !self.quotas.is_set(Self::KEY) {
             return true;

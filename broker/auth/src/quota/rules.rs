@@ -20,23 +20,24 @@ pub(super) enum QuotaOwner<'a> {
 impl QuotaOwner<'_> {
     /// The quota's id, which is the same on every broker. SHA-256 keeps clients from choosing a name with another client's id.
     pub(super) fn quota_id(&self, key: QuotaKey) -> QuotaId {
-        let number = |kind: u8, first: &[u8], second: &[u8]| {
-            let mut digest = Context::new(&SHA256);
-            digest.update(&[key as u8, kind]);
-            digest.update(&(first.len() as u64).to_be_bytes());
-            digest.update(first);
-            digest.update(second);
-            digest.finish().as_ref().first_chunk().map_or(0, |first| QuotaId::from_be_bytes(*first))
-        };
-
         match self {
-            Self::UserClient(user, client) => number(0, user.as_bytes(), client.as_bytes()),
-            Self::User(user) => number(1, user.as_bytes(), b""),
-            Self::Client(client) => number(2, client.as_bytes(), b""),
-            Self::Address(IpAddr::V4(address)) => number(3, &address.octets(), b""),
-            Self::Address(IpAddr::V6(address)) => number(4, &address.octets(), b""),
+            Self::UserClient(user, client) => digest_owner(key, 0, user.as_bytes(), client.as_bytes()),
+            Self::User(user) => digest_owner(key, 1, user.as_bytes(), b""),
+            Self::Client(client) => digest_owner(key, 2, client.as_bytes(), b""),
+            Self::Address(IpAddr::V4(address)) => digest_owner(key, 3, &address.octets(), b""),
+            Self::Address(IpAddr::V6(address)) => digest_owner(key, 4, &address.octets(), b""),
         }
     }
+}
+
+/// The first eight bytes of a digest of the arguments. `owner_kind` tells a user from a client id of the same name.
+fn digest_owner(key: QuotaKey, owner_kind: u8, first_name: &[u8], second_name: &[u8]) -> QuotaId {
+    let mut digest = Context::new(&SHA256);
+    digest.update(&[key as u8, owner_kind]);
+    digest.update(&(first_name.len() as u64).to_be_bytes());
+    digest.update(first_name);
+    digest.update(second_name);
+    digest.finish().as_ref().first_chunk().map_or(0, |prefix| QuotaId::from_be_bytes(*prefix))
 }
 
 /// Values by entity name; `None` is the default of the entity type.
@@ -104,21 +105,25 @@ impl QuotaRules {
     pub(super) fn find<'a>(&self, key: QuotaKey, user: &'a str, client: &'a str) -> Option<(QuotaOwner<'a>, f64)> {
         let named_user = Some(user.to_owned());
         let named_client = Some(client.to_owned());
-        let value = |values: Option<&QuotaValues>| values.and_then(|values| values.get(&key)).map(|rate| rate.0);
+        let default_entity = None;
+        let rate_in = |values: Option<&QuotaValues>| values.and_then(|values| values.get(&key)).map(|rate| rate.0);
 
-        for user_level in [&named_user, &None] {
+        // Levels 1 to 3 are this user with this client id, with the default client id, and alone.
+        // Levels 4 to 6 are the same for the default user.
+        for user_level in [&named_user, &default_entity] {
             if let Some(clients) = self.user_client.get(user_level) {
-                let rate = value(clients.get(&named_client)).or_else(|| value(clients.get(&None)));
+                let rate = rate_in(clients.get(&named_client)).or_else(|| rate_in(clients.get(&default_entity)));
                 if let Some(rate) = rate {
                     return Some((QuotaOwner::UserClient(user, client), rate));
                 }
             }
-            if let Some(rate) = value(self.user.get(user_level)) {
+            if let Some(rate) = rate_in(self.user.get(user_level)) {
                 return Some((QuotaOwner::User(user), rate));
             }
         }
 
-        let rate = value(self.client.get(&named_client)).or_else(|| value(self.client.get(&None)));
+        // Levels 7 and 8 are this client id and the default client id, without a user.
+        let rate = rate_in(self.client.get(&named_client)).or_else(|| rate_in(self.client.get(&default_entity)));
         rate.map(|rate| (QuotaOwner::Client(client), rate))
     }
 

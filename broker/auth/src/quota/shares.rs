@@ -1,7 +1,7 @@
 //! This broker's shares of quotas, and how much it uses of them.
 //!
-//! A quota's rate holds for the whole cluster. A broker may use the share that the controller assigned, until that
-//! expires; then the rate divided by the number of brokers. A single broker has the whole rate.
+//! A quota's rate holds for the whole cluster. A broker may use the share that the controller assigned to it. Once that
+//! share expires, the broker uses the rate divided by the number of brokers. A single broker has the whole rate.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,16 +19,31 @@ const MIN_REPORTED_USAGE: f64 = 0.01;
 const USAGE_DECAY: f64 = 0.5;
 /// The smallest fraction of a rate that a broker uses, whatever the controller assigns.
 const MIN_SHARE: f64 = 0.001;
+/// Bounds for the time over which a report averages the usage (ms). The measured time can be far off: the first report
+/// has no predecessor, and the clock may jump.
+const MIN_REPORT_PERIOD_MS: i64 = 100;
+const MAX_REPORT_PERIOD_MS: i64 = 10_000;
 
 #[derive(Default)]
 struct LocalUsage {
-    /// The usage since the last report, in seconds of the whole rate.
+    /// The amount used since the last report, divided by the cluster's rate: 2.0 is what the rate allows in two seconds.
     used: f64,
     /// The usage in earlier reports, as a fraction of the whole rate.
     average: f64,
     throttled_until_ms: i64,
+    /// The fraction of the rate that the controller assigned. It is valid until `share_until_ms`.
     share: f64,
     share_until_ms: i64,
+}
+
+impl LocalUsage {
+    fn was_throttled_after(&self, since_ms: i64) -> bool {
+        self.throttled_until_ms > since_ms
+    }
+
+    fn is_worth_reporting(&self, since_ms: i64) -> bool {
+        self.was_throttled_after(since_ms) || self.average >= MIN_REPORTED_USAGE
+    }
 }
 
 pub(super) struct LocalShares {
@@ -67,7 +82,8 @@ impl LocalShares {
         }
     }
 
-    /// Counts `used`, in seconds of the whole rate, and the time that the client has to wait.
+    /// Adds to the usage for the next report. `used` is the amount divided by the cluster's rate, and `wait_ms` the time
+    /// for which the client is throttled.
     pub(super) fn record_usage(&self, quota: QuotaId, used: f64, wait_ms: f64, now_ms: i64) {
         if self.broker_count.load(Ordering::Relaxed) == 1 {
             return;
@@ -86,20 +102,25 @@ impl LocalShares {
     /// The report for the controller: the quotas that were used most since the last one.
     pub(super) fn take_usages(&self, now_ms: i64) -> Vec<QuotaUsage> {
         let mut local_usages = self.usages.lock();
-        let seconds = now_ms.saturating_sub(local_usages.reported_ms).clamp(100, 10_000) as f64 / 1_000.0;
-        let since_ms = std::mem::replace(&mut local_usages.reported_ms, now_ms);
+        let since_ms = local_usages.reported_ms;
+        local_usages.reported_ms = now_ms;
+        let period_ms = now_ms.saturating_sub(since_ms).clamp(MIN_REPORT_PERIOD_MS, MAX_REPORT_PERIOD_MS);
+        let period_seconds = period_ms as f64 / 1_000.0;
 
         let mut usages = Vec::new();
-        local_usages.by_quota.retain(|quota, local| {
-            local.average = (std::mem::take(&mut local.used) / seconds).max(local.average * USAGE_DECAY);
-            let throttled = local.throttled_until_ms > since_ms;
-            if throttled || local.average >= MIN_REPORTED_USAGE {
+        for (quota, local) in &mut local_usages.by_quota {
+            let current_fraction = local.used / period_seconds;
+            local.used = 0.0;
+            local.average = current_fraction.max(local.average * USAGE_DECAY);
+
+            if local.is_worth_reporting(since_ms) {
+                let throttled = local.was_throttled_after(since_ms);
                 usages.push(QuotaUsage { quota: *quota, used: local.average as f32, throttled });
-                return true;
             }
-            // A quota that is hardly used is forgotten when its share expires.
-            now_ms < local.share_until_ms
-        });
+        }
+
+        // A quota that is hardly used is forgotten when its share expires.
+        local_usages.by_quota.retain(|_, local| local.is_worth_reporting(since_ms) || now_ms < local.share_until_ms);
 
         if usages.len() > limits::QUOTA_REPORTED {
             usages.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));

@@ -230,21 +230,27 @@ impl SaslSession {
         Ok(())
     }
 
-    /// Selects GSSAPI if the frame is its first token: Kafka had it before SaslHandshake, and sarama still logs in so.
+    /// Selects GSSAPI if the frame is the first token of a GSSAPI login, and returns whether it did. Kafka supported
+    /// GSSAPI before SaslHandshake existed, and the client library sarama still logs in without a handshake.
     pub fn select_by_token(&mut self, frame: &[u8]) -> bool {
-        lockgate_kerberos::is_initial_token(frame) && self.handshake(mechanism_name(SaslMechanism::Gssapi)).is_ok()
+        if !lockgate_kerberos::is_initial_token(frame) {
+            return false;
+        }
+        self.handshake(mechanism_name(SaslMechanism::Gssapi)).is_ok()
     }
 
     /// Processes the client's next message. The first check of a PLAIN password takes milliseconds on a blocking
     /// thread, a token with an unknown key may wait for the issuer, and a ticket for the keytab. Everything else is immediate.
     pub async fn authenticate(&mut self, message: &[u8]) -> SaslStep {
+        // The exchange ends with this message, unless an arm below sets another state.
         let state = std::mem::replace(&mut self.state, SaslState::Finished);
-        let max = match self.selected {
+
+        let max_bytes = match self.selected {
             Some(SaslMechanism::Gssapi) => MAX_GSSAPI_MESSAGE,
             Some(SaslMechanism::OauthBearer) => TOKEN_BYTES,
             _ => MAX_MESSAGE,
         };
-        if message.len() > max {
+        if message.len() > max_bytes {
             return SaslStep::Failed(SaslFailure::out_of_order("the message is longer than any SASL mechanism needs"));
         }
 
@@ -260,6 +266,7 @@ impl SaslSession {
                 };
                 let step = oauthbearer::authenticate(tokens, message).await;
                 if let SaslStep::Rejected { failure, .. } = &step {
+                    // The caller audits this step, so the failure that follows needs no reason.
                     self.state = SaslState::Rejected(SaslFailure { reason: None, ..failure.clone() });
                 }
                 step

@@ -24,7 +24,9 @@ const MAX_DERIVATIONS: usize = 2;
 const MAX_PART: usize = 1024;
 
 pub(super) struct PlainVerifier {
+    /// The key of the hashes in the cache, and of fake credentials.
     secret: [u8; 32],
+    /// For each user, the [`Self::cache_tag`] of the last correct password.
     cache: Mutex<HashMap<String, Vec<u8>>>,
     derivations: Arc<Semaphore>,
 }
@@ -50,7 +52,7 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
     Ok((user, password))
 }
 
-/// The strongest credential of the user.
+/// The strongest credential of the user. Credentials are sorted by mechanism, with the strongest last.
 fn strongest_credential(user: &UserCredentials) -> Option<(ScramMechanism, &ScramCredential)> {
     user.iter().next_back().map(|(mechanism, credential)| (*mechanism, credential))
 }
@@ -72,15 +74,15 @@ impl PlainVerifier {
 
         let credentials = users.get(user);
         let known = credentials.and_then(|credentials| strongest_credential(credentials));
-        if self.verify(user, password, known).await
-            && let Some(credentials) = credentials
-        {
+        let is_correct = self.verify(user, password, known).await;
+        if is_correct && let Some(credentials) = credentials {
             let principal = Principal::user(user).with_proof(Proof::Password(credentials.clone()));
             return SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: None };
         }
         SaslStep::Failed(SaslFailure::refused(SaslMechanism::Plain, user, "unknown user or wrong password"))
     }
 
+    /// Whether the password is correct. `known` is the user's credential, or `None` for an unknown user.
     async fn verify(&self, user: &str, password: &str, known: Option<(ScramMechanism, &ScramCredential)>) -> bool {
         // An unknown user takes the same derivation, so that the response time does not reveal which users exist.
         let (mechanism, credential) = match known {
@@ -100,7 +102,8 @@ impl PlainVerifier {
         true
     }
 
-    /// Derives on a blocking thread, so that it does not hold up connections.
+    /// Whether the password yields the credential. The derivation runs on a blocking thread, so that it does not hold up
+    /// connections.
     async fn matches(&self, mechanism: ScramMechanism, password: String, credential: ScramCredential) -> bool {
         let Ok(permit) = self.derivations.clone().acquire_owned().await else { return false };
         let derivation = tokio::task::spawn_blocking(move || {

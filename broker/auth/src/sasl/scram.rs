@@ -58,10 +58,11 @@ pub fn parse_client_first(message: &[u8]) -> Result<ClientFirstMessage<'_>, &'st
         return Err("delegation tokens are not supported");
     }
 
-    match authzid.strip_prefix("a=").map(unescape).transpose()? {
-        Some(authzid) if authzid != user => return Err("the authorization id is not the user"),
-        None if !authzid.is_empty() => return Err("the authorization id has no a= before it"),
-        _ => {}
+    if !authzid.is_empty() {
+        let authorized_name = authzid.strip_prefix("a=").ok_or("the authorization id has no a= before it")?;
+        if unescape(authorized_name)? != user {
+            return Err("the authorization id is not the user");
+        }
     }
     Ok(ClientFirstMessage { gs2_header, bare, user, nonce })
 }
@@ -149,6 +150,7 @@ struct ScramChallenge {
 pub(super) struct ScramExchange {
     mechanism: ScramMechanism,
     server_nonce: String,
+    /// `None` until the client's first message has been answered.
     challenge: Option<ScramChallenge>,
 }
 
@@ -165,21 +167,27 @@ impl ScramExchange {
         secret: &[u8; 32],
         message: &[u8],
     ) -> (SaslStep, Option<Self>) {
-        let mechanism = self.mechanism;
-        let outcome = match &self.challenge {
-            None => self.challenge(users, secret, message).map(|(next, bytes)| (SaslStep::Continue(bytes), Some(next))),
-            Some(challenge) => self.verify_final(challenge, users, message).map(|step| (step, None)),
-        };
+        match &self.challenge {
+            None => match self.challenge(users, secret, message) {
+                Ok((next, reply)) => (SaslStep::Continue(reply), Some(next)),
+                Err(error) => (self.failed_step(error), None),
+            },
+            Some(challenge) => match self.verify_final(challenge, users, message) {
+                Ok(step) => (step, None),
+                Err(error) => (self.failed_step(error), None),
+            },
+        }
+    }
 
-        outcome.unwrap_or_else(|failure| {
-            let failure = match failure {
-                ScramError::Malformed(reason) => SaslFailure::malformed(mechanism.into(), reason),
-                ScramError::Credentials(user, reason) => SaslFailure::refused(mechanism.into(), &user, reason),
-            };
-            (SaslStep::Failed(failure), None)
+    fn failed_step(&self, error: ScramError) -> SaslStep {
+        let mechanism = self.mechanism.into();
+        SaslStep::Failed(match error {
+            ScramError::Malformed(reason) => SaslFailure::malformed(mechanism, reason),
+            ScramError::Credentials(user, reason) => SaslFailure::refused(mechanism, &user, reason),
         })
     }
 
+    /// Answers the client's first message. Returns the exchange that waits for the final message, and the reply.
     fn challenge(
         &self,
         users: &BTreeMap<String, Arc<UserCredentials>>,
@@ -215,8 +223,8 @@ impl ScramExchange {
         if last.channel_binding != challenge.gs2_header.as_bytes() {
             return Err(ScramError::Malformed("the channel binding is not the one of the first message"));
         }
-        // As in Kafka, only the end is compared: librdkafka before 2.6.1 sends its own nonce twice. The end includes
-        // the server's whole nonce, which prevents replays.
+        // As in Kafka, the nonce may have extra text before it: librdkafka before 2.6.1 sends its own nonce twice. The
+        // compared suffix includes the server's whole nonce, which prevents replays.
         if !last.nonce.ends_with(challenge.nonce.as_str()) {
             return Err(ScramError::Malformed("the nonce is not the one of this exchange"));
         }

@@ -12,8 +12,10 @@ const ANY: &str = "any";
 /// A claim by its name. A name that begins with `/` is a JSON pointer (RFC 6901), for claims within others.
 pub(super) fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     let Some(path) = name.strip_prefix('/') else { return claims.get(name) };
-    let (first, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
-    claims.get(&first.replace("~1", "/").replace("~0", "~"))?.pointer(rest)
+    // Only a `Value` can follow a pointer, so the first segment is unescaped and looked up here.
+    let (first_segment, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
+    let outer_name = first_segment.replace("~1", "/").replace("~0", "~");
+    claims.get(&outer_name)?.pointer(rest)
 }
 
 /// The items of a claim that is a list, or else the claim itself.

@@ -93,8 +93,9 @@ pub fn url_problem(place: &str) -> Option<String> {
 
 /// A client for an endpoint of the issuer.
 pub fn issuer_client(url: &Url, authorities: Option<&Path>) -> Result<Client, KeySetError> {
+    let uses_tls = url.scheme() == "https";
     Client::builder()
-        .use_preconfigured_tls(tls_config(authorities, url.scheme() == "https")?)
+        .use_preconfigured_tls(tls_config(authorities, uses_tls)?)
         .timeout(Duration::from_secs(limits::JWKS_SECONDS))
         // A redirect could lead to an endpoint without TLS.
         .redirect(redirect::Policy::none())
@@ -139,7 +140,8 @@ impl KeySetSource {
                 let document = get(client, url, token).await?;
                 let keys_url = discovery::key_set_url(issuer, &document)
                     .map_err(|source| KeySetError::Discovery { url: self.to_string(), source })?;
-                get(client, &keys_url, None).await?
+                let no_token = None;
+                get(client, &keys_url, no_token).await?
             }
         };
         KeySet::parse(&json).map_err(|source| KeySetError::Unusable { place: self.to_string(), source })
@@ -190,7 +192,8 @@ fn error_chain(error: reqwest::Error) -> String {
     text
 }
 
-fn tls_config(authorities: Option<&Path>, needed: bool) -> Result<ClientConfig, KeySetError> {
+/// Trusts the authorities in the file, or else the system's. The system's are loaded only if the endpoint `uses_tls`.
+fn tls_config(authorities: Option<&Path>, uses_tls: bool) -> Result<ClientConfig, KeySetError> {
     let mut roots = RootCertStore::empty();
     if let Some(path) = authorities {
         let unusable = |reason: String| KeySetError::Authority { path: path.to_owned(), reason };
@@ -198,7 +201,7 @@ fn tls_config(authorities: Option<&Path>, needed: bool) -> Result<ClientConfig, 
         for certificate in pem::certificates(&pem).map_err(|error| unusable(error.to_string()))? {
             roots.add(certificate).map_err(|error| unusable(error.to_string()))?;
         }
-    } else if needed {
+    } else if uses_tls {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {
             return Err(KeySetError::Tls("no CA certificates found on this machine; set ca_file".to_owned()));

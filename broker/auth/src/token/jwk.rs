@@ -14,6 +14,10 @@ use thiserror::Error;
 const RSA_MODULUS: std::ops::RangeInclusive<usize> = 256..=1024;
 /// The first byte of an uncompressed point in SEC 1 format.
 const UNCOMPRESSED_POINT: u8 = 4;
+/// Bytes of one coordinate of a point, for each curve.
+const P256_BYTES: usize = 32;
+const P384_BYTES: usize = 48;
+const ED25519_BYTES: usize = 32;
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum JwksError {
@@ -151,7 +155,7 @@ impl KeySet {
         if keys.is_empty() { Err(JwksError::Useless) } else { Ok(Self(keys)) }
     }
 
-    /// Keys to verify a signature with: only the one that the token names, if it does.
+    /// The keys that support the algorithm. If the token has a key `id`, only the keys with that id.
     pub fn candidates<'a>(
         &'a self,
         id: Option<&'a str>,
@@ -191,6 +195,7 @@ struct Jwk {
 }
 
 impl Jwk {
+    /// `None` if the key is malformed, of an unsupported kind, or not meant for signatures.
     fn into_verification_key(self) -> Option<VerificationKey> {
         let signs = self.usage.as_deref().is_none_or(|usage| usage == "sig")
             && self.key_ops.as_ref().is_none_or(|operations| operations.iter().any(|operation| operation == "verify"));
@@ -213,21 +218,23 @@ impl Jwk {
                 }
                 PublicKey::Rsa { n, e }
             }
-            ("EC", Some("P-256")) => PublicKey::P256(point(self.x.as_deref()?, self.y.as_deref()?, 32)?),
-            ("EC", Some("P-384")) => PublicKey::P384(point(self.x.as_deref()?, self.y.as_deref()?, 48)?),
-            ("OKP", Some("Ed25519")) => PublicKey::Ed25519(octets(self.x.as_deref()?, 32)?),
+            ("EC", Some("P-256")) => PublicKey::P256(point(self.x.as_deref()?, self.y.as_deref()?, P256_BYTES)?),
+            ("EC", Some("P-384")) => PublicKey::P384(point(self.x.as_deref()?, self.y.as_deref()?, P384_BYTES)?),
+            ("OKP", Some("Ed25519")) => PublicKey::Ed25519(octets(self.x.as_deref()?, ED25519_BYTES)?),
             _ => return None,
         };
         Some(VerificationKey { id: self.kid, only, public })
     }
 }
 
+/// Decodes a big-endian integer from base64url, and removes its leading zeros.
 fn number(text: &str) -> Option<Vec<u8>> {
     let octets = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
     let zeros = octets.iter().take_while(|octet| **octet == 0).count();
     Some(octets[zeros..].to_vec())
 }
 
+/// Decodes exactly `length` bytes from base64url.
 fn octets(text: &str, length: usize) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD.decode(text).ok().filter(|octets| octets.len() == length)
 }

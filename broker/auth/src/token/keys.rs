@@ -29,7 +29,9 @@ pub struct IssuerKeys {
     token_file: Option<PathBuf>,
     has_read_failed: AtomicBool,
     clock: Arc<dyn Clock>,
+    /// The interval between regular reads.
     refresh: Duration,
+    /// For how long after a successful read the cached keys are valid.
     keep_ms: i64,
     cached: ArcSwapOption<CachedKeySet>,
     /// Time of the last attempt. Locked during a read, so that concurrent requests share one read.
@@ -103,12 +105,17 @@ impl IssuerKeys {
     async fn refresh_for_unknown_key(&self, id: Option<&str>, algorithm: SignatureAlgorithm) {
         let mut attempt_ms = self.attempt_ms.lock().await;
         let now_ms = self.clock.now_ms();
-        let recent = attempt_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::JWKS_PAUSE_MS);
-        if recent || !self.cached_candidates(id, algorithm).is_empty() {
+        let was_tried_recently = attempt_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::JWKS_PAUSE_MS);
+        if was_tried_recently {
+            return;
+        }
+        // Another task may have read the key while this one waited for the lock.
+        if !self.cached_candidates(id, algorithm).is_empty() {
             return;
         }
 
         *attempt_ms = Some(now_ms);
+        // `read` logs its own failure.
         let _ = self.read().await;
     }
 

@@ -171,42 +171,57 @@ impl TokenRules {
 
     /// Checks the claims of a token with a valid signature.
     fn check(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<TokenIdentity, TokenError> {
-        let name = self.claim(claims, &self.principal_claim).and_then(Value::as_str);
-        let prefix = self.policy.as_ref().map_or("", |policy| &policy.prefix);
-        let refused_for = |reason: Cow<'static, str>| TokenError {
-            claimed: name.map(|name| format!("{prefix}{name}")),
-            reason,
-            needed_scopes: None,
-        };
-        let differs = |reason: &str, claim: &str, expected: &dyn fmt::Debug| {
-            refused_for(mismatch(reason, claim, self.claim(claims, claim), expected))
-        };
+        let refused_for = |reason| self.refusal(claims, reason);
 
         let ends_ms = self.check_times(claims, now_ms).map_err(refused_for)?;
         if !self.has_issuer(claims) {
-            return Err(differs("the token is from another issuer", "iss", &self.issuer));
+            return Err(self.wrong_claim(claims, "the token is from another issuer", "iss", &self.issuer));
         }
         if !self.has_audience(claims) {
-            return Err(differs("the token is for another audience", &self.audience_claim, &self.audiences));
+            let reason = "the token is for another audience";
+            return Err(self.wrong_claim(claims, reason, &self.audience_claim, &self.audiences));
         }
 
-        let reason = "the token does not have the claim that names the principal";
-        let name = name.ok_or_else(|| differs(reason, &self.principal_claim, &format_args!("a string")))?;
+        let Some(name) = self.principal_name(claims) else {
+            let reason = "the token does not have the claim that names the principal";
+            return Err(self.wrong_claim(claims, reason, &self.principal_claim, &format_args!("a string")));
+        };
         let principal = match &self.policy {
             Some(policy) => policy.principal(name, claims).map_err(refused_for)?,
             None => Principal::from_external(name).map_err(|reason| refused_for(reason.into()))?,
         };
 
         if !self.scopes.iter().all(|scope| self.has_scope(claims, scope)) {
-            return Err(TokenError {
-                needed_scopes: Some(self.scopes.join(" ")),
-                ..differs("the token does not have the scopes that are needed", &self.scope_claim, &self.scopes)
-            });
+            let reason = "the token does not have the scopes that are needed";
+            let refusal = self.wrong_claim(claims, reason, &self.scope_claim, &self.scopes);
+            return Err(TokenError { needed_scopes: Some(self.scopes.join(" ")), ..refusal });
         }
         Ok(TokenIdentity { principal, ends_ms })
     }
 
-    /// The expiry of a token that is valid now.
+    fn principal_name<'a>(&self, claims: &'a Map<String, Value>) -> Option<&'a str> {
+        self.claim(claims, &self.principal_claim).and_then(Value::as_str)
+    }
+
+    /// The refusal of a token with a valid signature. It names the token's user for the audit log.
+    fn refusal(&self, claims: &Map<String, Value>, reason: Cow<'static, str>) -> TokenError {
+        let prefix = self.policy.as_ref().map_or("", |policy| &policy.prefix);
+        let claimed = self.principal_name(claims).map(|name| format!("{prefix}{name}"));
+        TokenError { claimed, reason, needed_scopes: None }
+    }
+
+    /// A refusal that shows the received and the expected value of `claim`.
+    fn wrong_claim(
+        &self,
+        claims: &Map<String, Value>,
+        reason: &str,
+        claim: &str,
+        expected: &dyn fmt::Debug,
+    ) -> TokenError {
+        self.refusal(claims, mismatch(reason, claim, self.claim(claims, claim), expected))
+    }
+
+    /// Checks that the token is valid now. Returns the time for [`TokenIdentity::ends_ms`].
     fn check_times(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<i64, Cow<'static, str>> {
         let wrong = |reason, claim, side| {
             mismatch(reason, claim, claims.get(claim), &format_args!("a time {side} {}", now_ms / 1000))

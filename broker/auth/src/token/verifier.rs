@@ -76,7 +76,9 @@ impl TokenVerifier {
     ) -> Result<Option<Arc<Self>>, InvalidIssuer> {
         let mut issuers = Vec::new();
         if oauthbearer.jwks.is_some() {
-            let opened = Issuer::open(oauthbearer, None, None, &clock).await;
+            let policy = None;
+            let token_file = None;
+            let opened = Issuer::open(oauthbearer, policy, token_file, &clock).await;
             issuers.push(opened.map_err(|source| InvalidIssuer { section: "oauthbearer".to_owned(), source })?);
         }
 
@@ -132,15 +134,16 @@ impl TokenVerifier {
     }
 
     /// Selects the first section with the token's issuer and audience.
-    /// Without one, it selects a section that can tell why the token is refused.
+    /// If there is none, the token will be refused. For a precise reason, this then selects the first section with the
+    /// token's issuer, or else `[oauthbearer]`.
     fn select(&self, token: &UnverifiedToken<'_>) -> Option<&Issuer> {
         let claims = token.unverified_claims().unwrap_or_default();
-        let mut named = self.issuers.iter().filter(|issuer| issuer.rules.has_issuer(&claims));
-        if let Some(exact) = named.clone().find(|issuer| issuer.rules.has_audience(&claims)) {
+        let mut with_same_issuer = self.issuers.iter().filter(|issuer| issuer.rules.has_issuer(&claims));
+        if let Some(exact) = with_same_issuer.clone().find(|issuer| issuer.rules.has_audience(&claims)) {
             return Some(exact);
         }
 
         let oauthbearer = self.issuers.first().filter(|issuer| issuer.rules.policy.is_none());
-        named.next().or(oauthbearer)
+        with_same_issuer.next().or(oauthbearer)
     }
 }

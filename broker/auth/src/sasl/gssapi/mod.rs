@@ -10,7 +10,7 @@ use crate::Principal;
 use crate::kerberos::{KerberosVerifier, TicketError};
 
 const NO_SECURITY_LAYER: u8 = 1;
-/// The layers, and three bytes for the largest protected message.
+/// The broker's offer: a bit mask of security layers, then three bytes for the largest size of a protected message.
 const OFFER: [u8; 4] = [NO_SECURITY_LAYER, 0, 0, 0];
 
 /// An exchange whose ticket is accepted.
@@ -36,6 +36,7 @@ impl GssapiExchange {
         }
     }
 
+    /// Handles a later message of the client. The exchange is returned if it continues.
     pub(super) fn advance(self, message: &[u8]) -> (SaslStep, Option<Self>) {
         let malformed = |reason: String| refuse(Some(self.accepted.client.to_string()), reason);
         if !self.has_offered {
