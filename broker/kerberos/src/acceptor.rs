@@ -82,8 +82,8 @@ impl Acceptor {
     /// Returns until when the ticket is accepted.
     fn check_times(&self, ticket: &Ticket<'_>, client_ms: i64, now_ms: i64) -> Result<i64, Cause> {
         let ahead_ms = client_ms - now_ms;
-        // Clients use a ticket until it ends by their clock. With a session that ended then, they would reauthenticate with
-        // the same ticket at ever shorter intervals, and finally be refused.
+        // The skew is added because clients use a ticket until it expires by their own clock. If the session ended at that
+        // same time, they would reauthenticate with the same ticket at ever shorter intervals, and finally be refused.
         let ends_ms = ticket.ends_ms + self.skew_ms;
 
         if ahead_ms.abs() > self.skew_ms {

@@ -22,7 +22,8 @@ const ROTATION_AT: Range<usize> = 6..8;
 /// The lower half of the sequence number.
 const SEQUENCE_AT: Range<usize> = 12..16;
 
-// The flags.
+// The flags. The acceptor is the broker, and the initiator is the client.
+const SENT_BY_INITIATOR: u8 = 0;
 const SENT_BY_ACCEPTOR: u8 = 1;
 const SEALED: u8 = 2;
 
@@ -42,7 +43,8 @@ impl SecurityContext {
 
     /// The message in a client's token, which may be signed or encrypted.
     pub fn unwrap(&self, token: &[u8]) -> Result<Vec<u8>, Malformed> {
-        self.open(0, Usage::InitiatorWrap, token).ok_or(Malformed("the client's wrap token is not of this login"))
+        self.open(SENT_BY_INITIATOR, Usage::InitiatorWrap, token)
+            .ok_or(Malformed("the client's wrap token is not of this login"))
     }
 
     pub(crate) fn sign(&self, flags: u8, usage: Usage, message: &[u8]) -> Vec<u8> {
@@ -58,6 +60,7 @@ impl SecurityContext {
         [&header[..], message, &checksum[..]].concat()
     }
 
+    /// The message in a token. `None` if the token is malformed, not authentic, or not from `sender`.
     pub(crate) fn open(&self, sender: u8, usage: Usage, token: &[u8]) -> Option<Vec<u8>> {
         let (header, body) = token.split_first_chunk::<HEADER>()?;
         let mut header = *header;

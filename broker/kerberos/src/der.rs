@@ -94,9 +94,10 @@ impl<'a> Fields<'a> {
     /// Reads an integer. Some implementations write large unsigned numbers as negative ones, so both forms give the same 32 bits.
     pub(crate) fn integer(self, number: u8) -> Result<u32, Malformed> {
         match self.content(number, INTEGER)? {
+            // An unsigned number whose highest bit is set has a fifth byte: a leading zero.
             digits @ [first, ..] if digits.len() <= 4 || (digits.len() == 5 && *first == 0) => {
-                let sign = if *first >= 0x80 { u32::MAX } else { 0 };
-                Ok(digits.iter().fold(sign, |value, digit| (value << 8) | u32::from(*digit)))
+                let sign_extension = if *first >= 0x80 { u32::MAX } else { 0 };
+                Ok(digits.iter().fold(sign_extension, |value, digit| (value << 8) | u32::from(*digit)))
             }
             _ => Err(Malformed("an integer is empty or has more than 32 bits")),
         }
@@ -138,6 +139,7 @@ fn parse_time(text: &[u8]) -> Option<i64> {
         return None;
     }
 
+    // Each part has two decimal digits.
     let [century, year, month, day, hour, minute, second] =
         std::array::from_fn(|at| (digits[2 * at] - b'0') * 10 + (digits[2 * at + 1] - b'0'));
     let year = i32::from(century) * 100 + i32::from(year);
@@ -159,9 +161,11 @@ pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn encode_integer(value: u32) -> Vec<u8> {
-    // The sign needs one more bit.
-    let length = (32 - value.leading_zeros() as usize) / 8 + 1;
-    encode(INTEGER, &u64::from(value).to_be_bytes()[8 - length..])
+    // DER integers are signed and as short as possible, so the value needs its own bits and one sign bit.
+    let value_bits = (u32::BITS - value.leading_zeros()) as usize;
+    let length = (value_bits + 1).div_ceil(8);
+    let bytes = u64::from(value).to_be_bytes();
+    encode(INTEGER, &bytes[bytes.len() - length..])
 }
 
 /// A sequence of encoded values with their field numbers.

@@ -79,7 +79,8 @@ impl Keytab {
             return Err(Cause::UnsupportedType { what: "the ticket", number });
         }
 
-        // Other versions are tried, too: keytabs for Active Directory are often written with a guessed one.
+        // Keys with the ticket's version are sorted first. The others are tried too, because keytabs for Active Directory
+        // are often written with a guessed version.
         let has_version = |entry: &Entry| ticket.version.is_none_or(|version| version == entry.version);
         entries.sort_by_key(|entry| !has_version(entry));
         for entry in entries.iter().copied().filter(|entry| entry.type_number == number) {
@@ -93,13 +94,15 @@ impl Keytab {
         // No key fits, so find out why.
         let service = service.clone();
         let known = versions(entries.iter().copied());
-        Err(match ticket.version {
-            Some(version) if !known.contains(&version) => Cause::KeyVersion { service, version, known },
-            _ if entries.iter().any(|entry| has_version(entry) && entry.type_number == number) => {
-                Cause::WrongKey { service }
-            }
-            _ => Cause::MissingType { service, number },
-        })
+        if let Some(version) = ticket.version
+            && !known.contains(&version)
+        {
+            return Err(Cause::KeyVersion { service, version, known });
+        }
+        if entries.iter().any(|entry| has_version(entry) && entry.type_number == number) {
+            return Err(Cause::WrongKey { service });
+        }
+        Err(Cause::MissingType { service, number })
     }
 }
 
@@ -130,7 +133,7 @@ fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, InvalidKeytab> {
         let size = i32::from_be_bytes(take(&mut rest).ok_or(InvalidKeytab::Damaged(offset))?);
         let record = rest.split_off(..size.unsigned_abs() as usize).ok_or(InvalidKeytab::Damaged(offset))?;
         match size {
-            // This is the hole that a removed entry leaves.
+            // A negative size marks the hole that a removed entry has left.
             ..0 => {}
             0 => break,
             1.. => entries.push(parse_entry(record).ok_or(InvalidKeytab::Damaged(offset))?),
@@ -141,10 +144,9 @@ fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, InvalidKeytab> {
 
 fn parse_entry(mut record: &[u8]) -> Option<Entry> {
     let input = &mut record;
-    let count = u16::from_be_bytes(take(input)?);
-    let mut text = || take_counted(input).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    let realm = text()?;
-    let components = (0..count).map(|_| text()).collect::<Option<_>>()?;
+    let component_count = u16::from_be_bytes(take(input)?);
+    let realm = take_text(input)?;
+    let components = (0..component_count).map(|_| take_text(input)).collect::<Option<_>>()?;
 
     let _name_type_and_timestamp: [u8; 8] = take(input)?;
     let [short_version] = take(input)?;
@@ -167,6 +169,11 @@ fn take<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
     input.split_off(..N)?.try_into().ok()
 }
 
+fn take_text(input: &mut &[u8]) -> Option<String> {
+    take_counted(input).map(|bytes| String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// Takes a 16-bit length, and then that many bytes.
 fn take_counted<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = u16::from_be_bytes(take(input)?);
     input.split_off(..usize::from(length))

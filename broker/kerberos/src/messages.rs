@@ -61,6 +61,8 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
+    /// The fields of `AP-REQ` are 0 version, 2 options, 3 ticket and 4 authenticator.
+    /// Those of the ticket are 1 realm, 2 service name and 3 encrypted part.
     pub(crate) fn parse(mut token: &'a [u8]) -> Result<Self, Malformed> {
         if !is_initial_token(token) {
             return Err(Malformed("the message is not a GSS-API token"));
@@ -99,6 +101,9 @@ pub(crate) struct Ticket<'a> {
 
 impl<'a> Ticket<'a> {
     pub(crate) fn parse(plain: &'a [u8]) -> Result<Self, Malformed> {
+        const AUTHENTICATION_TIME: u8 = 5;
+        const START_TIME: u8 = 6;
+
         let fields = Fields::of_message(plain, ENC_TICKET_PART)?;
         Ok(Self {
             flags: fields.flags(0)?,
@@ -106,7 +111,7 @@ impl<'a> Ticket<'a> {
             client: name(fields, 2)?,
             has_transited: !fields.sequence(4)?.content(1, OCTET_STRING)?.is_empty(),
             // Without a start time, the ticket is valid from the time of the authentication.
-            starts_ms: fields.optional(6, Fields::time)?.unwrap_or(fields.time(5)?),
+            starts_ms: fields.optional(START_TIME, Fields::time)?.unwrap_or(fields.time(AUTHENTICATION_TIME)?),
             ends_ms: fields.time(7)?,
         })
     }
@@ -156,12 +161,12 @@ impl<'a> Authenticator<'a> {
 
     /// The token with `AP-REP`, which proves that the service could read the ticket.
     pub(crate) fn reply(&self, session_key: &Key) -> Vec<u8> {
-        let fields = [
+        let reply_part = [
             (0, self.encoded_time.to_vec()),
             (1, der::encode_integer(self.microseconds)),
             (3, der::encode_integer(self.sequence)),
         ];
-        let cipher = session_key.encrypt(Usage::Reply, &der::encode_message(ENC_AP_REP_PART, &fields));
+        let cipher = session_key.encrypt(Usage::Reply, &der::encode_message(ENC_AP_REP_PART, &reply_part));
 
         let encrypted = [(0, der::encode_integer(session_key.kind() as u32)), (2, der::encode(OCTET_STRING, &cipher))];
         let fields = [
@@ -178,8 +183,8 @@ pub(crate) fn encode_token(kind: [u8; 2], message: &[u8]) -> Vec<u8> {
 }
 
 /// A realm, and the `PrincipalName` in the field after it.
-fn name(fields: Fields<'_>, realm: u8) -> Result<Name, Malformed> {
-    Ok(Name { realm: fields.string(realm)?, components: fields.sequence(realm + 1)?.strings(1)? })
+fn name(fields: Fields<'_>, realm_field: u8) -> Result<Name, Malformed> {
+    Ok(Name { realm: fields.string(realm_field)?, components: fields.sequence(realm_field + 1)?.strings(1)? })
 }
 
 /// Reads the RFC's type `EncryptionKey`.

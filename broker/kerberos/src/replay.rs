@@ -9,8 +9,13 @@ use crate::{Cause, Name};
 /// Minimum time between two searches for expired entries, which look at all clients (microseconds).
 const SWEEP_US: u64 = 1_000_000;
 
-/// An authenticator's time and the hash of its ciphertext. Clients with the same name may well have the same time.
-type Entry = (i64, [u8; 16]);
+/// A remembered authenticator. Entries are ordered by time first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    time_us: i64,
+    /// The start of the ciphertext's hash. It tells apart clients with the same name that log in at the same time.
+    hash: [u8; 16],
+}
 
 #[derive(Default)]
 struct ClientEntries {
@@ -42,12 +47,13 @@ impl ReplayCache {
         }
 
         let hash = digest::digest(&digest::SHA256, cipher);
-        let entry: Entry = (time_us, std::array::from_fn(|at| hash.as_ref()[at]));
+        let entry = Entry { time_us, hash: std::array::from_fn(|at| hash.as_ref()[at]) };
         let known = self.clients.entry(client.clone()).or_default();
         if known.forgotten.is_some_and(|forgotten| entry <= forgotten) {
             return Err(Cause::Forgotten);
         }
-        if !known.entries.insert(entry) {
+        let is_new = known.entries.insert(entry);
+        if !is_new {
             return Err(Cause::Replay);
         }
 
@@ -66,10 +72,11 @@ impl ReplayCache {
         }
 
         self.swept_us = oldest_us;
-        self.clients.retain(|_, known| {
-            known.entries = known.entries.split_off(&(oldest_us, [0; 16]));
-            !known.entries.is_empty()
-        });
+        let first_kept = Entry { time_us: oldest_us, hash: [0; 16] };
+        for known in self.clients.values_mut() {
+            known.entries = known.entries.split_off(&first_kept);
+        }
+        self.clients.retain(|_, known| !known.entries.is_empty());
         self.count = self.clients.values().map(|known| known.entries.len()).sum();
     }
 }

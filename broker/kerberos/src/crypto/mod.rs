@@ -85,6 +85,7 @@ pub(crate) enum Usage {
     InitiatorWrap = 24,
 }
 
+/// What a derived key is for. The values are RFC 3961's constants for the last byte of the derivation's label.
 #[derive(Clone, Copy, PartialEq)]
 enum Purpose {
     Checksum = 0x99,
@@ -150,6 +151,7 @@ impl Key {
     }
 
     fn derive(&self, usage: Usage, purpose: Purpose) -> Vec<u8> {
+        // The label is the usage as a 32-bit big-endian number, followed by the purpose.
         let label = [0, 0, 0, usage as u8, purpose as u8];
         if self.kind.has_sha1() {
             return self.derive_with_aes(&label);
@@ -171,25 +173,37 @@ impl Key {
 
 /// RFC 3961's n-fold to one block: copies of the input, each rotated by 13 more bits, are added up in ones' complement.
 fn fold(input: &[u8]) -> [u8; BLOCK] {
-    let bits = 8 * input.len();
-    // Returns one bit of the endless row of rotated copies.
-    let bit = |at: usize| {
-        let rotation = (13 * (at / bits)) % bits;
-        let source = (at % bits + bits - rotation) % bits;
-        u128::from((input[source / 8] >> (7 - source % 8)) & 1)
-    };
-
+    let input_bits = 8 * input.len();
     let mut sum = 0_u128;
-    for end in (128..).step_by(128) {
-        let block = (end - 128..end).fold(0_u128, |block, at| (block << 1) | bit(at));
+    let mut position = 0;
+    loop {
+        let mut block = 0_u128;
+        for _ in 0..u128::BITS {
+            block = (block << 1) | u128::from(bit_of_rotated_copies(input, position));
+            position += 1;
+        }
+
+        // In ones' complement, the carry is added back at the lowest bit.
         let (low, carry) = sum.overflowing_add(block);
         sum = low + u128::from(carry);
-        // The row ends where a block and a copy end together.
-        if usize::is_multiple_of(end, bits) {
-            break;
+
+        // The sum is complete when a block ends exactly at the end of a copy.
+        if position.is_multiple_of(input_bits) {
+            return sum.to_be_bytes();
         }
     }
-    sum.to_be_bytes()
+}
+
+/// The bit at `position` in an endless sequence of copies of `input`, where copy n is rotated right by 13 × n bits.
+fn bit_of_rotated_copies(input: &[u8], position: usize) -> u8 {
+    let input_bits = 8 * input.len();
+    let copy_number = position / input_bits;
+    let position_in_copy = position % input_bits;
+    let rotation = (13 * copy_number) % input_bits;
+    let position_in_input = (position_in_copy + input_bits - rotation) % input_bits;
+
+    // Positions count from the highest bit of each byte.
+    (input[position_in_input / 8] >> (7 - position_in_input % 8)) & 1
 }
 
 #[cfg(test)]
