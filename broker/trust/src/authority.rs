@@ -26,7 +26,7 @@ pub const EARLIEST_CLOCK_SECONDS: i64 = 1_788_220_800;
 const BACKDATE: Duration = Duration::days(1);
 /// Brokers' certificates are short-lived, because there is no revocation. Brokers renew them automatically.
 pub const CERTIFICATE_LIFE: Duration = Duration::days(7);
-/// Time from the creation of a certificate to its renewal.
+/// Time from the creation of a certificate to its renewal: two thirds of its life.
 const RENEWAL_MS: i64 = CERTIFICATE_LIFE.whole_milliseconds() as i64 / 3 * 2;
 
 /// Common name of an authority, followed by the cluster id.
@@ -58,8 +58,8 @@ pub(super) fn is_authority_name(common_name: &str) -> bool {
     id.len() == CLUSTER_ID_LENGTH && id.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter))
 }
 
-/// Whether a certificate that clients trust is that of a cluster's authority, and not of an issuer of one: issuers sign
-/// authorities, which path length 0 forbids.
+/// Whether a certificate of the CA bundle is a cluster's authority, as opposed to an issuer above it. Only a cluster's
+/// authority has path length 0: an issuer with that limit could not have signed another authority.
 pub(super) fn is_cluster_authority(certificate: &CertificateDer<'_>) -> bool {
     match X509Certificate::from_der(certificate) {
         Ok((_, parsed)) => {
@@ -188,6 +188,7 @@ impl ClusterAuthority {
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
         let start_ms = now_ms.saturating_sub(BACKDATE.whole_milliseconds() as i64);
         let use_ms = start_ms..now_ms.saturating_add(RENEWAL_MS.min(life.whole_milliseconds() as i64));
+        // Clients have the root already, which is the last certificate of the path.
         let intermediates = self.path[..self.path.len() - 1].to_vec();
         Ok(IssuedCertificate { certificate, key: key.into(), intermediates, use_ms, signer: self.path[0].clone() })
     }
@@ -208,7 +209,7 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
     name
 }
 
-/// The clock's time, or the epoch if X.509 cannot express it. Clients then report that the certificate is not valid.
+/// The clock's time, or 2 January 1970 if the year is absurd. Clients then report that the certificate is not valid.
 fn x509_time(now_ms: i64) -> OffsetDateTime {
     match OffsetDateTime::from_unix_timestamp_nanos(i128::from(now_ms) * 1_000_000) {
         Ok(now) if (1970..9000).contains(&now.year()) => now,

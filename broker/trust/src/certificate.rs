@@ -20,6 +20,11 @@ pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<Pars
 }
 
 impl<'a> ParsedCertificate<'a> {
+    /// Whether this certificate's issuer is the subject of `other`. The signature is not checked.
+    pub(crate) fn names_as_issuer(&self, other: &ParsedCertificate<'_>) -> bool {
+        self.0.issuer().as_raw() == other.0.subject().as_raw()
+    }
+
     /// Whether the certificate is marked as an authority. Before version 3 there is no such mark, so all of them count
     /// as authorities.
     pub fn is_authority(&self) -> bool {
@@ -29,8 +34,8 @@ impl<'a> ParsedCertificate<'a> {
         }
     }
 
-    /// Whether a listed certificate may sign others. Some authorities lack the mark, so only those marked as no
-    /// authority are excluded.
+    /// Whether a certificate in `client_ca_file` may sign others. Some authorities have no basic constraints, so only
+    /// certificates with an explicit `CA:FALSE` are excluded.
     pub fn may_sign(&self) -> bool {
         self.is_authority() || matches!(self.0.basic_constraints(), Ok(None))
     }
@@ -71,14 +76,14 @@ impl<'a> ParsedCertificate<'a> {
     /// Whether the signer's key signed this certificate. `None` if a part cannot be parsed.
     pub fn is_signed_by(&self, signer: &ParsedCertificate<'_>, known: &WebPkiSupportedAlgorithms) -> Option<bool> {
         // A certificate consists of the signed part, the algorithm and the signature.
-        let [_, algorithm, _] = elements(self.0.as_raw())?[..] else { return None };
+        let [_, algorithm_id, _] = elements(self.0.as_raw())?[..] else { return None };
         let signature = &self.0.signature_value;
         let signed = &self.0.tbs_certificate;
         if signature.unused_bits != 0 || signed.signature != self.0.signature_algorithm {
             return None;
         }
 
-        let mut fitting = known.all.iter().filter(|known| known.signature_alg_id().as_ref() == algorithm);
+        let mut fitting = known.all.iter().filter(|algorithm| algorithm.signature_alg_id().as_ref() == algorithm_id);
         Some(fitting.any(|algorithm| signer.has_signed(*algorithm, signed.as_ref(), &signature.data)))
     }
 

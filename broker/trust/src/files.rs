@@ -10,6 +10,8 @@ use lockgate_common::text;
 use super::TrustError;
 
 const TEMPORARY: &str = ".tmp";
+/// The permission bits for users who are neither the owner nor in the group.
+const OTHERS_BITS: u32 = 0o007;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileAccess {
@@ -170,8 +172,8 @@ impl TrustFolder {
     }
 
     fn warn_if_open(&self, path: &Path, access: FileAccess) {
-        let open = fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o007 != 0);
-        if access == FileAccess::Secret && open {
+        let is_open_to_others = fs::metadata(path).is_ok_and(|found| found.permissions().mode() & OTHERS_BITS != 0);
+        if access == FileAccess::Secret && is_open_to_others {
             tracing::warn!(path = %path.display(), "secret is readable for all users of this machine: remove their permissions (chmod o-rwx)");
         }
     }

@@ -165,8 +165,8 @@ async fn open_layout(
     layout.prepare().await?;
 
     // The client config is written last. Without it, no first start was completed.
-    let folder = matches!(layout, TrustStorage::Folder(_));
-    let unfinished = folder && layout.read(CLIENT_PROPERTIES, FileAccess::Secret).await?.is_none();
+    let is_folder = matches!(layout, TrustStorage::Folder(_));
+    let lacks_client_config = is_folder && layout.read(CLIENT_PROPERTIES, FileAccess::Secret).await?.is_none();
 
     let cluster = read_or_create_description(&layout).await?;
     let authority = read_or_create_authority(&layout, &cluster.cluster_id, clock.now_ms()).await?;
@@ -178,7 +178,7 @@ async fn open_layout(
     }
 
     let is_first_start = match &layout {
-        TrustStorage::Folder(_) => unfinished,
+        TrustStorage::Folder(_) => lacks_client_config,
         TrustStorage::Bucket(objects) => objects.created(),
     };
     Ok(ClusterTrust {
@@ -243,8 +243,9 @@ async fn read_or_create_authority(
     Ok(authority)
 }
 
-/// Returns a bundle with the authority and its issuers, or `None` if this bundle has them already.
-/// During a rotation it also contains another authority, which stays.
+/// Returns a corrected `public/ca.pem`, or `None` if `bundle` already has all of `path`: the signing authority and its
+/// issuers. A bundle without the authority is replaced. One that only lacks issuers keeps its other certificates,
+/// since it has a second authority during a rotation.
 fn corrected_bundle(bundle: &str, path: &[CertificateDer<'static>]) -> Option<String> {
     let mut trusted: Vec<_> = CertificateDer::pem_slice_iter(bundle.as_bytes()).filter_map(Result::ok).collect();
     if !trusted.contains(&path[0]) {
@@ -408,7 +409,7 @@ impl ClusterTrust {
         for user in FIRST_USERS {
             let missing = !image.users.contains_key(user);
             if missing || self.pending.contains(&user) {
-                // Another broker may have done this in the meantime.
+                // The file is read again, because another broker may have installed the password since the start.
                 let credential = read_or_create_user(&self.layout, user).await?;
                 if missing || credential.pending {
                     outdated.push(credential);
@@ -431,6 +432,8 @@ impl ClusterTrust {
                 found.pending.then_some(AdminCredential { pending: false, ..found })
             })
             .await?;
+
+            // If the user existed before, its file was created to replace a lost one, and not for a new cluster.
             if image.users.contains_key(&**user) {
                 self.is_first_start.store(false, Ordering::Relaxed);
                 tracing::warn!(user, "password replaced, because its file was missing");

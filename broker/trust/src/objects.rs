@@ -75,7 +75,7 @@ impl TrustBucket {
         name: &str,
         change: impl Fn(Option<&str>) -> Result<Option<String>, TrustError>,
     ) -> Result<(), TrustError> {
-        let mut last = None;
+        let mut last_error = None;
         for _ in 0..MAX_ATTEMPTS {
             let found = self.get(name).await?;
             let current = found.as_ref().map(|(text, _)| text.as_str());
@@ -93,11 +93,11 @@ impl TrustBucket {
             };
             match self.put(name, &content, mode).await {
                 Ok(()) => return Ok(()),
-                Err(error) => last = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
 
-        let reason = last.map_or_else(String::new, |error| error.to_string());
+        let reason = last_error.map_or_else(String::new, |error| error.to_string());
         Err(self.store_error("write", name, reason))
     }
 

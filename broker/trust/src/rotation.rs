@@ -1,9 +1,17 @@
 //! Replaces the certificate authority and the passwords of the first users while clients stay connected. Every step can
 //! be repeated after an interruption.
+//!
+//! The rotation of the authority has three steps. Clients and brokers trust what is in the *bundle*, `public/ca.pem`.
+//!
+//! | step | stage afterwards | in the bundle | signs |
+//! | --- | --- | --- | --- |
+//! | begin | `Begun` | old and new | old |
+//! | switch | `Switched` | old and new | new |
+//! | finish | `Settled` | new | new |
 
 use std::time::Duration;
 
-use lockgate_catalog::Catalog;
+use lockgate_catalog::{Catalog, CatalogImage};
 use lockgate_common::extensions::{AuthorityProgress, AuthorityStage, AuthorityStep};
 use lockgate_common::pem;
 use rustls::pki_types::CertificateDer;
@@ -69,17 +77,20 @@ impl ClusterTrust {
         let _guard = self.rotating.lock().await;
 
         // After an interrupted switch, this broker itself may still use the old authority.
-        let signed = self.authority_certificate();
+        let certificate_in_use = self.authority_certificate();
         self.refresh_authority().await?;
         let found = self.read_rotation().await?;
-        let wait_ms = if *found.signing.certificate() == signed {
+        let wait_ms = if *found.signing.certificate() == certificate_in_use {
             self.remaining_wait_ms(found.changed_ms)
         } else {
             SINGLE_BROKER_DELAY_MS.max(self.remaining_wait_ms(found.changed_ms))
         };
 
         match (step, found.stage) {
-            (AuthorityStep::Begin, AuthorityStage::Settled) => self.trust_next(None).await?,
+            (AuthorityStep::Begin, AuthorityStage::Settled) => {
+                let certificates_from_pki = None;
+                self.trust_next(certificates_from_pki).await?;
+            }
             (AuthorityStep::Switch, AuthorityStage::Begun) | (AuthorityStep::Finish, AuthorityStage::Switched)
                 if wait_ms > 0 =>
             {
@@ -91,10 +102,12 @@ impl ClusterTrust {
                 let bundle = pem::certificate_text(found.signing.path());
                 self.layout.replace(CA_BUNDLE, FileAccess::Public, bundle).await?;
             }
-            (AuthorityStep::Switch, AuthorityStage::Settled)
-                if found.next.is_some() || found.changed_ms.saturating_add(REPEAT_WINDOW_MS) < self.clock.now_ms() =>
-            {
-                return Err(refusal("clients trust no next authority yet: begin first"));
+            (AuthorityStep::Switch, AuthorityStage::Settled) => {
+                let repeats_finished_rotation =
+                    found.next.is_none() && self.clock.now_ms() <= found.changed_ms.saturating_add(REPEAT_WINDOW_MS);
+                if !repeats_finished_rotation {
+                    return Err(refusal("clients trust no next authority yet: begin first"));
+                }
             }
             (AuthorityStep::Finish, AuthorityStage::Begun) => {
                 return Err(refusal("the former authority still signs: switch first"));
@@ -139,11 +152,11 @@ impl ClusterTrust {
         certificates.dedup();
 
         let found = self.read_rotation().await?;
-        let is_used = match found.stage {
+        let is_installed_already = match found.stage {
             AuthorityStage::Begun => found.next.is_some_and(|next| next.path() == certificates),
             AuthorityStage::Settled | AuthorityStage::Switched => found.signing.path() == certificates,
         };
-        if !is_used {
+        if !is_installed_already {
             if found.stage == AuthorityStage::Switched {
                 return Err(refusal(UNFINISHED));
             }
@@ -190,8 +203,8 @@ impl ClusterTrust {
         Ok(AuthorityRotation { stage, changed_ms: file.changed_ms, signing, next })
     }
 
-    /// Adds the next authority to those that are trusted, with these certificates if there are any. Writes the private
-    /// key before the bundle, so that clients never trust an authority whose key was lost.
+    /// Adds the next authority to the bundle. `certificates` are those that another PKI has made for it; with `None`, it keeps
+    /// its own. The private key is written before the bundle, so that clients never trust an authority whose key was lost.
     async fn trust_next(&self, certificates: Option<Vec<CertificateDer<'static>>>) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         let new_authority = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
@@ -214,7 +227,7 @@ impl ClusterTrust {
         let mut trusted = signing.path().to_vec();
         if let Some(next) = &next {
             for certificate in next.path() {
-                // Both may have the same issuers.
+                // The signing authority and the next one may have the same issuers.
                 if !trusted.contains(certificate) {
                     trusted.push(certificate.clone());
                 }
@@ -225,8 +238,8 @@ impl ClusterTrust {
         // The waiting time starts now, when brokers can read the bundle.
         let now_ms = self.clock.now_ms();
         self.change_authority_file(move |file| {
-            let late = file.next.is_some() && file.changed_ms < now_ms;
-            Ok(if late { Some(AuthorityFile { changed_ms: now_ms, ..file }) } else { None })
+            let needs_later_time = file.next.is_some() && file.changed_ms < now_ms;
+            Ok(if needs_later_time { Some(AuthorityFile { changed_ms: now_ms, ..file }) } else { None })
         })
         .await
     }
@@ -253,8 +266,8 @@ impl ClusterTrust {
             .await
     }
 
-    /// Replaces the password of one of the first users. Meanwhile clients that read it from the cluster's URL find
-    /// both, and try both.
+    /// Replaces the password of one of the first users. During the change, the user's file has the old and the new
+    /// password, and clients that read the file try both.
     pub async fn rotate_password(&self, user: &str, catalog: &Catalog) -> Result<(), TrustError> {
         if !FIRST_USERS.contains(&user) {
             let reason = format!(
@@ -285,7 +298,8 @@ impl ClusterTrust {
             return Err(refusal("another rotation has changed it in the meantime"));
         };
         let renewed = AdminCredential { current: next, next: None, pending: false, ..stored };
-        set_passwords(catalog, vec![renewed.clone()], |_, _| true).await?;
+        let always_outdated = |_: &CatalogImage, _: &str| true;
+        set_passwords(catalog, vec![renewed.clone()], always_outdated).await?;
 
         // Only now does the file forget the old password.
         self.change_credential(&name, move |found| {

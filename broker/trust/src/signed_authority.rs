@@ -92,48 +92,75 @@ fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<
 
 /// Each certificate has to be signed by the next one, and the last one by itself.
 fn check_issuers(path: &[ParsedCertificate<'_>], algorithms: &WebPkiSupportedAlgorithms) -> Result<(), String> {
-    let is_signed = |one: &ParsedCertificate<'_>, by: &ParsedCertificate<'_>| {
-        one.0.issuer().as_raw() == by.0.subject().as_raw() && one.is_signed_by(by, algorithms) == Some(true)
-    };
-
-    for (place, one) in path.iter().enumerate() {
-        let issuer = one.0.issuer().to_string();
-        let is_root = is_signed(one, one);
-        let Some(next) = path.get(place + 1) else {
-            if is_root {
-                break;
+    for (index, certificate) in path.iter().enumerate() {
+        match path.get(index + 1) {
+            Some(next) => {
+                check_link(certificate, next, algorithms)?;
+                let authorities_below_next = index + 1;
+                check_depth(next, authorities_below_next)?;
             }
-            if path.iter().any(|other| is_signed(one, other)) {
-                return Err(format!("{} is not followed by its issuer: {HOW_TO_ORDER}", name(one)));
-            }
-            return Err(format!(
-                "the chain ends with {}, and the certificate of its issuer {issuer:?} is missing: append it, and further issuers up to \
-                 the root, which is self-signed",
-                name(one)
-            ));
-        };
-
-        if is_root {
-            return Err(format!("{} is a root, but more certificates follow it: {HOW_TO_ORDER}", name(one)));
+            None => check_root(certificate, path, algorithms)?,
         }
-        if !is_signed(one, next) {
-            if one.0.issuer().as_raw() == next.0.subject().as_raw() {
-                return Err(format!(
-                    "{} was not signed by the key of {}, which follows it: replace that by another certificate \
-                     of the same name",
-                    name(one),
-                    name(next)
-                ));
-            }
-            return Err(format!(
-                "{} was issued by {issuer:?}, and not by {}, which follows it: {HOW_TO_ORDER}",
-                name(one),
-                name(next)
-            ));
-        }
-        check_depth(next, place + 1)?;
     }
     Ok(())
+}
+
+fn is_issued_by(
+    certificate: &ParsedCertificate<'_>,
+    issuer: &ParsedCertificate<'_>,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> bool {
+    certificate.names_as_issuer(issuer) && certificate.is_signed_by(issuer, algorithms) == Some(true)
+}
+
+/// Checks that a certificate was issued by the one that follows it in the chain.
+fn check_link(
+    certificate: &ParsedCertificate<'_>,
+    next: &ParsedCertificate<'_>,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<(), String> {
+    if is_issued_by(certificate, certificate, algorithms) {
+        return Err(format!("{} is a root, but more certificates follow it: {HOW_TO_ORDER}", name(certificate)));
+    }
+    if is_issued_by(certificate, next, algorithms) {
+        return Ok(());
+    }
+
+    if certificate.names_as_issuer(next) {
+        return Err(format!(
+            "{} was not signed by the key of {}, which follows it: replace that by another certificate \
+             of the same name",
+            name(certificate),
+            name(next)
+        ));
+    }
+    let issuer = certificate.0.issuer().to_string();
+    Err(format!(
+        "{} was issued by {issuer:?}, and not by {}, which follows it: {HOW_TO_ORDER}",
+        name(certificate),
+        name(next)
+    ))
+}
+
+/// Checks that the last certificate of the chain is self-signed.
+fn check_root(
+    last: &ParsedCertificate<'_>,
+    path: &[ParsedCertificate<'_>],
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<(), String> {
+    if is_issued_by(last, last, algorithms) {
+        return Ok(());
+    }
+
+    if path.iter().any(|other| is_issued_by(last, other, algorithms)) {
+        return Err(format!("{} is not followed by its issuer: {HOW_TO_ORDER}", name(last)));
+    }
+    let issuer = last.0.issuer().to_string();
+    Err(format!(
+        "the chain ends with {}, and the certificate of its issuer {issuer:?} is missing: append it, and further issuers up to \
+         the root, which is self-signed",
+        name(last)
+    ))
 }
 
 /// The issuer has to be an authority that may have this many authorities below it.
@@ -158,16 +185,9 @@ fn try_certificates(
     now: UnixTime,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<(), String> {
-    let verify =
-        |certificate: &CertificateDer<'_>, root: Option<&CertificateDer<'static>>, between: &[CertificateDer<'_>]| {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(root.cloned());
-            let certificate = ServerCertificate::try_from(certificate)?;
-            verify_server_cert_signed_by_trust_anchor(&certificate, &roots, between, now, algorithms.all)
-        };
-
     let for_clients = authority.issue_server_certificate(names, now_ms).map_err(|error| error.to_string())?;
-    verify(&for_clients.certificate, authority.path().last(), &for_clients.intermediates).map_err(|error| {
+    let root = authority.path().last();
+    verify_chain(&for_clients.certificate, root, &for_clients.intermediates, now, algorithms).map_err(|error| {
         let names = names.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         format!(
             "clients would refuse this broker's certificate ({error}): have the request signed without limits for purposes and \
@@ -177,9 +197,23 @@ fn try_certificates(
 
     let uri = format!("{BROKER_SCHEME}trial");
     let for_brokers = authority.issue_broker_certificate(&uri, now_ms).map_err(|error| error.to_string())?;
-    verify(&for_brokers.certificate, Some(authority.certificate()), &[]).map_err(|error| {
+    verify_chain(&for_brokers.certificate, Some(authority.certificate()), &[], now, algorithms).map_err(|error| {
         format!("other brokers would refuse this broker's certificate ({error}): have the request signed without limits for URIs")
     })
+}
+
+/// Verifies a certificate as a TLS client that trusts only `root`.
+fn verify_chain(
+    certificate: &CertificateDer<'_>,
+    root: Option<&CertificateDer<'static>>,
+    intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<(), rustls::Error> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(root.cloned());
+    let certificate = ServerCertificate::try_from(certificate)?;
+    verify_server_cert_signed_by_trust_anchor(&certificate, &roots, intermediates, now, algorithms.all)
 }
 
 fn name(certificate: &ParsedCertificate<'_>) -> String {

@@ -5,7 +5,8 @@
 //! listed in `client_ca_file`, or if a listed authority signed them directly. A listed certificate that is marked as no
 //! authority only authenticates its own holder: otherwise one client could create certificates for all others.
 //!
-//! Certificates of brokers are always refused. They also lead to a listed authority if that has signed the cluster's own.
+//! Certificates of brokers are always refused. Otherwise they would be accepted whenever a listed authority has signed
+//! the cluster's authority.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -145,7 +146,7 @@ impl ClientCertificateVerifier {
             None => CertificateError::UnknownIssuer.into(),
         };
 
-        // rustls refuses these certificates only because of their format.
+        // rustls refuses certificates of version 1 and those marked as an authority. `is_authority` is true for both.
         let has_refused_format = client.is_authority();
         if has_refused_format && client.is_valid_at(now) && client.is_for_clients() && self.signed_by_listed(&client) {
             return Ok(());
@@ -154,7 +155,12 @@ impl ClientCertificateVerifier {
     }
 
     fn warn_once_of_authority(&self, client: &ParsedCertificate<'_>, certificate: &CertificateDer<'_>) {
-        if client.may_sign() && !self.warned.swap(true, Ordering::Relaxed) {
+        if !client.may_sign() {
+            return;
+        }
+
+        let has_warned_before = self.warned.swap(true, Ordering::Relaxed);
+        if !has_warned_before {
             tracing::warn!(
                 subject = subject::subject_rfc2253(certificate),
                 file = %self.file.display(),
@@ -170,7 +176,7 @@ impl ClientCertificateVerifier {
         let signers = self.listed.iter().filter_map(|listed| parse_certificate(listed).ok());
         let mut signers = signers.filter(|signer| {
             let constrained = !matches!(signer.0.name_constraints(), Ok(None));
-            signer.may_sign() && !constrained && signer.0.subject().as_raw() == client.0.issuer().as_raw()
+            signer.may_sign() && !constrained && client.names_as_issuer(signer)
         });
         signers.any(|signer| client.is_signed_by(&signer, &self.algorithms).unwrap_or(false))
     }
@@ -187,7 +193,7 @@ impl ClientCertificateVerifier {
         let issuer = short(client.0.issuer().to_string());
         let file = self.file.display();
         let mut listed = self.listed.iter().filter_map(|listed| parse_certificate(listed).ok());
-        let signer = listed.find(|signer| signer.0.subject().as_raw() == client.0.issuer().as_raw());
+        let signer = listed.find(|signer| client.names_as_issuer(signer));
 
         let make = format!("make one with `{OPENSSL_REQ} -CA ca.pem -CAkey ca.key`");
         let reason = if client.belongs_to_brokers() {
@@ -197,7 +203,7 @@ impl ClientCertificateVerifier {
         } else if !client.is_valid_at(now) {
             let validity = client.0.validity();
             format!("it is valid from {} to {}; {make}", validity.not_before, validity.not_after)
-        } else if client.0.subject().as_raw() == client.0.issuer().as_raw() {
+        } else if client.names_as_issuer(&client) {
             format!("it is self-signed, and not in {file}; add it there, or {make}")
         } else if signer.as_ref().is_some_and(|signer| !signer.may_sign()) {
             format!(

@@ -148,15 +148,16 @@ impl ListenerTlsSettings {
 
 /// What the current configuration was built from, to find out when it is outdated.
 struct ReloadState {
+    /// The version of each of the settings' files. `None` for a file whose metadata cannot be read.
     files: Vec<Option<FileVersion>>,
+    /// `None` if the certificate comes from a file.
     renewal: Option<CertificateRenewal>,
     expires_at_ms: i64,
 }
 
 /// When the broker's own certificate has to be renewed.
 struct CertificateRenewal {
-    /// Until then the certificate stays in use, unless the clock is set back to before its start (milliseconds since
-    /// 1970).
+    /// The certificate is renewed as soon as the clock is outside this range (milliseconds since 1970).
     use_ms: Range<i64>,
     /// The certificate is also renewed when another authority signs.
     signer: CertificateDer<'static>,
@@ -217,6 +218,7 @@ impl ListenerTls {
                 Ok(())
             }
             Err(error) => {
+                // Keep the current certificate for a while, so that the renewal is not retried at every check.
                 if let Some(renewal) = &mut reload_state.renewal {
                     let now_ms = self.clock.now_ms();
                     renewal.use_ms = now_ms..now_ms + RETRY_DELAY_MS;

@@ -23,7 +23,8 @@ type Name = Vec<BTreeSet<String>>;
 pub(super) struct Revocations {
     /// Serial numbers as DER, by the name of their issuer.
     serials: HashMap<Name, HashSet<Vec<u8>>>,
-    /// Names of the authorities in `client_ca_file` that are revoked or below a revoked one. Clients need not send their certificates.
+    /// Names of the authorities in `client_ca_file` that are revoked or below a revoked one. They are kept by name,
+    /// because a client's chain need not contain their certificates.
     authorities: HashSet<Name>,
 }
 
@@ -32,16 +33,23 @@ impl Revocations {
         let mut revocations = Self::default();
         let Some(clients) = &settings.clients else { return Ok(revocations) };
 
-        let authorities = &clients.ca_file;
-        let listed = read_certificates(authorities)?;
-        let mut listed: Vec<_> = listed.iter().flat_map(|der| parse_certificate(der)).collect();
-        // The list of a root that is not in the file can still revoke an authority that is.
-        let known = listed.iter().flat_map(|it| [it.0.subject(), it.0.issuer()]).map(comparable).collect();
+        let ca_file = &clients.ca_file;
+        let listed_der = read_certificates(ca_file)?;
+        let mut listed: Vec<_> = listed_der.iter().flat_map(|der| parse_certificate(der)).collect();
+
+        // The names whose revocation lists are expected. Issuers count too: a root that is not in the file can revoke an
+        // authority that is in it.
+        let mut known = HashSet::new();
+        for ParsedCertificate(authority) in &listed {
+            known.insert(comparable(authority.subject()));
+            known.insert(comparable(authority.issuer()));
+        }
 
         // A damaged list in `client_ca_file` is only a warning, because such a file has always been accepted.
-        let lists = pem::revocation_lists(&read(authorities)?).map_err(|error| error.to_string());
-        if let Err(reason) = lists.and_then(|lists| revocations.add_all(authorities, &lists, &known)) {
-            warn_of_ignored(authorities, &reason);
+        let lists = pem::revocation_lists(&read(ca_file)?).map_err(|error| error.to_string());
+        let added = lists.and_then(|lists| revocations.add_all(ca_file, &lists, &known));
+        if let Err(reason) = added {
+            warn_of_ignored(ca_file, &reason);
         }
 
         if let Some(path) = &settings.revoked {
@@ -51,12 +59,14 @@ impl Revocations {
 
         // Revoking an authority revokes those below it, so this repeats until no further one is found.
         while let Some(index) = listed.iter().position(|authority| revocations.contains(authority)) {
-            revocations.authorities.insert(comparable(listed.remove(index).0.subject()));
+            let ParsedCertificate(revoked) = listed.remove(index);
+            revocations.authorities.insert(comparable(revoked.subject()));
         }
         Ok(revocations)
     }
 
-    /// Adds all lists that can be read. Each block of DER has one or more, and it is an error if it has none.
+    /// Adds all revocation lists that can be read. A block of DER may hold several lists. A block without any readable
+    /// list is an error, but the other blocks are still added.
     fn add_all(&mut self, path: &Path, blocks: &[Vec<u8>], known: &HashSet<Name>) -> Result<(), String> {
         let mut result = Ok(());
         for block in blocks {
@@ -66,7 +76,8 @@ impl Revocations {
                 rest = after.trim_ascii_start();
             }
 
-            if rest == block {
+            let was_nothing_read = rest == block;
+            if was_nothing_read {
                 result = Err("a revocation list in it cannot be read".to_owned());
             } else if !rest.is_empty() {
                 warn_of_ignored(path, "the end of the file is no list in DER");
