@@ -129,14 +129,15 @@ impl GroupCoordinator {
     pub(super) fn remove_expired(self: &Arc<Self>) {
         for partition in self.runtime.partitions.iter() {
             for entry in partition.entries() {
-                if self.remove_expired_offsets(&entry) {
+                let is_group_gone = self.remove_expired_offsets(&entry);
+                if is_group_gone {
                     partition.remove(&entry);
                 }
             }
         }
     }
 
-    /// Returns whether the group can be removed from memory.
+    /// Expires a group's offsets, and deletes the group if it is left empty. Returns whether it can be removed from memory.
     fn remove_expired_offsets(self: &Arc<Self>, entry: &Arc<GroupEntry>) -> bool {
         self.with_group(entry, |group, now| {
             group.clamp_future_timestamps(now);
@@ -171,7 +172,8 @@ impl GroupCoordinator {
         group: &mut Group,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
-        // Placing the offsets again also finds one whose commit was overtaken by the restore of its topic.
+        // Offsets have to be moved when their topic is deleted or restored. Force that check even if the catalog has not
+        // changed: a commit may have been in flight while its topic was restored.
         group.offsets_placed_at = None;
         self.place_offsets(entry, group, now)?;
 
@@ -206,15 +208,19 @@ impl GroupCoordinator {
     /// Removes or moves the offsets of each topic that is deleted or restored, on whichever broker that happens.
     async fn watch_deleted_topics(self: &Arc<Self>) {
         let mut changes = self.catalog.watch();
-        let mut topics = self.catalog.image().topic_names.clone();
+        let mut known = self.catalog.image().topic_names.clone();
         let mut retained = self.catalog.image().retained.clone();
 
         while changes.changed().await.is_ok() {
             let image = self.catalog.image();
-            let before = std::mem::replace(&mut topics, image.topic_names.clone());
-            let none_deleted = Arc::ptr_eq(&before, &topics) || before.keys().all(|id| topics.contains_key(id));
+            let known_before = std::mem::replace(&mut known, image.topic_names.clone());
             let retained_before = std::mem::replace(&mut retained, image.retained.clone());
-            if none_deleted && Arc::ptr_eq(&retained_before, &retained) {
+
+            // Equal pointers mean that this part of the catalog has not changed.
+            let none_deleted =
+                Arc::ptr_eq(&known_before, &known) || known_before.keys().all(|id| known.contains_key(id));
+            let retained_unchanged = Arc::ptr_eq(&retained_before, &retained);
+            if none_deleted && retained_unchanged {
                 continue;
             }
 

@@ -20,7 +20,7 @@ use crate::runtime::{AppendFuture, Requester, append_error_code};
 const MIN_COMPRESSED_RECORDS: usize = 16;
 
 /// Receives the result of a change when it is durable.
-type ChangeReceiver = oneshot::Receiver<Result<(), ResponseError>>;
+pub(super) type ChangeReceiver = oneshot::Receiver<Result<(), ResponseError>>;
 
 /// Key and value of a record.
 pub(super) type EncodedRecord = (Bytes, Option<Bytes>);
@@ -163,7 +163,8 @@ impl GroupCoordinator {
         change: GroupChange,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let durable = self.append(entry, records, false, now);
+        let is_repetitive = false;
+        let durable = self.append(entry, records, is_repetitive, now);
         self.apply_when_durable(entry, group, durable, change, now)
     }
 
@@ -217,6 +218,7 @@ impl GroupCoordinator {
             }
         };
 
+        // Consumer, streams and share groups change their state before the append, not after it.
         let is_applied = matches!(change, GroupChange::AppliedRecords);
         let number = group.add_in_flight(change);
         let (sender, receiver) = oneshot::channel();
@@ -258,6 +260,7 @@ impl GroupCoordinator {
     }
 
     /// Appends records in batches of limited size. The returned future is ready when all of them are durable.
+    /// With `is_repetitive`, the batches are compressed.
     fn append(
         &self,
         entry: &GroupEntry,

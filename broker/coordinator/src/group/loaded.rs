@@ -64,7 +64,8 @@ impl LoadedPartition {
 
     /// Applies a record. With a `producer_id`, it is pending until the producer's transaction ends.
     fn apply(&mut self, record: Record, producer_id: Option<i64>) -> Result<(), RecordError> {
-        if self.holders.apply(&record) {
+        let is_holder_record = self.holders.apply(&record);
+        if is_holder_record {
             return Ok(());
         }
         let Some(key) = record.key else { return Ok(()) };
@@ -82,7 +83,9 @@ impl LoadedPartition {
         }
         if let Some((group, change)) = ShareRecord::decode(&key, record.value.as_ref())? {
             match change {
-                ShareRecord::GroupEpoch(None) => _ = self.share_groups.remove(&group),
+                ShareRecord::GroupEpoch(None) => {
+                    self.share_groups.remove(&group);
+                }
                 change => self.share_groups.entry(group).or_default().apply(change),
             }
             return Ok(());
@@ -192,7 +195,9 @@ impl LoadedPartition {
                 let group = groups
                     .entry(Arc::clone(&id))
                     .or_insert_with(|| Group::new(Arc::clone(&id), Arc::clone(settings), now));
-                group.offsets.pending.add(producer_id, offsets.into_iter().collect(), 0);
+                // Loaded offsets are already durable, so there is no change in flight to wait for.
+                let last_change = 0;
+                group.offsets.pending.add(producer_id, offsets.into_iter().collect(), last_change);
             }
         }
 

@@ -1,5 +1,8 @@
-//! Offsets that a mirror copies from its source. They are ordinary records, whose commit time tells them from a
-//! group's own commits, so that each later coordinator knows whether the group has moved here.
+//! Offsets that a mirror copies from its source. They are stored as ordinary commits with a special commit time, which
+//! distinguishes them from the group's own commits, also after a change of coordinator.
+//!
+//! A group has *moved here* once its consumers have used this cluster since the mirror was created. From then on the
+//! mirror leaves its offsets alone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use lockgate_catalog::mirrors::TopicMirrorState;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::changes::wait_until_durable;
+use super::changes::{ChangeReceiver, wait_until_durable};
 use super::coordinator::{GroupCoordinator, check_group_id};
 use super::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
 use super::offsets::TopicPartition;
@@ -30,9 +33,17 @@ pub struct MirroredOffset {
     pub metadata: String,
 }
 
+/// What has become of the offsets that a mirror wants to store.
+enum CopyOutcome {
+    /// The group is a share group, or has moved here.
+    Refused,
+    AlreadyStored,
+    Appended(ChangeReceiver),
+}
+
 impl GroupCoordinator {
     /// Stores the offsets that differ. Returns false, and stores nothing, if the group is a share group or has committed
-    /// here since `mirror_created_ms`. Earlier commits are from before a failover, and are replaced on the way back.
+    /// here since `mirror_created_ms`. Earlier commits are from before a failover, and the failback replaces them.
     pub async fn store_mirrored_offsets(
         self: &Arc<Self>,
         id: &Arc<str>,
@@ -47,11 +58,11 @@ impl GroupCoordinator {
         }
 
         let entry = self.find_or_create(id, None)?;
-        let (is_copied, receiver) = self.with_group(&entry, |group, now| {
+        let outcome = self.with_group(&entry, |group, now| {
             group.check_alive()?;
             self.place_offsets(&entry, group, now)?;
             if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
-                return Ok((false, None));
+                return Ok(CopyOutcome::Refused);
             }
 
             // While changes are in flight, the stored offsets are not the final ones, so all copies are written.
@@ -59,23 +70,27 @@ impl GroupCoordinator {
                 offsets.retain(|((topic, partition), value)| group.offsets.get(topic, *partition) != Some(value));
             }
             if offsets.is_empty() {
-                return Ok((true, None));
+                return Ok(CopyOutcome::AlreadyStored);
             }
 
-            let (_, growth) = group.offsets.growth(&offsets);
-            let exceeds_mirror_limit = growth > 0 && self.memory.bytes() + growth > MAX_BYTES_FOR_MIRRORS;
+            let (_, added_bytes) = group.offsets.growth(&offsets);
+            let exceeds_mirror_limit = added_bytes > 0 && self.memory.bytes() + added_bytes > MAX_BYTES_FOR_MIRRORS;
             if !group.has_room_for(&offsets, self.memory.room(None)) || exceeds_mirror_limit {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
 
             let receiver = self.write_offsets(&entry, group, offsets, now)?;
-            Ok((true, Some(receiver)))
+            Ok(CopyOutcome::Appended(receiver))
         })?;
 
-        if let Some(receiver) = receiver {
-            wait_until_durable(receiver).await?;
+        match outcome {
+            CopyOutcome::Refused => Ok(false),
+            CopyOutcome::AlreadyStored => Ok(true),
+            CopyOutcome::Appended(receiver) => {
+                wait_until_durable(receiver).await?;
+                Ok(true)
+            }
         }
-        Ok(is_copied)
     }
 
     /// Whether the group has moved here, and the source has got further than it in a partition.
@@ -123,11 +138,11 @@ impl GroupCoordinator {
 
             let removed =
                 group.offsets.partitions_where(|_, value| value.topic_id.is_some_and(|id| topics.contains(&id)));
-            let is_whole = match &group.kind {
+            let removes_all_offsets = match &group.kind {
                 GroupKind::Share(share) => share.topics().all(|(topic, _)| topics.contains(&topic)),
                 _ => removed.len() == group.offsets.len(),
             };
-            if is_whole && group.is_empty() {
+            if removes_all_offsets && group.is_empty() {
                 self.delete(&entry, group, now).map(Some)
             } else {
                 self.remove_offsets(&entry, group, removed, now)
@@ -196,9 +211,11 @@ impl Group {
         }
     }
 
-    /// Commits in flight and in open transactions count: a copy behind them in the log would replace them.
+    /// Whether the group has made a commit of its own since then. Commits in flight and in open transactions count too,
+    /// because a copied offset that is appended after them would replace them.
     fn has_committed_since(&self, since_ms: i64) -> bool {
-        let is_own = |value: &OffsetCommitValue| value.commit_timestamp >= since_ms.max(COPIED_TIMESTAMP + 1);
+        let is_own =
+            |value: &OffsetCommitValue| value.commit_timestamp > COPIED_TIMESTAMP && value.commit_timestamp >= since_ms;
         let has_own_in_flight = self.in_flight().any(|change| match change {
             GroupChange::OffsetsCommitted(offsets) => offsets.iter().any(|(_, value)| is_own(value)),
             _ => false,
@@ -216,7 +233,8 @@ impl Group {
         let Some(value) = self.offsets.get(name, *partition) else { return false };
         let topic = image.topic(name).filter(|topic| value.topic_id.is_none_or(|id| id == topic.id));
         let Some(origin) = topic.and_then(|topic| topic.mirror.as_ref()) else {
-            // The topic has not reached this broker yet, or was deleted and restored. A copy has no age of its own.
+            // The topic has not reached this broker yet, or was deleted and restored. A copied offset is kept, because its
+            // commit time says nothing about its age.
             return value.commit_timestamp == COPIED_TIMESTAMP;
         };
 

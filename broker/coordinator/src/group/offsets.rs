@@ -137,11 +137,12 @@ impl OffsetCommitValue {
     /// Whether the topic is deleted, so that the offset can be removed. In a cluster the id has to be among the deleted
     /// topics: this broker's catalog may still have an older topic with the same name.
     pub(super) fn is_orphaned(&self, image: &CatalogImage, topic: &str) -> bool {
-        match self.topic_id {
-            Some(id) if image.data_shards > 0 => image.deleted_topics.contains(&id),
-            Some(id) if image.stored_topic(id).is_some() => false,
-            _ => !self.is_current(image, topic),
+        let Some(id) = self.topic_id else { return false };
+        let is_cluster = image.data_shards > 0;
+        if is_cluster {
+            return image.deleted_topics.contains(&id);
         }
+        image.stored_topic(id).is_none() && !self.is_current(image, topic)
     }
 
     /// Whether the retention time since `since_ms` has passed. An expiry time from the client takes precedence.
@@ -264,17 +265,18 @@ impl Group {
 
     /// Offsets after their retention time, of topics without a subscription.
     pub(super) fn expired_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
+        // Brokers may have different settings. The longest retention that any of them has reported applies.
         let reported_ms = image.broker_settings.longest(Retention::Offsets, 0).saturating_mul(MS_PER_MINUTE);
-        let retention = self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX));
-        // No consumer could commit between a restore point and its restore, so the retention begins again.
-        let restored =
-            image.restored.as_ref().filter(|restored| now.wall_ms.saturating_sub(restored.at_ms) < retention);
+        let retention_ms = self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX));
+        // No consumer could commit between a restore point and its restore, so a restore starts the retention time again.
+        let recent_restore =
+            image.restored.as_ref().filter(|restored| now.wall_ms.saturating_sub(restored.at_ms) < retention_ms);
 
         let expired = self.offsets.partitions_where(|_, value| {
-            if restored.is_some_and(|restored| value.commit_timestamp < restored.at_ms) {
+            if recent_restore.is_some_and(|restored| value.commit_timestamp < restored.at_ms) {
                 return false;
             }
-            self.retention_since(value).is_some_and(|since_ms| value.is_expired(since_ms, retention, now))
+            self.retention_since(value).is_some_and(|since_ms| value.is_expired(since_ms, retention_ms, now))
         });
         if expired.is_empty() {
             return expired;

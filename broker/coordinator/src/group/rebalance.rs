@@ -51,23 +51,25 @@ impl ClassicGroup {
         receiver
     }
 
-    /// Checks the limits of the group, and that all members have a common protocol.
+    /// Checks the limits of the group, and that all members have a common protocol. A member that exceeds a limit is removed.
     fn check_join(&mut self, join: &JoinRequest, room: MemoryRoom<'_>) -> Result<(), ResponseError> {
-        let max = self.settings.max_size;
+        let max_size = self.settings.max_size;
         let member = self.members.get(&join.member);
-        let has_room = match self.state {
+        let has_free_place = match self.state {
             GroupState::Dead => return Err(ResponseError::CoordinatorNotAvailable),
             GroupState::Empty => true,
+            // During a rebalance, only the members that have joined again count.
             GroupState::PreparingRebalance => {
                 member.is_some_and(|member| member.joining.is_some())
-                    || self.members.values().filter(|member| member.joining.is_some()).count() < max
+                    || self.members.values().filter(|member| member.joining.is_some()).count() < max_size
             }
-            _ => member.is_some() || self.members.len() < max,
+            _ => member.is_some() || self.members.len() < max_size,
         };
 
-        let fits = self.has_memory_for(join, room);
-        let ids_pending = if join.member.is_empty() { self.pending_join.len() } else { 0 };
-        if !has_room || ids_pending >= max || !fits {
+        let has_memory = self.has_memory_for(join, room);
+        let pending_ids = if join.member.is_empty() { self.pending_join.len() } else { 0 };
+        let is_within_limits = has_free_place && has_memory && pending_ids < max_size;
+        if !is_within_limits {
             self.remove(&join.member);
             self.pending_join.remove(&join.member);
             return Err(ResponseError::GroupMaxSizeReached);
@@ -81,15 +83,15 @@ impl ClassicGroup {
 
     /// Whether the member's names and protocols fit into the group's record, and into the memory of all groups.
     fn has_memory_for(&self, join: &JoinRequest, room: MemoryRoom<'_>) -> bool {
-        let instance = join.instance.as_ref().map_or(0, |instance| instance.len());
-        let names = join.client_id.len() + join.client_host.len() + instance;
-        let requested = names + protocol_bytes(&join.protocols);
+        let instance_bytes = join.instance.as_ref().map_or(0, |instance| instance.len());
+        let name_bytes = join.client_id.len() + join.client_host.len() + instance_bytes;
+        let requested_bytes = name_bytes + protocol_bytes(&join.protocols);
 
-        let (others, growth) = match self.members.get(&join.member) {
-            Some(member) => (self.bytes() - member.bytes(), requested.saturating_sub(member.bytes())),
-            None => (self.bytes(), MEMBER_BYTES + requested),
+        let (bytes_of_others, added_bytes) = match self.members.get(&join.member) {
+            Some(member) => (self.bytes() - member.bytes(), requested_bytes.saturating_sub(member.bytes())),
+            None => (self.bytes(), MEMBER_BYTES + requested_bytes),
         };
-        others + requested <= MAX_GROUP_BYTES && room.fits(growth)
+        bytes_of_others + requested_bytes <= MAX_GROUP_BYTES && room.fits(added_bytes)
     }
 
     fn join_existing(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
@@ -114,9 +116,10 @@ impl ClassicGroup {
                 // The client may have disconnected.
                 let _ = reply.send(Ok(response));
             }
-            // A leader joins again to change the assignment, even with unchanged metadata.
+            // A follower with unchanged metadata needs no rebalance. A leader always gets one: it joins to change the assignment.
             GroupState::Stable if unchanged && !self.is_leader(&id) => {
-                let _ = reply.send(Ok(self.join_response(&id, false)));
+                let with_members = false;
+                let _ = reply.send(Ok(self.join_response(&id, with_members)));
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.note_cause(&id, "joined again", &join.reason);
@@ -154,7 +157,8 @@ impl ClassicGroup {
         let id = new_member_id(&join);
         let may_skip = join.may_skip_assignment;
         let old_leader = self.leader.clone();
-        if !self.replace_static(&old, &id, join.instance.clone()) {
+        let is_replaced = self.replace_static(&old, &id, join.instance.clone());
+        if !is_replaced {
             return refuse(reply, ResponseError::UnknownMemberId, &old);
         }
         let Some(member) = self.members.get_mut(&id) else { return };
@@ -182,7 +186,7 @@ impl ClassicGroup {
         self.rebalance(now);
     }
 
-    /// Replaces a member's id, and keeps its position.
+    /// Replaces a member's id, and keeps its position. Returns false if there is no member `old`.
     fn replace_static(&mut self, old: &Arc<str>, new: &Arc<str>, instance: Option<Arc<str>>) -> bool {
         let Some((index, _, mut member)) = self.members.shift_remove_full(old) else { return false };
         member.refuse(ResponseError::FencedInstanceId, Arc::clone(old));
@@ -264,10 +268,13 @@ impl ClassicGroup {
     fn complete_join(&mut self, now: CurrentTime) {
         self.join_timer = None;
         self.remove_unjoined_members();
-        if !self.members.is_empty() && !self.elect_joined_leader() {
-            // The group has only static members, which keep their place until their sessions expire.
-            self.join_timer = Some(JoinTimer::Rebalance { at: now.at + self.rebalance_timeout() });
-            return;
+        if !self.members.is_empty() {
+            let has_leader = self.elect_joined_leader();
+            if !has_leader {
+                // Only static members are left, and none has joined. They keep their places until their sessions expire.
+                self.join_timer = Some(JoinTimer::Rebalance { at: now.at + self.rebalance_timeout() });
+                return;
+            }
         }
 
         self.generation = self.generation.checked_add(1).unwrap_or(1);

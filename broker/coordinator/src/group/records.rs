@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
+use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 /// The key of a record of an offset or a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -90,26 +90,25 @@ const FIRST_HOUR_TAG: u32 = 10_000;
 
 impl OffsetsTopicKey {
     pub(super) fn encode(&self) -> Bytes {
-        let key = |number| RecordWriter::with_version(number, false);
         match self {
             OffsetsTopicKey::Offset { group, topic, partition } => {
-                let mut key = key(OFFSET_KEY);
+                let mut key = RecordWriter::with_version(OFFSET_KEY, NOT_FLEXIBLE);
                 key.put_string(group);
                 key.put_string(topic);
                 key.put_i32(*partition);
                 key.finish()
             }
             OffsetsTopicKey::Group { group } => {
-                let mut key = key(GROUP_KEY);
+                let mut key = RecordWriter::with_version(GROUP_KEY, NOT_FLEXIBLE);
                 key.put_string(group);
                 key.finish()
             }
-            OffsetsTopicKey::Other(number) => key(*number).finish(),
+            OffsetsTopicKey::Other(number) => RecordWriter::with_version(*number, NOT_FLEXIBLE).finish(),
         }
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
-        let mut reader = RecordReader::new(bytes, false);
+        let mut reader = RecordReader::new(bytes, NOT_FLEXIBLE);
         let key = match reader.read_i16()? {
             0 | OFFSET_KEY => OffsetsTopicKey::Offset {
                 group: reader.read_string()?,
@@ -132,7 +131,8 @@ impl OffsetCommitValue {
             (None, None) => OFFSET_VALUE,
         };
 
-        let mut value = RecordWriter::with_version(version, version >= LATEST);
+        let is_flexible = version >= LATEST;
+        let mut value = RecordWriter::with_version(version, is_flexible);
         value.put_i64(self.offset);
         if version >= 3 {
             value.put_i32(self.leader_epoch);
@@ -191,7 +191,7 @@ impl OffsetCommitValue {
 
 impl GroupMetadataValue {
     pub(super) fn encode(&self) -> Bytes {
-        let mut value = RecordWriter::with_version(GROUP_VALUE, false);
+        let mut value = RecordWriter::with_version(GROUP_VALUE, NOT_FLEXIBLE);
         value.put_string(&self.protocol_type);
         value.put_i32(self.generation);
         value.put_nullable_string(self.protocol.as_deref());
@@ -254,7 +254,7 @@ impl GroupMemberValue {
 
 /// The topics of a consumer's subscription (`ConsumerProtocolSubscription`), or `None` if the bytes are something else.
 pub(super) fn subscribed_topics(subscription: &Bytes) -> Option<Vec<Arc<str>>> {
-    let mut reader = RecordReader::new(subscription.clone(), false);
+    let mut reader = RecordReader::new(subscription.clone(), NOT_FLEXIBLE);
     let _version = reader.read_i16().ok()?;
     reader.read_array(RecordReader::read_string).ok()
 }

@@ -31,7 +31,8 @@ struct OffsetMoves {
     removed: Vec<TopicPartition>,
 }
 
-/// What an offset that is stored under `topic` needs next, and its name afterwards.
+/// Returns the next step for an offset that is stored under `topic`, and the name to which that step moves it.
+/// Returns `None` if the offset can stay.
 fn next_step(image: &CatalogImage, topic: &str, value: &OffsetCommitValue) -> Option<(Step, Arc<str>)> {
     let id = value.topic_id?;
     let current_name = image.topic_names.get(&id);
@@ -85,26 +86,31 @@ impl Group {
         latest
     }
 
+    /// Plans the copies and tombstones for all offsets whose next step is `step`.
     fn plan_moves(&self, image: &CatalogImage, step: Step) -> OffsetMoves {
         let latest = self.latest_offsets();
         let mut moves = OffsetMoves::default();
-        for (source @ (topic, partition), &value) in &latest {
+        for (source, &value) in &latest {
+            let (topic, partition) = source;
             let Some((next, name)) = next_step(image, topic, value) else { continue };
             if next != step {
                 continue;
             }
 
             let target = (name, *partition);
-            let is_newer = match moves.copies.get(&target).or_else(|| latest.get(&target).copied()) {
-                // If two commits have the same millisecond, the parked one is the earlier.
-                Some(there) if there.topic_id == value.topic_id => match step {
-                    Step::Park => there.commit_timestamp <= value.commit_timestamp && there != value,
-                    Step::Unpark => there.commit_timestamp < value.commit_timestamp,
+            let at_target = moves.copies.get(&target).or_else(|| latest.get(&target).copied());
+            let needs_copy = match at_target {
+                // The later commit wins. If two commits have the same millisecond, the parked one is the earlier.
+                Some(existing) if existing.topic_id == value.topic_id => match step {
+                    Step::Park => existing.commit_timestamp <= value.commit_timestamp && existing != value,
+                    Step::Unpark => existing.commit_timestamp < value.commit_timestamp,
                 },
-                Some(there) if is_of_later_catalog(image, there) => continue,
-                _ => true,
+                // The name belongs to a topic that this broker does not know yet, so both offsets stay where they are.
+                Some(existing) if is_of_later_catalog(image, existing) => continue,
+                // The place is free, or has the offset of another topic that had this name.
+                Some(_) | None => true,
             };
-            if is_newer {
+            if needs_copy {
                 // A record with an expiry time has no room for the topic's id.
                 moves.copies.insert(target, OffsetCommitValue { expire_timestamp: None, ..value.clone() });
             }
@@ -121,12 +127,13 @@ impl Group {
 /// Whether the offset's topic has not reached this broker yet. In a cluster, a topic may arrive later than its offsets.
 pub(super) fn is_of_later_catalog(image: &CatalogImage, value: &OffsetCommitValue) -> bool {
     let Some(id) = value.topic_id else { return false };
-    image.data_shards > 0 && image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id)
+    let is_cluster = image.data_shards > 0;
+    is_cluster && image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id)
 }
 
 impl GroupCoordinator {
-    /// Moves offsets to where the catalog has their topics. Comes before each commit and each read, because those may
-    /// see a change of the catalog before the background task does.
+    /// Moves offsets to the names or aliases that their topics have in the catalog. Each commit and each read calls this
+    /// first, because a request may see a change of the catalog before the background task does.
     pub(super) fn place_offsets(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,

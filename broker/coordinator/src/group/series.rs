@@ -79,7 +79,7 @@ impl GroupCoordinator {
     /// lasts, and only sums after that. Their order is fixed, so that each scrape has the same groups.
     pub fn series(&self, image: &CatalogImage, max_series: usize) -> (Vec<GroupSeries>, usize) {
         let mut groups = Vec::new();
-        let mut left = max_series;
+        let mut series_left = max_series;
         // Partitions without a commit have a limit of their own, so that they displace no group.
         let mut uncommitted_left = max_series;
         let mut sums_left = max_series.saturating_mul(SUMS_PER_SERIES);
@@ -89,8 +89,8 @@ impl GroupCoordinator {
             let mut group = group_series(&entry.lock(), image);
             let series = SERIES_PER_GROUP + group.offsets.len();
             let sums = SERIES_PER_GROUP + group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
-            if series <= left {
-                left -= series;
+            if series <= series_left {
+                series_left -= series;
             } else if sums <= sums_left {
                 sums_left -= sums;
                 group.has_only_sums = true;

@@ -88,10 +88,11 @@ impl ClassicGroup {
             }
         }
 
-        let before: usize = self.members.values().map(|member| member.assignment.len()).sum();
-        let after: usize = assignments.values().map(Bytes::len).sum();
-        let fits = self.bytes() - before + after <= MAX_GROUP_BYTES;
-        if !fits || !room.fits(after.saturating_sub(before)) {
+        let old_bytes: usize = self.members.values().map(|member| member.assignment.len()).sum();
+        let new_bytes: usize = assignments.values().map(Bytes::len).sum();
+        let fits =
+            self.bytes() - old_bytes + new_bytes <= MAX_GROUP_BYTES && room.fits(new_bytes.saturating_sub(old_bytes));
+        if !fits {
             let error = Err(ResponseError::UnknownServerError);
             return self.finish_assignment(self.generation, &leader, assignments, error, now);
         }
@@ -141,7 +142,8 @@ impl ClassicGroup {
                 protocol: protocol.clone(),
                 assignment: member.assignment.clone(),
             });
-            if member.answer_sync(response) {
+            let was_waiting = member.answer_sync(response);
+            if was_waiting {
                 member.restart_session(now.at);
             }
         }
@@ -177,7 +179,9 @@ impl ClassicGroup {
         let id = if member.is_empty() {
             let current = instance.and_then(|instance| self.static_members.get(instance));
             Arc::clone(current.ok_or(ResponseError::UnknownMemberId)?)
-        } else if self.pending_join.remove(member).is_some() {
+        } else if self.pending_join.contains_key(member) {
+            // The client has received a member id, but has not joined with it yet.
+            self.pending_join.remove(member);
             return Ok(());
         } else {
             self.check_member(member, instance)?;

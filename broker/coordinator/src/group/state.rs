@@ -115,7 +115,7 @@ pub struct Group {
     /// Whether the group is deleted or unloaded. A classic group is then in [`GroupState::Dead`], too.
     is_dead: bool,
     pub(super) offsets: GroupOffsets,
-    /// The version of the catalog by which all offsets are under the right name: see [`super::restore`].
+    /// The catalog version for which all offsets are known to be stored under the right topic name: see [`super::restore`].
     pub(super) offsets_placed_at: Option<u64>,
     /// Changes that are not durable yet, with their numbers, in the order of the log.
     in_flight: VecDeque<(u64, GroupChange)>,
@@ -376,14 +376,14 @@ impl Group {
     }
 
     pub(super) fn update_memory_share(&mut self, total: &GroupMemory) {
-        let members = match &self.kind {
+        let metadata_bytes = match &self.kind {
             GroupKind::Classic(classic) => classic.bytes(),
             GroupKind::Consumer(consumer) => consumer.bytes(),
             GroupKind::Streams(streams) => streams.bytes(),
             GroupKind::Share(share) => share.bytes(),
         };
 
-        let bytes = MEMBER_BYTES * self.member_count() + members + self.offsets.bytes();
+        let bytes = MEMBER_BYTES * self.member_count() + metadata_bytes + self.offsets.bytes();
         let share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
         share.set(bytes);
 

@@ -190,7 +190,7 @@ impl GroupCoordinator {
     /// groups.
     pub async fn end_transaction(self: &Arc<Self>, partition: i32, marker: EndMarker) -> Result<(), LogError> {
         let state = self.runtime.partitions.get(partition).ok_or(LogError::NotLeader)?;
-        // A load in progress may or may not read the marker.
+        // Refuse unless the partition is active: a load in progress might miss the marker, and leave the offsets pending.
         if state.error().is_some() {
             return Err(LogError::NotLeader);
         }

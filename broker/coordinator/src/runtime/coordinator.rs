@@ -144,12 +144,10 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Unloads an entry's partition at once, and schedules a reload. [`Self::refuse_waiting`] runs within the call.
     fn reload_partition_of(&self, entry: &CoordinatorEntry<Self::State>) {
         let runtime = self.runtime();
-        if let Some(partition) = runtime.partitions.get(entry.partition)
-            && let Some(entries) = partition.unload(Some(entry.load_epoch), CoordinatorState::Loading)
-        {
-            self.refuse_waiting(entries);
-            runtime.add_failed(FailedPartition { index: entry.partition, load_epoch: None });
-        }
+        let Some(partition) = runtime.partitions.get(entry.partition) else { return };
+        let Some(entries) = partition.unload(Some(entry.load_epoch), CoordinatorState::Loading) else { return };
+        self.refuse_waiting(entries);
+        runtime.add_failed(FailedPartition { index: entry.partition, load_epoch: None });
     }
 }
 

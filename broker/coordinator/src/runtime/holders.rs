@@ -1,7 +1,10 @@
 //! Who holds the groups or transactional ids of a coordinator, and whether a principal may create another one.
 //!
-//! The holder of an entry is stored only if that principal holds many entries, in a record that other readers of the
-//! topic skip. This keeps it from getting the limit's reserve after a restart, and costs a usual cluster nothing.
+//! An *entry* is a group or a transactional id, and its *holder* is the principal that has created it. All principals
+//! share one limit of entries. A part of that limit, the *reserve*, is only for principals that hold few entries.
+//!
+//! A principal with many entries must not get the reserve after a restart, so its entries are stored with their holder,
+//! in a record that other readers of the topic skip. Other holders are not stored, so most clusters have no such records.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -96,6 +99,7 @@ impl Admission {
         self.counts.lock().of_peers = of_peers;
     }
 
+    /// Checks the limit of the namespace that `id` belongs to, and counts the new entry there unless it is refused.
     fn check_namespace(&self, id: &str, requester: &Requester) -> Result<(), ResponseError> {
         let Some(namespace) = requester.image.namespaces.of(self.resource, id) else { return Ok(()) };
         let prefix = &namespace.spec.prefix;
@@ -128,6 +132,7 @@ impl Admission {
         Ok(())
     }
 
+    /// Returns whether a refusal may be logged now, and if so starts the next interval.
     fn is_log_due(&self) -> bool {
         let mut logged_at = self.logged_at.lock();
         let is_due = logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL);
@@ -180,7 +185,8 @@ impl<T> CoordinatorRuntime<T> {
         }
     }
 
-    /// No request waits for this record: without it, an entry has no holder after the next load.
+    /// Appends a holder's record, or its tombstone if `principal` is `None`. No request waits for the record: if it is
+    /// lost, the entry merely has no holder after the next load.
     fn append_holder(&self, entry: &CoordinatorEntry<T>, principal: Option<&str>, now_ms: i64) {
         let Some(partition) = self.partitions.get(entry.partition) else { return };
         partition.append(entry, || {
@@ -188,14 +194,15 @@ impl<T> CoordinatorRuntime<T> {
         });
     }
 
+    /// Takes the holder of a loaded entry out of `stored`, and counts the entry for that principal.
     pub(crate) fn loaded_holder(&self, stored: &mut StoredHolders, id: &str) -> Option<EntryHolder> {
-        let principal = stored.0.remove(id)?;
+        let principal = stored.principals.remove(id)?;
         Some(EntryHolder { holding: self.admission.holdings.take(Some(&principal), 1), is_stored: true })
     }
 
     /// Removes the records of holders whose entries were never stored, or were deleted by an earlier release.
     pub(crate) fn remove_unused_holders(&self, partition: i32, unused: StoredHolders, now_ms: i64) {
-        let tombstones: Vec<_> = unused.0.keys().map(|id| holder_record(id, None, now_ms)).collect();
+        let tombstones: Vec<_> = unused.principals.keys().map(|id| holder_record(id, None, now_ms)).collect();
         for batch in tombstones.chunks(TOMBSTONES_PER_BATCH) {
             let _ = self.log.append(partition, batch);
         }
@@ -226,7 +233,9 @@ fn holder_record(id: &str, principal: Option<&str>, timestamp: i64) -> NewRecord
 
 /// The holders in the records of a partition, by id.
 #[derive(Default)]
-pub(crate) struct StoredHolders(HashMap<String, String>);
+pub(crate) struct StoredHolders {
+    principals: HashMap<String, String>,
+}
 
 impl StoredHolders {
     /// Applies a holder's record. Returns false for any other kind of record.
@@ -234,8 +243,8 @@ impl StoredHolders {
         let Some(id) = record.key.as_ref().and_then(|key| key.strip_prefix(&KEY_VERSION)) else { return false };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match &record.value {
-            Some(principal) => self.0.insert(text(id), text(principal)),
-            None => self.0.remove(&text(id)),
+            Some(principal) => self.principals.insert(text(id), text(principal)),
+            None => self.principals.remove(&text(id)),
         };
         true
     }

@@ -121,8 +121,8 @@ impl<T> CoordinatorPartition<T> {
         self.inner.read().entries.len()
     }
 
-    /// Runs `append` unless the entry was unloaded. A later load then reads a log to which no earlier entry still
-    /// appends.
+    /// Runs `append`, or returns `None` if the entry was unloaded. The lock keeps an unload from happening in between, so
+    /// no entry of an earlier load can append while a later load reads the log.
     pub fn append<R>(&self, entry: &CoordinatorEntry<T>, append: impl FnOnce() -> R) -> Option<R> {
         let inner = self.inner.read();
         if inner.load_epoch == entry.load_epoch { Some(append()) } else { None }

@@ -33,6 +33,10 @@ pub enum RecordError {
     Snapshot(#[from] SnapshotError),
 }
 
+// The values for the `flexible` argument of readers and writers.
+pub(crate) const FLEXIBLE: bool = true;
+pub(crate) const NOT_FLEXIBLE: bool = false;
+
 /// Reads the fields of a key or value.
 pub struct RecordReader {
     bytes: Bytes,
@@ -47,7 +51,7 @@ impl RecordReader {
 
     /// Reads the version, up to `latest`. Versions from `first_flexible` on are flexible.
     pub fn with_version(bytes: Bytes, latest: i16, first_flexible: i16) -> Result<(Self, i16), RecordError> {
-        let mut reader = Self::new(bytes, false);
+        let mut reader = Self::new(bytes, NOT_FLEXIBLE);
         let version = reader.read_i16()?;
         if !(0..=latest).contains(&version) {
             return Err(RecordError::UnknownVersion(version));

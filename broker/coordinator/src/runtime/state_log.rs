@@ -69,7 +69,8 @@ pub trait StateLog: Send + Sync + 'static {
         true
     }
 
-    /// Whether the bucket acknowledges this topic's records, while a journal acknowledges the appends of this log.
+    /// Whether the records of `topic` could survive a failure that loses appends to this log. That is so if the bucket
+    /// acknowledges the topic's records, while only a journal acknowledges this log's appends.
     fn is_outlived_by(&self, _topic: &str) -> bool {
         false
     }
@@ -107,7 +108,7 @@ pub struct StateTopicLog {
     /// Absent for a single broker.
     lease: Option<LeaseCheck>,
     partitions: i32,
-    /// Whether a journal acknowledges the appends. It then also does so for all topics that do not choose the bucket.
+    /// Whether a journal acknowledges this log's appends. If so, that is also the default for all other topics.
     is_journaled: bool,
     /// Absent until the topic is open.
     id: OnceLock<Uuid>,
@@ -199,8 +200,8 @@ impl StateLog for StateTopicLog {
     fn has_lease(&self, partition: i32) -> bool {
         let Some(has_lease) = &self.lease else { return true };
         // The state is from the shard that has the partition open, even if the catalog names another one by now.
-        let open = self.partition(partition).ok().and_then(|partition| partition.shard());
-        let shard = open.or_else(|| self.catalog.image().topic(self.topic.name)?.shard(partition));
+        let open_shard = self.partition(partition).ok().and_then(|partition| partition.shard());
+        let shard = open_shard.or_else(|| self.catalog.image().topic(self.topic.name)?.shard(partition));
         shard.is_none_or(|shard| has_lease(shard))
     }
 

@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use lockgate_common::extensions::FreeRequest;
 use lockgate_log::LogError;
 
+use super::complete::DecisionSource;
 use super::coordinator::TransactionCoordinator;
 use super::handle::{TransactionEntry, TransactionHandle, read_transactions};
 use super::state::TransactionStatus;
@@ -45,7 +46,7 @@ impl Coordinator for TransactionCoordinator {
         self.id_added.notify_one();
         // Only the status at the load counts: a request that has ended a transaction since then completes it itself.
         if entry.was_prepared {
-            self.spawn_completion(entry, true);
+            self.spawn_completion(entry, DecisionSource::Load);
         }
     }
 
@@ -134,12 +135,14 @@ impl TransactionCoordinator {
 
     fn is_unused(&self, entry: &TransactionEntry, request: &FreeRequest) -> bool {
         let holder = entry.holder.as_ref().and_then(EntryHolder::principal);
-        entry.id.starts_with(&request.prefix)
-            && request.holder.as_deref().is_none_or(|wanted| holder == Some(wanted))
-            && entry
-                .latest
-                .try_lock()
-                .is_ok_and(|mut latest| latest.transaction.is_expired(request.idle_ms, self.now_ms()))
+        let matches_holder = request.holder.as_deref().is_none_or(|wanted| holder == Some(wanted));
+        if !matches_holder || !entry.id.starts_with(&request.prefix) {
+            return false;
+        }
+
+        // A locked transaction is in use.
+        let Ok(mut latest) = entry.latest.try_lock() else { return false };
+        latest.transaction.is_expired(request.idle_ms, self.now_ms())
     }
 
     /// Deletes an id that [`Self::find_unused`] has returned. Returns false if it is gone, or in use again.
@@ -161,7 +164,8 @@ impl TransactionCoordinator {
                 return Ok(false);
             }
 
-            coordinator.append_record(&entry, None)?.await?;
+            let tombstone = None;
+            coordinator.append_record(&entry, tombstone)?.await?;
             coordinator.runtime.forget_holder(&entry, entry.holder.as_ref(), now_ms);
             latest.transaction.status = TransactionStatus::Dead;
             if let Some(partition) = coordinator.runtime.partitions.get(entry.partition) {

@@ -29,24 +29,33 @@ pub trait MarkerWriter: Send + Sync + 'static {
     }
 }
 
+/// Where the decision to commit or abort comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DecisionSource {
+    /// This coordinator has just made it, for a request or a timeout.
+    Request,
+    /// It was read from the log.
+    Load,
+}
+
 impl TransactionCoordinator {
-    /// Completes a decided transaction in the background. `was_loaded` says that the decision was read from the log, and
-    /// not made by a request.
-    pub(super) fn spawn_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, was_loaded: bool) {
+    /// Completes a decided transaction in the background.
+    pub(super) fn spawn_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, source: DecisionSource) {
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
-        self.runtime.tasks.spawn(async move { coordinator.complete_transaction(&entry, was_loaded).await });
+        self.runtime.tasks.spawn(async move { coordinator.complete_transaction(&entry, source).await });
     }
 
-    /// Writes the markers without the lock: no request changes a decided transaction. The next transaction does not
-    /// wait until the completion is durable. Its records come later in the log, so they cannot outlive it.
-    async fn complete_transaction(self: &Arc<Self>, entry: &Arc<TransactionEntry>, was_loaded: bool) {
+    /// Writes the markers, and then stores the completion. The markers need no lock, because no request changes a decided
+    /// transaction. The next transaction may begin before the completion is durable: its records come later in the log, so
+    /// a crash that loses the completion loses them too.
+    async fn complete_transaction(self: &Arc<Self>, entry: &Arc<TransactionEntry>, source: DecisionSource) {
         let (decided, durable) = {
             let mut latest = entry.latest.lock().await;
             if !latest.transaction.status.is_prepared() {
                 return;
             }
-            if was_loaded {
+            if source == DecisionSource::Load {
                 // A load may find a decision that only the journal has.
                 latest.durable = self.persist_after(entry, latest.durable.clone());
             }
@@ -78,7 +87,7 @@ impl TransactionCoordinator {
         entry.completed.notify_waiters();
         // After a failure, the next load of the partition completes the transaction.
         if let Ok(durable) = stored {
-            _ = durable.await;
+            let _ = durable.await;
         }
     }
 
@@ -108,8 +117,13 @@ impl TransactionCoordinator {
             .await;
     }
 
+    /// Retries until the marker is written or the coordinator stops.
     async fn write_marker(&self, topic: &str, index: i32, marker: EndMarker) {
-        while !self.markers.write(topic, index, marker).await && !self.runtime.tasks.is_closed() {
+        loop {
+            let is_done = self.markers.write(topic, index, marker).await;
+            if is_done || self.runtime.tasks.is_closed() {
+                return;
+            }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }

@@ -1,5 +1,7 @@
 //! The transaction coordinator's requests. Each finds its transactional id, changes the transaction under its lock and
 //! returns when the new state is durable.
+//!
+//! A transaction is *decided* once its commit or abort is stored, and *complete* once all its markers are written too.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, timeout_at};
 
 use super::TransactionCoordinatorSettings;
-use super::complete::MarkerWriter;
+use super::complete::{DecisionSource, MarkerWriter};
 use super::handle::{DurableFuture, LatestTransaction, TransactionEntry, TransactionHandle};
 use super::limits::{MAX_NAME_BYTES, MAX_PARTITIONS, MAX_TRANSACTIONAL_IDS};
 use super::records::{encode_key, encode_value};
@@ -107,11 +109,14 @@ impl TransactionCoordinator {
             let now = self.clock.now_ms();
             match latest.transaction.init(current, timeout_ms, now)? {
                 InitAction::Unchanged => {}
-                InitAction::Store(next) => _ = self.append_state(&entry, &mut latest, next)?,
+                InitAction::Store(next) => {
+                    // The returned future is also in `latest.durable`, which is awaited below.
+                    drop(self.append_state(&entry, &mut latest, next)?);
+                }
                 InitAction::ReplaceProducerId => {
                     let next =
                         latest.transaction.with_new_producer_id(self.producer_ids.next().await?, timeout_ms, now);
-                    _ = self.append_state(&entry, &mut latest, next)?;
+                    drop(self.append_state(&entry, &mut latest, next)?);
                 }
                 InitAction::Abort(aborted) => {
                     self.decide(&entry, latest, aborted).await?;
@@ -150,7 +155,7 @@ impl TransactionCoordinator {
                 if partition_count > MAX_PARTITIONS {
                     return Err(ResponseError::InvalidRequest);
                 }
-                _ = coordinator.append_state(&entry, &mut latest, next)?;
+                drop(coordinator.append_state(&entry, &mut latest, next)?);
             }
 
             let durable = latest.durable.clone();
@@ -194,32 +199,39 @@ impl TransactionCoordinator {
     ) -> Result<ProducerIdAndEpoch, ResponseError> {
         let entry = self.find(id)?;
         let coordinator = Arc::clone(self);
-        self.run_detached(async move {
-            let latest = coordinator.lock_completed(&entry).await?;
-            let transaction = &latest.transaction;
-            let needs_producer_id = match transaction.end(producer, commit, client_version)? {
-                // The transaction is complete, so its decision is durable.
-                EndAction::AlreadyEnded => return Ok(transaction.producer()),
-                EndAction::Prepare { needs_producer_id } => needs_producer_id,
-            };
-            if commit && coordinator.has_lost_topic(transaction) {
-                coordinator.abort_for_lost_topic(&entry, latest).await?;
-                return Err(ResponseError::ProducerFenced);
-            }
+        self.run_detached(async move { coordinator.end_now(&entry, producer, commit, client_version).await }).await
+    }
 
-            let now = coordinator.clock.now_ms();
-            let next = if client_version >= TRANSACTION_VERSION_2 {
-                let next_id = if needs_producer_id { Some(coordinator.producer_ids.next().await?) } else { None };
-                transaction.prepared_with_bump(commit, client_version, next_id, now)
-            } else {
-                transaction.prepared(commit, now)
-            };
+    async fn end_now(
+        self: &Arc<Self>,
+        entry: &Arc<TransactionEntry>,
+        producer: ProducerIdAndEpoch,
+        commit: bool,
+        client_version: i16,
+    ) -> Result<ProducerIdAndEpoch, ResponseError> {
+        let latest = self.lock_completed(entry).await?;
+        let transaction = &latest.transaction;
+        let needs_producer_id = match transaction.end(producer, commit, client_version)? {
+            // The transaction is complete, so its decision is durable.
+            EndAction::AlreadyEnded => return Ok(transaction.producer()),
+            EndAction::Prepare { needs_producer_id } => needs_producer_id,
+        };
+        if commit && self.has_lost_topic(transaction) {
+            self.abort_for_lost_topic(entry, latest).await?;
+            return Err(ResponseError::ProducerFenced);
+        }
 
-            let next_producer = next.next_producer();
-            coordinator.decide(&entry, latest, next).await?;
-            Ok(next_producer)
-        })
-        .await
+        let now = self.clock.now_ms();
+        let next = if client_version >= TRANSACTION_VERSION_2 {
+            let next_id = if needs_producer_id { Some(self.producer_ids.next().await?) } else { None };
+            transaction.prepared_with_bump(commit, client_version, next_id, now)
+        } else {
+            transaction.prepared(commit, now)
+        };
+
+        let next_producer = next.next_producer();
+        self.decide(entry, latest, next).await?;
+        Ok(next_producer)
     }
 
     /// Runs a change to its end, even if the client disconnects.
@@ -230,7 +242,7 @@ impl TransactionCoordinator {
         self.runtime.tasks.spawn(work).await.unwrap_or(Err(ResponseError::CoordinatorNotAvailable))
     }
 
-    /// Locks the transaction. If its end is decided, this first waits until all its markers are written.
+    /// Locks the transaction. If it is decided, this first waits until it is complete.
     pub(super) async fn lock_completed<'a>(
         &self,
         entry: &'a TransactionEntry,
@@ -253,7 +265,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Stores the decision on a transaction's end. Markers are written once it is durable.
+    /// Stores the decision to commit or abort. Markers are written once the decision is durable.
     pub(super) async fn decide(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
@@ -263,11 +275,11 @@ impl TransactionCoordinator {
         let durable = self.append_state(entry, &mut latest, next)?;
         drop(latest);
         durable.await?;
-        self.spawn_completion(entry, false);
+        self.spawn_completion(entry, DecisionSource::Request);
         Ok(())
     }
 
-    /// Appends a state, on which later requests build at once. The caller has to run until it is durable.
+    /// Appends a state, which later requests see at once. The caller must not be cancelled before the state is durable.
     pub(super) fn append_state(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
@@ -276,13 +288,21 @@ impl TransactionCoordinator {
     ) -> Result<DurableFuture, ResponseError> {
         let durable = self.append_record(entry, Some(encode_value(&next)))?;
 
+        // Once a transaction includes a topic that the bucket acknowledges, its states wait for the bucket until it is
+        // complete. Otherwise the loss of a journal could lose the state but keep the transaction's records.
         let is_running = next.status == TransactionStatus::Ongoing || next.status.is_prepared();
-        latest.needs_bucket = is_running
-            && (latest.needs_bucket || next.partitions.keys().any(|topic| self.runtime.log.is_outlived_by(topic)));
-        // A lost InitProducerId would give its epoch to a second producer, whose records would look like duplicates.
-        let needs_bucket = latest.needs_bucket || next.status == TransactionStatus::Empty;
-        latest.durable = if needs_bucket { self.persist_after(entry, durable) } else { durable };
+        if !is_running {
+            latest.needs_bucket = false;
+        } else if !latest.needs_bucket {
+            latest.needs_bucket = next.partitions.keys().any(|topic| self.runtime.log.is_outlived_by(topic));
+        }
 
+        // InitProducerId always waits for the bucket. If its state were lost, a second producer would get the same epoch,
+        // and its records would look like duplicates.
+        let is_init = next.status == TransactionStatus::Empty;
+        latest.durable = if latest.needs_bucket || is_init { self.persist_after(entry, durable) } else { durable };
+
+        // The timeout starts when a transaction begins. Adding partitions to an open one does not extend it.
         if latest.transaction.status != TransactionStatus::Ongoing {
             latest.times_out_at = Instant::now() + next.time_left(next.started_ms);
         }
@@ -302,7 +322,8 @@ impl TransactionCoordinator {
 
         let both = async move {
             durable.await?;
-            // The record is in the log. Only a load continues a decision that was not completed.
+            // If this fails, the record is still in the log. The partition is reloaded, because only a load would resume
+            // the completion of a decided transaction.
             persisted.await.map_err(|error| {
                 if !error.is_not_leader() {
                     tracing::warn!(transactional_id = %entry.id, %error, "transaction state not stored in the bucket");

@@ -64,7 +64,7 @@ impl TransactionHandle {
             was_prepared: transaction.status.is_prepared(),
             latest: Mutex::new(LatestTransaction {
                 times_out_at: Instant::now() + transaction.time_left(now_ms),
-                // Its topics may have had other configs before the load.
+                // A loaded open transaction is assumed to need the bucket, because its topics' configs may have changed.
                 needs_bucket: transaction.status == TransactionStatus::Ongoing,
                 transaction,
                 durable,
@@ -86,7 +86,8 @@ pub(super) async fn read_transactions(
     log.read(partition, &mut |batch| {
         let DecodedBatch::Records(records) = batch else { return };
         for record in records {
-            if holders.apply(&record) {
+            let is_holder_record = holders.apply(&record);
+            if is_holder_record {
                 continue;
             }
             let offset = record.offset;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 
 use super::state::{Transaction, TransactionPartitions, TransactionStatus};
-use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
+use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 const KEY_VERSION: i16 = 0;
 /// The first version with compact lengths and tagged fields.
@@ -18,20 +18,22 @@ const NEXT_PRODUCER_ID: u32 = 1;
 const CLIENT_VERSION: u32 = 2;
 
 pub(super) fn encode_key(id: &str) -> Bytes {
-    let mut key = RecordWriter::with_version(KEY_VERSION, false);
+    let mut key = RecordWriter::with_version(KEY_VERSION, NOT_FLEXIBLE);
     key.put_string(id);
     key.finish()
 }
 
 pub(super) fn decode_key(key: Bytes) -> Result<Arc<str>, RecordError> {
-    let (mut key, _) = RecordReader::with_version(key, KEY_VERSION, i16::MAX)?;
+    // No version of the key is flexible.
+    let first_flexible = i16::MAX;
+    let (mut key, _) = RecordReader::with_version(key, KEY_VERSION, first_flexible)?;
     let id = key.read_string()?;
     key.finish()?;
     Ok(id)
 }
 
 pub fn encode_value(transaction: &Transaction) -> Bytes {
-    let mut value = RecordWriter::with_version(VALUE_VERSION, true);
+    let mut value = RecordWriter::with_version(VALUE_VERSION, FLEXIBLE);
     value.put_i64(transaction.producer_id);
     value.put_i16(transaction.epoch);
     value.put_i32(transaction.timeout_ms);

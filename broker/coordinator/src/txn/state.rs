@@ -62,7 +62,7 @@ impl TransactionStatus {
         }
     }
 
-    /// Whether the end is decided and markers may be missing.
+    /// Whether commit or abort is decided, but the transaction markers may not all be written yet.
     pub(super) fn is_prepared(self) -> bool {
         matches!(self, TransactionStatus::PrepareCommit | TransactionStatus::PrepareAbort)
     }
@@ -164,21 +164,26 @@ impl Transaction {
         if self.epoch != NO_EPOCH
             && let Some((id, epoch)) = current
         {
+            // The producer may still use the id that was replaced when its epochs were exhausted.
             let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH;
             if id != self.producer_id && !is_previous_id {
                 return Err(ResponseError::ProducerFenced);
             }
+
+            // An outdated id or epoch is accepted only in a retry of the request that has replaced it.
             if is_previous_id || epoch != self.epoch {
                 let is_retry = is_previous_id || epoch == self.last_epoch;
-                let free = self.status != TransactionStatus::Ongoing;
-                return if is_retry && free { Ok(InitAction::Unchanged) } else { Err(ResponseError::ProducerFenced) };
+                if is_retry && self.status != TransactionStatus::Ongoing {
+                    return Ok(InitAction::Unchanged);
+                }
+                return Err(ResponseError::ProducerFenced);
             }
         }
 
         let last_epoch = current.map_or(NO_EPOCH, |(_, epoch)| epoch);
         match self.status {
             TransactionStatus::Ongoing => {
-                let mut aborted = self.prepared(false, now_ms);
+                let mut aborted = self.prepared_abort(now_ms);
                 aborted.epoch = self.epoch.saturating_add(1);
                 aborted.last_epoch = last_epoch;
                 Ok(InitAction::Abort(aborted))
@@ -295,8 +300,8 @@ impl Transaction {
         }
     }
 
-    /// Whether this is the epoch of the last transaction, which has ended. InitProducerId increases the epoch as well,
-    /// and leaves the state `Empty`.
+    /// Whether this is the id and epoch of the last completed transaction. The status has to be checked too, because
+    /// InitProducerId also increases the epoch, but leaves the status `Empty`.
     pub(super) fn is_ended(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
         let bumped = id == self.producer_id && epoch.checked_add(1) == Some(self.epoch);
         let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH && self.epoch == 0;
@@ -308,6 +313,11 @@ impl Transaction {
     pub(super) fn prepared(&self, commit: bool, now_ms: i64) -> Self {
         let status = if commit { TransactionStatus::PrepareCommit } else { TransactionStatus::PrepareAbort };
         Self { status, updated_ms: now_ms, ..self.clone() }
+    }
+
+    fn prepared_abort(&self, now_ms: i64) -> Self {
+        let commit = false;
+        self.prepared(commit, now_ms)
     }
 
     /// Like [`Self::prepared`], from [`TRANSACTION_VERSION_2`] on: with the epoch for the next transaction, or a new
@@ -360,13 +370,14 @@ impl Transaction {
 
     /// The decision to abort after a timeout. The higher epoch fences the producer.
     pub(super) fn aborted_by_timeout(&self, now_ms: i64) -> Self {
-        Self { epoch: self.epoch.saturating_add(1), last_epoch: NO_EPOCH, ..self.prepared(false, now_ms) }
+        Self { epoch: self.epoch.saturating_add(1), last_epoch: NO_EPOCH, ..self.prepared_abort(now_ms) }
     }
 
-    /// The state in a restored cluster. Its producer may have gone on to any later epoch, and would commit a part of a
-    /// transaction. So it gets the epoch that no producer has, and the next InitProducerId a new producer id.
+    /// The state in a restored cluster. The producer may have reached any later epoch since the backup, and could commit
+    /// a transaction of which only a part was restored. The largest epoch, which no producer has, fences it and makes
+    /// the next InitProducerId assign a new producer id.
     pub(super) fn fenced_by_restore(self, now_ms: i64) -> Self {
-        let decided = if self.status == TransactionStatus::Ongoing { self.prepared(false, now_ms) } else { self };
+        let decided = if self.status == TransactionStatus::Ongoing { self.prepared_abort(now_ms) } else { self };
         Self { epoch: i16::MAX, last_epoch: NO_EPOCH, previous_producer_id: None, next_producer_id: None, ..decided }
     }
 

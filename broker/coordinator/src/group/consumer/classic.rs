@@ -109,13 +109,17 @@ impl ConsumerGroup {
         })
     }
 
+    /// Checks a static member's ids. A new member takes the place of the member that had its instance id.
     fn join_static_member(&mut self, join: &JoinRequest, id: &Arc<str>, is_new: bool) -> Result<(), GroupError> {
         let Some(instance) = &join.instance else { return Ok(()) };
         match self.static_members.get(instance).cloned() {
-            Some(old) if is_new => drop(self.replace(&old, id)),
-            Some(old) if old != *id => return Err(ResponseError::FencedInstanceId.into()),
-            None if !is_new => return Err(ResponseError::UnknownMemberId.into()),
-            _ => {}
+            Some(old) if is_new => {
+                self.replace(&old, id);
+            }
+            Some(old) if old == *id => {}
+            Some(_) => return Err(ResponseError::FencedInstanceId.into()),
+            None if is_new => {}
+            None => return Err(ResponseError::UnknownMemberId.into()),
         }
         Ok(())
     }
@@ -161,6 +165,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.get(&id) else { return Err(ResponseError::UnknownMemberId) };
 
         let current = &member.current;
+        // A classic member learns of a new epoch, of partitions to revoke and of released partitions only by rejoining.
         let has_to_join = current.epoch < self.epoch.epoch
             || current.state == MemberState::UnrevokedPartitions
             || (current.state == MemberState::UnreleasedPartitions && !self.waits_for_unreleased(&id));

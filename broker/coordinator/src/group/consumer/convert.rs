@@ -79,14 +79,14 @@ impl ConsumerGroup {
 
     /// Whether the group is downgraded when these members leave.
     pub(super) fn should_downgrade_without(&self, leaving: &[Arc<str>]) -> bool {
-        // Usually the first member already shows that one with the consumer protocol stays.
+        // A fast path: usually a member with the consumer protocol stays, and the search ends at the first member.
         if self.members.iter().any(|(id, member)| !member.is_classic() && !leaving.contains(id)) {
             return false;
         }
 
-        let (leaving, remaining): (Vec<_>, Vec<_>) = self.members.iter().partition(|(id, _)| leaving.contains(id));
+        let (leavers, remaining): (Vec<_>, Vec<_>) = self.members.iter().partition(|(id, _)| leaving.contains(id));
         !remaining.is_empty()
-            && leaving.iter().any(|(_, member)| !member.is_classic())
+            && leavers.iter().any(|(_, member)| !member.is_classic())
             && self.may_downgrade(remaining.len())
     }
 

@@ -15,6 +15,9 @@ use crate::group::records::OffsetsTopicKey;
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::runtime::Requester;
 
+/// An error of the whole LeaveGroup request, or a result for each member in it.
+type LeaveResult = Result<Vec<Result<(), ResponseError>>, ResponseError>;
+
 impl GroupCoordinator {
     /// Handles a ConsumerGroupHeartbeat. `may_describe` returns whether the client has access to a topic.
     pub async fn consumer_heartbeat(
@@ -71,7 +74,8 @@ impl GroupCoordinator {
             }
             GroupKind::Consumer(consumer) => {
                 if request.epoch == LEAVE_GROUP_EPOCH && consumer.should_downgrade_without(leaving) {
-                    // Leaving gives only the checks and the response. It is rolled back, and the downgrade removes the member.
+                    // `leave` is called only to check the request and build the response. Its changes are rolled back,
+                    // because the downgrade removes the member.
                     let response = consumer.leave(request, context);
                     consumer.roll_back();
                     let response = response?;
@@ -158,8 +162,9 @@ impl GroupCoordinator {
         entry: &Arc<GroupEntry>,
         join: &JoinRequest,
     ) -> Option<JoinResult> {
-        let (response, durability) = match self.join_consumer_now(requester, entry, join)? {
-            Ok(joined) => joined,
+        let (response, durability) = match self.join_consumer_now(requester, entry, join) {
+            Ok(Some(joined)) => joined,
+            Ok(None) => return None,
             Err(error) => return Some(Err(error)),
         };
 
@@ -169,12 +174,13 @@ impl GroupCoordinator {
         }
     }
 
+    /// The part of [`Self::join_consumer`] that runs under the group's lock. `None` means the same as there.
     fn join_consumer_now(
         self: &Arc<Self>,
         requester: &Requester,
         entry: &Arc<GroupEntry>,
         join: &JoinRequest,
-    ) -> Option<Result<(JoinResponse, DurabilityWait), JoinError>> {
+    ) -> Result<Option<(JoinResponse, DurabilityWait)>, JoinError> {
         let now = self.now();
         let image = self.catalog.image();
         let zones = self.shard_zones();
@@ -183,35 +189,32 @@ impl GroupCoordinator {
         let mut group = entry.lock();
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
         let consumer = match &mut group.kind {
-            GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return None,
+            GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return Ok(None),
             GroupKind::Consumer(consumer) => consumer,
         };
 
         if consumer.is_empty() {
             let records = consumer.encoded_tombstones();
-            if let Err(code) = self.append_change(entry, &mut group, records, now) {
-                return Some(Err(refused(code)));
-            }
+            self.append_change(entry, &mut group, records, now).map_err(refused)?;
             group.become_empty_classic_group(now);
-            return None;
+            return Ok(None);
         }
 
-        let before = consumer.bytes();
+        let bytes_before = consumer.bytes();
         let joined = match consumer.classic_join(join, &context, now) {
             Ok(joined) => joined,
             Err(error) => {
                 consumer.roll_back();
-                return Some(Err(error));
+                return Err(error);
             }
         };
-        if !self.memory.room(Some(requester)).fits(consumer.bytes().saturating_sub(before)) {
+        let added_bytes = consumer.bytes().saturating_sub(bytes_before);
+        if !self.memory.room(Some(requester)).fits(added_bytes) {
             consumer.roll_back();
-            return Some(Err(refused(ResponseError::GroupMaxSizeReached)));
+            return Err(refused(ResponseError::GroupMaxSizeReached));
         }
 
-        if let Err(code) = self.append_pending::<ConsumerProtocol>(entry, &mut group, now) {
-            return Some(Err(refused(code)));
-        }
+        self.append_pending::<ConsumerProtocol>(entry, &mut group, now).map_err(refused)?;
         if group.as_consumer().is_some_and(|consumer| consumer.replaced_last_consumer_member(join)) {
             // The classic member has replaced the last member with the consumer protocol, a static one.
             if let Err(code) = self.downgrade(entry, &mut group, &[], &image, now) {
@@ -221,7 +224,7 @@ impl GroupCoordinator {
 
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
-        Some(Ok((joined, DurabilityWait::new(&group))))
+        Ok(Some((joined, DurabilityWait::new(&group))))
     }
 
     /// Handles a LeaveGroup, with which classic members leave a consumer group or an administrator removes any members.
@@ -231,7 +234,7 @@ impl GroupCoordinator {
         requester: &Requester,
         entry: &Arc<GroupEntry>,
         members: &[(Arc<str>, Option<Arc<str>>)],
-    ) -> Option<Result<Vec<Result<(), ResponseError>>, ResponseError>> {
+    ) -> Option<LeaveResult> {
         let now = self.now();
         let image = self.catalog.image();
         let mut group = entry.lock();

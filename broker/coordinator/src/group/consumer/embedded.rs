@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
+use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ConsumerSubscription {
@@ -17,7 +17,7 @@ pub(super) struct ConsumerSubscription {
 
 /// Later versions add fields at the end, so bytes behind the known fields are ignored, as in Kafka.
 pub(super) fn decode_subscription(bytes: &Bytes) -> Result<ConsumerSubscription, RecordError> {
-    let mut reader = RecordReader::new(bytes.clone(), false);
+    let mut reader = RecordReader::new(bytes.clone(), NOT_FLEXIBLE);
     let version = reader.read_i16()?;
     let topics = reader.read_array(RecordReader::read_string)?.into_iter().collect();
     reader.skip_nullable_bytes()?; // user data
@@ -35,7 +35,7 @@ pub(in crate::group) fn decode_assignment(bytes: &Bytes) -> Result<Vec<(Arc<str>
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let mut reader = RecordReader::new(bytes.clone(), false);
+    let mut reader = RecordReader::new(bytes.clone(), NOT_FLEXIBLE);
     let _version = reader.read_i16()?;
     read_partitions(&mut reader)
 }
@@ -55,8 +55,8 @@ pub(super) fn encode_assignment<'a>(
     subscription: &Bytes,
     topics: impl ExactSizeIterator<Item = (&'a str, &'a BTreeSet<i32>)>,
 ) -> Bytes {
-    let version = RecordReader::new(subscription.clone(), false).read_i16().unwrap_or(0);
-    let mut assignment = RecordWriter::with_version(version, false);
+    let version = RecordReader::new(subscription.clone(), NOT_FLEXIBLE).read_i16().unwrap_or(0);
+    let mut assignment = RecordWriter::with_version(version, NOT_FLEXIBLE);
 
     assignment.put_array_len(topics.len());
     for (topic, partitions) in topics {

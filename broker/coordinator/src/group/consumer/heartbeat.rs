@@ -200,12 +200,13 @@ impl ConsumerGroup {
         now: CurrentTime,
     ) -> Result<(), GroupError> {
         let before = self.members.get(id).map(|member| member.metadata.clone());
-        let (names_changed, regex_changed) = match &before {
-            Some(before) => (before.names != metadata.names, before.regex != metadata.regex),
-            None => (true, metadata.regex.is_some()),
+        let names_changed = before.as_ref().is_none_or(|before| before.names != metadata.names);
+        let regex_changed = match &before {
+            Some(before) => before.regex != metadata.regex,
+            None => metadata.regex.is_some(),
         };
-        // As in Kafka, a subscription by names and regular expression has the names at once, and the matches after the
-        // next heartbeat.
+        // As in Kafka, a member that subscribes both by name and by regular expression gets the named topics at once.
+        // Matching its expression is deferred until the next heartbeat.
         let deferred = if regex_changed && !metadata.names.is_empty() { metadata.regex.clone() } else { None };
 
         if before.as_ref().is_some_and(|before| before.rack != metadata.rack) {
@@ -223,8 +224,9 @@ impl ConsumerGroup {
         let matches_changed = self.refresh_regexes(deferred.as_ref(), context, now);
         let assignor_changed = assignor_before.is_some_and(|before| before != self.preferred_assignor());
         self.update_epoch(names_changed || regex_changed || matches_changed || assignor_changed, context.image);
-        if self.follow_zones(context, now) {
-            self.update_epoch(true, context.image);
+        let zones_need_assignment = self.follow_zones(context, now);
+        if zones_need_assignment {
+            self.update_epoch(zones_need_assignment, context.image);
         }
 
         // A classic member without an assignment would join again and again.
@@ -236,8 +238,9 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Takes topics away that a member has left, if its reconciliation has to wait for a target assignment or an earlier
-    /// revocation. Clients fail when they are assigned a topic that they do not subscribe to.
+    /// Revokes the partitions of topics that a member no longer subscribes to, because clients fail when they are
+    /// assigned such a topic. This is needed only while the normal reconciliation waits for a new target assignment or
+    /// for an earlier revocation.
     fn revoke_unsubscribed(&mut self, id: &Arc<str>, image: &CatalogImage) {
         let Some(member) = self.members.get(id) else { return };
         let Some(target) = self.target_assignments.get(id) else { return };

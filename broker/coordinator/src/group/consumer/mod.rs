@@ -118,7 +118,8 @@ impl Protocol for ConsumerProtocol {
 
     fn on_members_removed(group: &mut ConsumerGroup, image: &CatalogImage) {
         group.remove_unused_regexes();
-        group.update_epoch(true, image);
+        let subscriptions_changed = true;
+        group.update_epoch(subscriptions_changed, image);
     }
 }
 

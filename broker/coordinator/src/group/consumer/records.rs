@@ -21,7 +21,7 @@ use crate::group::member::GroupProtocol;
 use crate::group::modern::{
     Assignment, AssignmentEpochs, CurrentAssignment, GroupEpoch, GroupRecord, MemberState, Partitions,
 };
-use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
+use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 // The numbers with which the keys begin.
 const GROUP: i16 = 3;
@@ -89,7 +89,7 @@ impl ConsumerRecord {
         key: &Bytes,
         value: Option<&Bytes>,
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
-        let mut reader = RecordReader::new(key.clone(), false);
+        let mut reader = RecordReader::new(key.clone(), NOT_FLEXIBLE);
         let number = reader.read_i16()?;
         if !matches!(number, GROUP..=CURRENT | REGEX) {
             return Ok(None);
@@ -103,6 +103,7 @@ impl ConsumerRecord {
             TARGET_EPOCH => Self::TargetAssignmentEpoch(read_value(value, RecordReader::read_i32)?),
             TARGET => Self::TargetAssignment(reader.read_string()?, read_value(value, read_assignment)?),
             CURRENT => Self::CurrentAssignment(reader.read_string()?, decode_value(value, read_current_assignment)?),
+            // After the check above, only `REGEX` is left.
             _ => Self::Protocol(SubscriptionRecord::Regex(
                 reader.read_string()?,
                 read_value(value, read_resolved_regex)?,
@@ -116,7 +117,7 @@ impl ConsumerRecord {
 
 /// Encodes a record's key. `id` is a member id or a regular expression.
 pub(in crate::group) fn encode_key(number: i16, group: &str, id: Option<&str>) -> Bytes {
-    let mut key = RecordWriter::with_version(number, false);
+    let mut key = RecordWriter::with_version(number, NOT_FLEXIBLE);
     key.put_string(group);
     if let Some(id) = id {
         key.put_string(id);
@@ -130,14 +131,14 @@ pub(in crate::group) fn encode_value<T>(
     put_fields: impl FnOnce(&mut RecordWriter, &T),
 ) -> Option<Bytes> {
     let value = value.as_ref()?;
-    let mut writer = RecordWriter::with_version(VALUE_VERSION, true);
+    let mut writer = RecordWriter::with_version(VALUE_VERSION, FLEXIBLE);
     put_fields(&mut writer, value);
     writer.put_tagged_fields(&[]);
     Some(writer.finish())
 }
 
 fn encode_group_epoch(group: &GroupEpoch) -> Bytes {
-    let mut value = RecordWriter::with_version(VALUE_VERSION, true);
+    let mut value = RecordWriter::with_version(VALUE_VERSION, FLEXIBLE);
     value.put_i32(group.epoch);
     if group.metadata_hash == 0 {
         value.put_tagged_fields(&[]);
@@ -163,7 +164,7 @@ fn put_resolved_regex(value: &mut RecordWriter, resolved: &ResolvedRegex) {
 }
 
 fn encode_member_metadata(metadata: &MemberMetadata) -> Bytes {
-    let mut value = RecordWriter::with_version(VALUE_VERSION, true);
+    let mut value = RecordWriter::with_version(VALUE_VERSION, FLEXIBLE);
     value.put_nullable_string(metadata.instance.as_deref());
     value.put_nullable_string(metadata.rack.as_deref());
     value.put_string(&metadata.client_id);
@@ -182,7 +183,7 @@ fn encode_member_metadata(metadata: &MemberMetadata) -> Bytes {
 
 /// Encodes a nullable structure, whose first byte is 1 if it is present.
 fn encode_classic_metadata(classic: &ClassicMemberMetadata) -> Bytes {
-    let mut field = RecordWriter::new(true);
+    let mut field = RecordWriter::new(FLEXIBLE);
     field.put_i8(1);
     field.put_i32(classic.session_timeout_ms);
     field.put_array_len(classic.protocols.len());
@@ -214,7 +215,8 @@ fn put_topics(value: &mut RecordWriter, assignment: &Assignment, current: Option
     }
 }
 
-/// Ends the structure of a topic or subtopology. In a current assignment it has the epochs of the partitions.
+/// Writes the partitions of a topic or subtopology, and the tagged fields that end its structure. With `current`, a tagged
+/// field has the epoch in which the member got each partition.
 pub(in crate::group) fn put_partitions<K: Clone + Ord>(
     value: &mut RecordWriter,
     key: &K,
@@ -230,7 +232,7 @@ pub(in crate::group) fn put_partitions<K: Clone + Ord>(
         value.put_tagged_fields(&[]);
         return;
     };
-    let mut epochs = RecordWriter::new(true);
+    let mut epochs = RecordWriter::new(FLEXIBLE);
     epochs.put_array_len(partitions.len());
     for partition in partitions {
         epochs.put_i32(current.epoch_of(key.clone(), *partition));
@@ -266,7 +268,7 @@ fn read_group_epoch(reader: &mut RecordReader) -> Result<GroupEpoch, RecordError
     let mut group = GroupEpoch { epoch: reader.read_i32()?, metadata_hash: 0 };
     reader.read_tagged_fields(|tag, field| {
         if tag == METADATA_HASH_TAG {
-            group.metadata_hash = RecordReader::new(field, true).read_i64()?;
+            group.metadata_hash = RecordReader::new(field, FLEXIBLE).read_i64()?;
         }
         Ok(())
     })?;
@@ -296,8 +298,9 @@ fn read_member_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, Rec
 }
 
 fn decode_classic_metadata(field: Bytes) -> Result<Option<ClassicMemberMetadata>, RecordError> {
-    let mut reader = RecordReader::new(field, true);
-    if reader.read_i8()? < 0 {
+    let mut reader = RecordReader::new(field, FLEXIBLE);
+    let is_null = reader.read_i8()? < 0;
+    if is_null {
         return Ok(None);
     }
 
@@ -332,7 +335,7 @@ pub(in crate::group) fn read_partitions<K: Clone + Ord>(
         let partitions = reader.read_array(|reader| Ok((key.clone(), reader.read_i32()?)))?;
         reader.read_tagged_fields(|tag, field| {
             if tag == ASSIGNMENT_EPOCHS_TAG {
-                let epochs = RecordReader::new(field, true).read_nullable_array(RecordReader::read_i32)?;
+                let epochs = RecordReader::new(field, FLEXIBLE).read_nullable_array(RecordReader::read_i32)?;
                 since.extend(partitions.iter().cloned().zip(epochs));
             }
             Ok(())
@@ -356,7 +359,8 @@ pub(in crate::group) fn read_current<K: Ord>(
     let revoking = read(reader, &mut since)?;
     reader.skip_tagged_fields()?;
 
-    since.retain(|_, since| *since < epoch);
+    // In memory, only the partitions from earlier epochs have an entry.
+    since.retain(|_, assigned_epoch| *assigned_epoch < epoch);
     Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, since })
 }
 

@@ -126,9 +126,13 @@ impl ConsumerGroup {
 
     /// Computes the target assignment for the current group epoch. `at_once` ignores the time since the last one.
     pub(super) fn update_target_assignment(&mut self, context: &RequestContext, now: CurrentTime, at_once: bool) {
-        let has_to_wait =
+        let is_up_to_date = self.epoch.epoch <= self.target_assignment_epoch;
+        if is_up_to_date {
+            return;
+        }
+        let is_too_soon =
             self.target_assignment_epoch > 0 && self.next_assignment_at.is_some_and(|until| now.at < until);
-        if self.epoch.epoch <= self.target_assignment_epoch || (has_to_wait && !at_once) {
+        if is_too_soon && !at_once {
             return;
         }
 

@@ -28,20 +28,26 @@ pub(super) struct ZoneChanges {
     /// A hash of the zones that the subscribed partitions are in.
     hash: Option<u64>,
     /// The first and the last change that the target assignment may not reflect.
-    unchecked: Option<(Instant, Instant)>,
+    unchecked: Option<ChangeTimes>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ChangeTimes {
+    first: Instant,
+    last: Instant,
 }
 
 impl ZoneChanges {
     pub(super) fn note_change(&mut self, now: CurrentTime) {
         let first = match self.unchecked {
-            Some((first, _)) => first,
+            Some(times) => times.first,
             None => now.at,
         };
-        self.unchecked = Some((first, now.at));
+        self.unchecked = Some(ChangeTimes { first, last: now.at });
     }
 
     fn is_check_due(&self, now: CurrentTime) -> bool {
-        let Some((first, last)) = self.unchecked else { return false };
+        let Some(ChangeTimes { first, last }) = self.unchecked else { return false };
         now.at >= last + ZONE_SETTLE_TIME || now.at >= first + MAX_ZONE_SETTLE_TIME
     }
 }
@@ -55,7 +61,8 @@ impl ConsumerGroup {
         };
 
         self.detect_zone_change(context, shard_zones, now);
-        if !self.protocol.zone_changes.is_check_due(now) || self.epoch.epoch > self.target_assignment_epoch {
+        let is_assignment_pending = self.epoch.epoch > self.target_assignment_epoch;
+        if is_assignment_pending || !self.protocol.zone_changes.is_check_due(now) {
             return false;
         }
 
@@ -104,7 +111,7 @@ impl ConsumerGroup {
         hasher.finish()
     }
 
-    /// Gives the members and partitions of `spec` their zones, as far as both members and shards are in them.
+    /// Sets the zones of the members and partitions in `spec`. Only zones that have both a member and a shard count.
     pub(super) fn add_zones(&self, spec: &mut GroupSpec, context: &RequestContext) {
         let Some(shard_zones) = self.relevant_zones(context) else { return };
 

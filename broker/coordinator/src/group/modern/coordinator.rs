@@ -34,11 +34,17 @@ impl GroupCoordinator {
         group: &mut ModernGroup<P>,
         change: impl FnOnce(&mut ModernGroup<P>) -> Result<T, GroupError>,
     ) -> Result<T, GroupError> {
-        let before = group.bytes();
-        let response = change(group).inspect_err(|_| group.roll_back())?;
+        let bytes_before = group.bytes();
+        let response = match change(group) {
+            Ok(response) => response,
+            Err(error) => {
+                group.roll_back();
+                return Err(error);
+            }
+        };
 
-        let growth = group.bytes().saturating_sub(before);
-        if !self.memory.room(Some(requester)).fits(growth) {
+        let added_bytes = group.bytes().saturating_sub(bytes_before);
+        if !self.memory.room(Some(requester)).fits(added_bytes) {
             group.roll_back();
             return Err(ResponseError::GroupMaxSizeReached.into());
         }

@@ -65,8 +65,8 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// The earliest deadline. If the group has a timer, only deadlines since the last call count: the others are not
-    /// earlier.
+    /// Returns the earliest deadline. If the group has a timer, only the deadlines that have changed since the last call
+    /// are considered, because the timer already covers the others.
     pub(in crate::group) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
         let changed_deadlines = std::mem::take(&mut self.changed_deadlines);
         if has_timer {

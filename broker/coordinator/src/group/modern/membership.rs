@@ -50,8 +50,9 @@ impl<P: Protocol> ModernGroup<P> {
         instance: Option<&Arc<str>>,
     ) -> Result<(), GroupError> {
         let max = self.settings.consumer.max_size;
-        let returns = instance.is_some_and(|instance| self.static_members.contains_key(instance));
-        if self.members.len() >= max && !self.members.contains_key(member) && !returns {
+        let is_returning_static = instance.is_some_and(|instance| self.static_members.contains_key(instance));
+        let has_place = is_returning_static || self.members.contains_key(member);
+        if self.members.len() >= max && !has_place {
             let message = format!("The {} group has reached its maximum capacity of {max} members.", P::NAME);
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
@@ -67,6 +68,8 @@ impl<P: Protocol> ModernGroup<P> {
         owned: Option<&Partitions<P::Key>>,
     ) -> Result<Option<MemberOf<P>>, GroupError> {
         let joins = epoch == 0;
+
+        // A dynamic member is known by its member id alone.
         let Some(instance) = instance else {
             let Some(member) = self.members.get(id) else {
                 return if joins { Ok(None) } else { Err(unknown_member(id, &self.id)) };
@@ -75,6 +78,7 @@ impl<P: Protocol> ModernGroup<P> {
             return Ok(Some(member.clone()));
         };
 
+        // A static member's instance id is unknown, belongs to another member id, or belongs to this one.
         let Some(old) = self.static_members.get(instance).cloned() else {
             return if joins { Ok(self.members.get(id).cloned()) } else { Err(unknown_instance(instance)) };
         };
@@ -136,9 +140,9 @@ impl<P: Protocol> ModernGroup<P> {
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<CurrentAssignment<P::Key>, GroupError> {
-        let records = self.pending.len();
+        let record_count_before = self.pending.len();
         self.reconcile(id, owned)?;
-        let has_changed = self.pending.len() > records;
+        let has_changed = self.pending.len() > record_count_before;
 
         let member = self.members.get(id).ok_or(ResponseError::UnknownMemberId)?;
         let current = member.current.clone();
@@ -208,8 +212,9 @@ impl<P: Protocol> ModernGroup<P> {
         self.put(GroupRecord::MemberMetadata(Arc::clone(id), None));
     }
 
-    /// Whether the client may commit offsets. Tools may if the group has no members. An earlier epoch is accepted for
-    /// partitions that the member has had since then, or each change of the group would abort all transactions.
+    /// Checks that the client may commit offsets. A tool, which sends no epoch, may if the group has no members. A member may
+    /// use an earlier epoch for partitions that it has owned since that epoch. Otherwise each new group epoch would
+    /// abort all transactions in progress.
     pub(in crate::group) fn check_commit(
         &self,
         identity: &MemberIdentity,
@@ -269,9 +274,9 @@ fn check_member_epoch<P: Protocol>(
         return Ok(());
     }
 
-    let size = if epoch > current.epoch { "greater" } else { "smaller" };
+    let comparison = if epoch > current.epoch { "greater" } else { "smaller" };
     let message = format!(
-        "The {} group member has a {size} member epoch ({epoch}) than the one known by the group coordinator ({}). \
+        "The {} group member has a {comparison} member epoch ({epoch}) than the one known by the group coordinator ({}). \
          The member must abandon all its partitions and rejoin.",
         P::NAME,
         current.epoch

@@ -40,7 +40,7 @@ pub(super) use membership::unknown_member;
 pub(super) trait Protocol: Debug + Default + Sized + 'static {
     /// A key and a partition index name what is assigned. In a consumer group, the key is a topic id.
     type Key: Clone + Debug + Default + Ord;
-    /// What only one member can have at a time.
+    /// A resource that only one member can own at a time. In a consumer group it is a partition.
     type Claim: Debug + Eq + Hash;
     type Metadata: Metadata;
     /// The records that other protocols do not have.
@@ -125,8 +125,15 @@ pub(super) struct ModernGroup<P: Protocol> {
     changed_deadlines: Vec<Arc<str>>,
     /// Approximate memory of all members' metadata.
     member_bytes: usize,
-    /// Records that are applied but not appended, each with the record that reverts it.
-    pending: Vec<(Record<P>, Record<P>)>,
+    /// Records that are applied but not yet appended.
+    pending: Vec<PendingRecord<P>>,
+}
+
+#[derive(Debug)]
+struct PendingRecord<P: Protocol> {
+    record: Record<P>,
+    /// The record that reverts `record`.
+    inverse: Record<P>,
 }
 
 impl<P: Protocol> ModernGroup<P> {
@@ -158,7 +165,8 @@ impl<P: Protocol> ModernGroup<P> {
         }
 
         self.settings = Arc::clone(settings);
-        // Compaction removes records, so the owners cannot be derived from the order of the others.
+        // Rebuild the owners from the final assignments. Those from the replay may be wrong, because compaction has removed
+        // intermediate records.
         self.owners.clear();
         for id in Vec::from_iter(self.members.keys().cloned()) {
             self.take_claims(&id);
@@ -285,12 +293,12 @@ impl<P: Protocol> ModernGroup<P> {
     /// Applies a record and adds it to those of the current request.
     pub(super) fn put(&mut self, record: Record<P>) {
         let inverse = self.apply(record.clone());
-        self.pending.push((record, inverse));
+        self.pending.push(PendingRecord { record, inverse });
     }
 
     /// The records of the current request, in order.
     pub(super) fn pending_records(&self) -> impl Iterator<Item = &Record<P>> {
-        self.pending.iter().map(|(record, _)| record)
+        self.pending.iter().map(|pending| &pending.record)
     }
 
     /// Why the current request raises the group epoch, if it does. These protocols have no field for a client's reason.
@@ -299,8 +307,10 @@ impl<P: Protocol> ModernGroup<P> {
             return None;
         }
 
-        for change in &self.pending {
-            if let (GroupRecord::MemberMetadata(id, after), GroupRecord::MemberMetadata(_, before)) = change {
+        for PendingRecord { record, inverse } in &self.pending {
+            if let GroupRecord::MemberMetadata(id, after) = record
+                && let GroupRecord::MemberMetadata(_, before) = inverse
+            {
                 let (metadata, event) = match (before, after) {
                     (None, Some(after)) => (after, "joined"),
                     (Some(before), None) => (before, "left or timed out"),
@@ -320,7 +330,7 @@ impl<P: Protocol> ModernGroup<P> {
     /// Reverts the records of a request that is refused or whose append failed.
     pub(super) fn roll_back(&mut self) {
         let mut reverted = Vec::with_capacity(self.pending.len());
-        while let Some((record, inverse)) = self.pending.pop() {
+        while let Some(PendingRecord { record, inverse }) = self.pending.pop() {
             self.apply(inverse);
             reverted.push(record);
         }
@@ -333,7 +343,7 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Called when the request's records are appended.
     pub(super) fn clear_pending(&mut self) {
-        for (record, _) in std::mem::take(&mut self.pending) {
+        for PendingRecord { record, .. } in std::mem::take(&mut self.pending) {
             self.remove_deadlines_of_non_member(&record);
         }
     }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 
-use super::{CurrentAssignment, GroupError, GroupRecord, Member, MemberState, ModernGroup, Partitions, Protocol};
+use super::{
+    AssignmentEpochs, CurrentAssignment, GroupError, GroupRecord, Member, MemberState, ModernGroup, Partitions,
+    Protocol,
+};
 
 impl<P: Protocol> ModernGroup<P> {
     /// Moves a member one step towards its target. `owned` are the partitions in its request, if any.
@@ -89,12 +92,17 @@ impl<P: Protocol> ModernGroup<P> {
         }
 
         // The partitions that the member keeps also keep the epochs in which it got them.
-        next.since = next
-            .owned()
-            .filter(|(key, partition)| current.assigned.contains(key.clone(), *partition))
-            .map(|(key, partition)| ((key.clone(), partition), current.epoch_of(key, partition)))
-            .filter(|(_, since)| *since < next.epoch)
-            .collect();
+        let mut since = AssignmentEpochs::new();
+        for (key, partition) in next.owned() {
+            if !current.assigned.contains(key.clone(), partition) {
+                continue;
+            }
+            let assigned_epoch = current.epoch_of(key.clone(), partition);
+            if assigned_epoch < next.epoch {
+                since.insert((key, partition), assigned_epoch);
+            }
+        }
+        next.since = since;
         next
     }
 

@@ -1,10 +1,14 @@
 //! Kafka's `simple` assignor. With more members than partitions, each partition is shared by the same number of members.
 //! Members keep their partitions as far as the balance allows.
+//!
+//! A *pool* is all partitions of the topics that have the same subscribers. Each pool is balanced by itself. A partition
+//! has one *seat* for each member that shares it, and there are just enough seats for every member to get one.
 
 use std::collections::{BTreeMap, HashMap};
 
 use uuid::Uuid;
 
+use super::PartitionKey;
 use crate::group::modern::Assignment;
 
 pub(super) const NAME: &str = "simple";
@@ -25,75 +29,115 @@ pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -
     }
 
     // Topics with the same subscribers are balanced together.
-    let mut pools: BTreeMap<Vec<usize>, Vec<(Uuid, i32)>> = BTreeMap::new();
-    for (topic, indexes) in subscribers {
+    let mut pools: BTreeMap<Vec<usize>, Vec<PartitionKey>> = BTreeMap::new();
+    for (topic, member_indexes) in subscribers {
         let count = partitions.get(&topic).copied().unwrap_or(0);
-        pools.entry(indexes).or_default().extend((0..count).map(|partition| (topic, partition)));
+        pools.entry(member_indexes).or_default().extend((0..count).map(|partition| (topic, partition)));
     }
 
     let mut assignments = vec![Assignment::default(); members.len()];
-    for (mut indexes, pool) in pools.into_iter().filter(|(_, pool)| !pool.is_empty()) {
-        // The remainder goes to the first members, which have the fewest partitions of other pools.
-        indexes.sort_by_cached_key(|index| assignments[*index].len());
-        let previous: Vec<_> = indexes.iter().map(|index| members[*index].previous).collect();
-        for (index, held) in indexes.into_iter().zip(balance(&previous, &pool)) {
-            assignments[index].extend(held.into_iter().map(|position| pool[position]));
+    for (mut member_indexes, pool) in pools {
+        if pool.is_empty() {
+            continue;
+        }
+
+        // Extra seats go to the first members, so those with the fewest partitions from other pools come first.
+        member_indexes.sort_by_cached_key(|index| assignments[*index].len());
+        let previous: Vec<_> = member_indexes.iter().map(|index| members[*index].previous).collect();
+        for (index, positions) in member_indexes.into_iter().zip(balance(&previous, &pool)) {
+            assignments[index].extend(positions.into_iter().map(|position| pool[position]));
         }
     }
     assignments
 }
 
-/// Returns the positions in `pool` of each member's partitions.
-fn balance(previous: &[&Assignment], pool: &[(Uuid, i32)]) -> Vec<Vec<usize>> {
-    // Each partition has `sharing` seats. Each member gets `share` seats, and `remainder` members get one more.
-    let sharing = previous.len().div_ceil(pool.len());
-    let seats = sharing * pool.len();
-    let share = seats / previous.len();
-    let remainder = seats % previous.len();
+/// Distributes a pool among the members that have these previous assignments. Returns the positions in `pool` of each
+/// member's partitions.
+fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<usize>> {
+    let member_count = previous.len();
+    let mut seating = Seating::new(member_count, pool);
 
-    let positions: HashMap<_, _> = pool.iter().copied().zip(0..).collect();
-    let mut free = vec![sharing; pool.len()];
-    let mut held = vec![Vec::new(); previous.len()];
+    // Each member gets `quota` seats. Each extra seat goes to a different member.
+    let total_seats = seating.seats_per_partition * pool.len();
+    let quota = total_seats / member_count;
+    let mut extra_seats = total_seats % member_count;
 
-    // Members keep their previous partitions, first up to their share, and then one more while the remainder lasts.
-    let mut keep = |member: usize, held: &mut Vec<usize>, limit: usize| {
-        for position in previous[member].partitions().filter_map(|partition| positions.get(&partition).copied()) {
-            let is_held = sharing > 1 && held.contains(&position);
-            if held.len() < limit && free[position] > 0 && !is_held {
-                free[position] -= 1;
-                held.push(position);
+    // Members keep their previous partitions up to the quota.
+    for (member, assignment) in previous.iter().enumerate() {
+        seating.keep_previous(member, assignment, quota);
+    }
+
+    // While there are extra seats, members keep one partition more.
+    for (member, assignment) in previous.iter().enumerate() {
+        if extra_seats > 0 && seating.taken[member].len() == quota {
+            seating.keep_previous(member, assignment, quota + 1);
+            if seating.taken[member].len() > quota {
+                extra_seats -= 1;
             }
         }
-    };
-    for (member, held) in held.iter_mut().enumerate() {
-        keep(member, held, share);
     }
-    let mut larger = 0;
-    for (member, held) in held.iter_mut().enumerate() {
-        if larger < remainder && held.len() == share {
-            keep(member, held, share + 1);
-            larger += held.len() - share;
+
+    fill_free_seats(&mut seating.taken, seating.free_seats, quota);
+    seating.taken
+}
+
+/// The seats of one pool. A partition is identified by its position in the pool.
+struct Seating {
+    seats_per_partition: usize,
+    positions: HashMap<PartitionKey, usize>,
+    /// The number of free seats of each partition.
+    free_seats: Vec<usize>,
+    /// For each member, the partitions in which it has a seat.
+    taken: Vec<Vec<usize>>,
+}
+
+impl Seating {
+    fn new(member_count: usize, pool: &[PartitionKey]) -> Self {
+        let seats_per_partition = member_count.div_ceil(pool.len());
+        Self {
+            seats_per_partition,
+            positions: pool.iter().copied().zip(0..).collect(),
+            free_seats: vec![seats_per_partition; pool.len()],
+            taken: vec![Vec::new(); member_count],
         }
     }
 
-    fill_free_seats(&mut held, free, share);
-    held
+    /// Gives a member free seats in its previous partitions, until it has `max_seats`.
+    fn keep_previous(&mut self, member: usize, previous: &Assignment, max_seats: usize) {
+        let taken = &mut self.taken[member];
+        for partition in previous.partitions() {
+            let Some(&position) = self.positions.get(&partition) else { continue };
+            if taken.len() >= max_seats || self.free_seats[position] == 0 {
+                continue;
+            }
+            // If the free seat is the partition's only one, the member cannot have it yet, and the search is skipped.
+            if self.seats_per_partition > 1 && taken.contains(&position) {
+                continue;
+            }
+
+            self.free_seats[position] -= 1;
+            taken.push(position);
+        }
+    }
 }
 
-/// Brings all members up to their share, and gives each seat that is left to another member.
-fn fill_free_seats(held: &mut [Vec<usize>], free: Vec<usize>, share: usize) {
-    // If partitions are shared, `share` is 1, so no member gets one twice here.
-    let mut open = free.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats));
-    for held in &mut *held {
-        let missing = share.saturating_sub(held.len());
-        held.extend(open.by_ref().take(missing));
+/// Brings all members up to the quota, and gives each seat that is left to a different member.
+fn fill_free_seats(taken: &mut [Vec<usize>], free_seats: Vec<usize>, quota: usize) {
+    // Yields each partition's position once for each of its free seats.
+    let mut vacancies =
+        free_seats.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats));
+
+    // No member gets a partition twice here: if partitions have several seats, the quota is 1.
+    for positions in taken.iter_mut() {
+        let missing = quota.saturating_sub(positions.len());
+        positions.extend(vacancies.by_ref().take(missing));
     }
 
-    for position in open {
-        let member = held.iter_mut().find(|held| held.len() == share && !held.contains(&position));
-        debug_assert!(member.is_some(), "more members have room than share one partition");
-        if let Some(held) = member {
-            held.push(position);
+    for position in vacancies {
+        let with_room = taken.iter_mut().find(|positions| positions.len() == quota && !positions.contains(&position));
+        debug_assert!(with_room.is_some(), "more members have room than share one partition");
+        if let Some(positions) = with_room {
+            positions.push(position);
         }
     }
 }

@@ -17,6 +17,10 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{ConsumerHeartbeatResponse, GroupError};
 use crate::runtime::Requester;
 
+/// The map of states is rebuilt when one change has added more than this fraction (1/n) of it. Rebuilding takes linear
+/// time, so smaller changes are not worth it.
+const REBUILD_DIVISOR: usize = 4;
+
 impl Group {
     /// Whether no request has had any effect on the group, so that it can still become a share group.
     fn is_unused(&self) -> bool {
@@ -108,7 +112,8 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let member = Arc::clone(&request.member);
-        self.change_share_group(None, entry, group, false, now, |share| {
+        let may_create = false;
+        self.change_share_group(None, entry, group, may_create, now, |share| {
             if share.members.contains_key(&member) {
                 Ok(share.plan_removal(std::slice::from_ref(&member), image))
             } else {
@@ -142,8 +147,9 @@ impl GroupCoordinator {
         }
 
         let image = self.catalog.image();
-        let removed =
-            self.change_share_group(None, entry, group, false, now, |share| Ok(share.plan_removal(&expired, &image)));
+        let may_create = false;
+        let removed = self
+            .change_share_group(None, entry, group, may_create, now, |share| Ok(share.plan_removal(&expired, &image)));
         match removed {
             Ok(()) => {
                 for member in &expired {
@@ -209,8 +215,8 @@ impl GroupCoordinator {
             share.apply(record);
         }
 
-        if new_states > share.states.len() / 4 {
-            // Keys that are inserted in order leave the tree's nodes half empty, and collecting fills them.
+        if new_states > share.states.len() / REBUILD_DIVISOR {
+            // Inserting keys in order leaves the B-tree's nodes half empty. Rebuilding it fills them, which saves memory.
             share.states = std::mem::take(&mut share.states).into_iter().collect();
         }
         Ok(())
@@ -235,7 +241,8 @@ impl GroupCoordinator {
         Ok(states)
     }
 
-    /// Changes states with [`Self::change_share_group`]. Returns when they are as durable as the records of their topics.
+    /// Changes delivery states with [`Self::change_share_group`], and waits until the change is durable. If any of `topics`
+    /// is acknowledged by the bucket and not by a journal, it also waits until the bucket has the change.
     pub(super) async fn change_share_states(
         self: &Arc<Self>,
         requester: Option<&Requester>,

@@ -28,7 +28,8 @@ impl GroupCoordinator {
         let (_, state_epoch) = Uuid::new_v4().as_u64_pair();
 
         let mut results = Vec::with_capacity(loads.len());
-        let changed = self.change_share_states(None, &entry, false, &[], |share, _| {
+        let may_create = false;
+        let changed = self.change_share_states(None, &entry, may_create, &[], |share, _| {
             let mut records = Vec::new();
             for &ShareStateLoad { topic, partition, leader_epoch } in loads {
                 results.push(match share.states.get(&(topic, partition)) {
@@ -60,7 +61,8 @@ impl GroupCoordinator {
         topics.dedup();
 
         let mut results = Vec::with_capacity(writes.len());
-        let changed = self.change_share_states(None, &entry, false, &topics, |share, now| {
+        let may_create = false;
+        let changed = self.change_share_states(None, &entry, may_create, &topics, |share, now| {
             let mut latest: HashMap<_, StoredState> = HashMap::new();
             for ShareStateWrite { topic, partition, state_epoch, sequence, snapshot } in writes {
                 let key = (topic, partition);

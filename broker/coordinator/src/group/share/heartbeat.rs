@@ -173,13 +173,14 @@ impl ShareGroup {
             return Ok(Some(member));
         }
 
-        let (size, previous) = if sent > *epoch {
-            ("greater", String::new())
-        } else {
-            ("smaller", format!(", and it does not match the previous member epoch ({previous_epoch})"))
-        };
+        let mut comparison = "greater";
+        let mut previous = String::new();
+        if sent < *epoch {
+            comparison = "smaller";
+            previous = format!(", and it does not match the previous member epoch ({previous_epoch})");
+        }
         let message = format!(
-            "The share group member has a {size} member epoch ({sent}) than the one known by the group coordinator \
+            "The share group member has a {comparison} member epoch ({sent}) than the one known by the group coordinator \
              ({epoch}){previous}. The member must abandon all its partitions and rejoin."
         );
         Err(GroupError::new(ResponseError::FencedMemberEpoch, message))
@@ -211,8 +212,8 @@ impl ShareGroup {
             .collect()
     }
 
-    /// States for the partitions of a topic that have none. As in Kafka, those of a topic that the group knows start at
-    /// offset 0, so that it does not miss the first records of an added partition.
+    /// Returns the records that create a delivery state for each partition of a topic that has none. As in Kafka, a partition
+    /// that was added to a topic which the group knows starts at offset 0, so that its first records are not missed.
     fn missing_states(&self, topic: &Topic) -> Vec<ShareRecord> {
         let knows_topic = self.states_of(topic.id).next().is_some();
         let snapshot = if knows_topic { Some(Snapshot::at(0)) } else { None };

@@ -179,8 +179,8 @@ impl ShareGroup {
         }
     }
 
-    /// The earliest deadline. If the group has a timer, only deadlines since the last call count: the others are not
-    /// earlier.
+    /// Returns the earliest session deadline. If the group has a timer, only the deadlines that were set since the last
+    /// call are considered, because the timer already covers the older ones.
     pub(super) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
         let new_deadline = self.new_deadline.take();
         if has_timer { new_deadline } else { self.members.values().filter_map(|member| member.deadline).min() }

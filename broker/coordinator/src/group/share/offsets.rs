@@ -17,7 +17,7 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{CommittedOffset, GroupError, MirroredOffset};
 use crate::runtime::Requester;
 
-/// The time of change in a state that a mirror has copied.
+/// The value of `changed_ms` that marks a state as copied by a mirror.
 const COPIED_MS: i64 = 0;
 
 /// The position of a share group in a partition.
@@ -99,7 +99,8 @@ impl ShareGroup {
 
     /// Whether the group has members, or a state that has changed since then. A mirror's copies do not count.
     pub(in crate::group) fn is_used_since(&self, since_ms: i64) -> bool {
-        !self.is_empty() || self.states.values().any(|state| state.changed_ms >= since_ms.max(COPIED_MS + 1))
+        !self.is_empty()
+            || self.states.values().any(|state| state.changed_ms > COPIED_MS && state.changed_ms >= since_ms)
     }
 
     fn check_empty(&self) -> Result<(), GroupError> {
@@ -195,7 +196,8 @@ impl GroupCoordinator {
         let entry = self.find_share_group(id)?;
 
         let mut deleted = BTreeSet::new();
-        let changed = self.change_share_states(requester, &entry, false, topics, |share, _| {
+        let may_create = false;
+        let changed = self.change_share_states(requester, &entry, may_create, topics, |share, _| {
             share.check_empty()?;
             deleted.extend(topics.iter().filter(|topic| share.states_of(**topic).next().is_some()));
             let states = deleted.iter().flat_map(|topic| share.states_of(*topic));
@@ -222,7 +224,8 @@ impl GroupCoordinator {
         }
 
         let entry = self.find_or_create(id, None)?;
-        let changed = self.change_share_states(None, &entry, true, &[], |share, _| {
+        let may_create = true;
+        let changed = self.change_share_states(None, &entry, may_create, &[], |share, _| {
             if share.is_used_since(mirror_created_ms) {
                 return Err(ResponseError::NonEmptyGroup.into());
             }
@@ -238,8 +241,8 @@ impl GroupCoordinator {
                 }
             }
 
-            let (_, growth) = share.growth(&records);
-            let fits = growth == 0 || self.memory.bytes() + growth <= MAX_BYTES_FOR_MIRRORS;
+            let (_, added_bytes) = share.growth(&records);
+            let fits = added_bytes == 0 || self.memory.bytes() + added_bytes <= MAX_BYTES_FOR_MIRRORS;
             if fits { Ok(records) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
         });
 
@@ -263,7 +266,8 @@ impl GroupCoordinator {
         }
 
         let image = self.catalog.image();
-        let removed = self.change_share_group(None, entry, group, false, now, |share| {
+        let may_create = false;
+        let removed = self.change_share_group(None, entry, group, may_create, now, |share| {
             let deleted = share.states.keys().filter(|(topic, _)| is_topic_deleted(&image, *topic));
             Ok(deleted.map(|key| ShareRecord::State(*key, None)).collect())
         });

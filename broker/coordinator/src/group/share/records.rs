@@ -21,7 +21,7 @@ use crate::group::consumer::records::{
     encode_key, encode_value, put_assignment, put_strings, read_assignment, read_strings, read_value,
 };
 use crate::group::modern::{Assignment, GroupEpoch};
-use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
+use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 // The numbers with which the keys begin.
 const MEMBER: i16 = 10;
@@ -86,7 +86,7 @@ impl ShareRecord {
             Self::Target(id, target) => (encode_key(TARGET, group, Some(id)), encode_value(target, put_assignment)),
             Self::Current(id, current) => (encode_key(CURRENT, group, Some(id)), encode_value(current, put_current)),
             Self::State((topic, partition), state) => {
-                let mut key = RecordWriter::with_version(STATE, false);
+                let mut key = RecordWriter::with_version(STATE, NOT_FLEXIBLE);
                 key.put_string(group);
                 key.put_uuid(*topic);
                 key.put_i32(*partition);
@@ -100,7 +100,7 @@ impl ShareRecord {
         key: &Bytes,
         value: Option<&Bytes>,
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
-        let mut key = RecordReader::new(key.clone(), false);
+        let mut key = RecordReader::new(key.clone(), NOT_FLEXIBLE);
         let number = key.read_i16()?;
         if !matches!(number, MEMBER..=CURRENT | STATE) {
             return Ok(None);

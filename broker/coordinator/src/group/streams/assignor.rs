@@ -1,6 +1,9 @@
 //! The sticky assignor. The members' numbers of active tasks differ by at most one. Within that, a task stays with its
 //! member, or goes to one with its standby, or to the process with its newest state on disk.
 //! The copies of a task are in different processes, and if possible racks.
+//!
+//! A *copy* of a task is the active task or one of its standbys. A *process* is an instance of the application, whose
+//! members share its disk. A member's *load* is its number of copies. Members and processes are identified by indexes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -19,7 +22,7 @@ pub(super) struct MemberSpec<'a> {
     /// Its values of the tags in `streams.rack.aware.assignment.tags`.
     pub(super) rack: Vec<Option<&'a str>>,
     pub(super) previous: &'a Tasks,
-    /// The state that it reports. All members of its process can use that.
+    /// The offsets of the task state that it has on disk. All members of its process can use that state.
     pub(super) offsets: &'a [TaskOffset],
 }
 
@@ -32,12 +35,22 @@ pub(super) struct SubtopologySpec {
 struct Task<'a> {
     subtopology: &'a SubtopologySpec,
     partition: i32,
-    /// Members that have its state, the active one first.
-    previous: Vec<(Role, usize)>,
-    /// Members that report its state, with their offsets, the newest first.
-    stored: Vec<(Reverse<i64>, usize)>,
+    /// The task's copies in the previous assignment, the active one first.
+    previous: Vec<PreviousCopy>,
+    /// The state that members have on disk, the newest first.
+    stored: Vec<StoredCopy>,
     /// Members with a copy, the active one first.
     copies: Vec<usize>,
+}
+
+struct PreviousCopy {
+    role: Role,
+    member: usize,
+}
+
+struct StoredCopy {
+    offset: i64,
+    member: usize,
 }
 
 /// Returns the tasks of each member.
@@ -63,17 +76,20 @@ pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) 
 
 /// Lists all tasks, sorted by partition, so that a member with too many gives up some of each subtopology.
 fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Vec<Task<'a>> {
-    let mut previous: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    let mut stored: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut previous: BTreeMap<_, Vec<PreviousCopy>> = BTreeMap::new();
+    let mut stored: BTreeMap<_, Vec<StoredCopy>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         for task in member.offsets {
             stored
                 .entry((task.subtopology_id.as_str(), task.partition))
                 .or_default()
-                .push((Reverse(task.offset), index));
+                .push(StoredCopy { offset: task.offset, member: index });
         }
         for (key, partition) in member.previous.partitions() {
-            previous.entry((key.subtopology, partition)).or_default().push((key.role, index));
+            previous
+                .entry((key.subtopology, partition))
+                .or_default()
+                .push(PreviousCopy { role: key.role, member: index });
         }
     }
 
@@ -81,9 +97,9 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
     for subtopology in subtopologies {
         for partition in 0..subtopology.tasks {
             let mut previous = previous.remove(&(Arc::clone(&subtopology.id), partition)).unwrap_or_default();
-            previous.sort();
+            previous.sort_by_key(|copy| (copy.role, copy.member));
             let mut stored = stored.remove(&(&*subtopology.id, partition)).unwrap_or_default();
-            stored.sort();
+            stored.sort_by_key(|copy| (Reverse(copy.offset), copy.member));
             tasks.push(Task { subtopology, partition, previous, stored, copies: Vec::new() });
         }
     }
@@ -103,10 +119,9 @@ fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
 fn assign_to_previous_members(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     for role in [Role::Active, Role::Standby] {
         for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
-            let candidates = task.previous.iter().filter(|(had, _)| *had == role).map(|(_, member)| *member);
-            if let Some(member) = candidates.min_by_key(|member| loads.of_members[*member])
-                && quota.take(loads.of_members[member])
-            {
+            let candidates = task.previous.iter().filter(|copy| copy.role == role).map(|copy| copy.member);
+            let Some(member) = candidates.min_by_key(|member| loads.of_members[*member]) else { continue };
+            if quota.take(loads.of_members[member]) {
                 loads.add(task, member);
             }
         }
@@ -118,16 +133,17 @@ fn assign_to_stored_state(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quo
     // The first round considers only the newest copies, so that an outdated one does not take their place.
     for takes_outdated in [false, true] {
         for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
-            let Some(&(newest, _)) = task.stored.first() else { continue };
+            let Some(newest) = task.stored.first() else { continue };
             let mut candidates: Vec<_> = task
                 .stored
                 .iter()
-                .filter(|(offset, _)| takes_outdated || *offset == newest)
-                .map(|(offset, member)| (*offset, loads.least_loaded_beside(*member)))
+                .filter(|copy| takes_outdated || copy.offset == newest.offset)
+                .map(|copy| StoredCopy { offset: copy.offset, member: loads.least_loaded_beside(copy.member) })
                 .collect();
-            candidates.sort_by_key(|(offset, member)| (*offset, loads.of_members[*member]));
+            // The newest state comes first, and among equals the least loaded member.
+            candidates.sort_by_key(|copy| (Reverse(copy.offset), loads.of_members[copy.member]));
 
-            for (_, member) in candidates {
+            for StoredCopy { member, .. } in candidates {
                 if quota.take(loads.of_members[member]) {
                     loads.add(task, member);
                     break;
@@ -168,20 +184,23 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
 
 fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
     let processes = loads.processes.len();
-    let copies = |task: &Task| processes.min(1 + task.subtopology.standbys);
-    let mut quota = Quota::new(tasks.iter().map(copies).sum(), &loads.of_members);
+    let wanted_copies = |task: &Task| processes.min(1 + task.subtopology.standbys);
+    let mut quota = Quota::new(tasks.iter().map(wanted_copies).sum(), &loads.of_members);
 
     // Members that already have a task's state come first, unless another process would spread the copies better.
     for task in tasks.iter_mut() {
-        let stored = task.stored.iter().map(|(_, member)| loads.least_loaded_beside(*member));
-        let candidates: Vec<_> = task.previous.iter().map(|(_, member)| *member).chain(stored).collect();
+        let stored = task.stored.iter().map(|copy| loads.least_loaded_beside(copy.member));
+        let candidates: Vec<_> = task.previous.iter().map(|copy| copy.member).chain(stored).collect();
         for member in candidates {
+            if task.copies.len() >= wanted_copies(task) {
+                break;
+            }
             let process = loads.process_of[member];
-            if task.copies.len() < copies(task)
-                && !loads.has_copy(task, process)
-                && loads.is_most_diverse(task, process)
-                && quota.take(loads.of_members[member])
-            {
+            if loads.has_copy(task, process) || !loads.is_most_diverse(task, process) {
+                continue;
+            }
+
+            if quota.take(loads.of_members[member]) {
                 loads.add(task, member);
             }
         }
@@ -189,7 +208,7 @@ fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
 
     // The copies that are still missing go to the least loaded member of the best process.
     for task in tasks {
-        for _ in task.copies.len()..copies(task) {
+        for _ in task.copies.len()..wanted_copies(task) {
             if let Some(process) = loads.best_process(task)
                 && let Some(&(_, member)) = loads.processes[process].members.first()
             {
@@ -212,7 +231,7 @@ impl Quota {
         Self { share, remainder: (tasks % loads.len()).saturating_sub(above_share) }
     }
 
-    /// Whether a member with this load gets another task.
+    /// Returns whether a member with this load may have another task. A task above the share uses up one of the remainder.
     fn take(&mut self, load: usize) -> bool {
         if load == self.share && self.remainder > 0 {
             self.remainder -= 1;

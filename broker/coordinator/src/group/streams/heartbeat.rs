@@ -125,8 +125,10 @@ impl<'a> StreamsHeartbeat<'a> {
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
     let is_empty = |text: &Option<StrBytes>| text.as_ref().is_some_and(|text| text.is_empty());
     let epoch = request.member_epoch;
+    let is_joining = epoch == 0;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-    let [no_active, no_standby, no_warmup] = tasks.map(|tasks| tasks.as_ref().is_some_and(Vec::is_empty));
+    let [active_is_empty, standby_is_empty, warmup_is_empty] =
+        tasks.map(|list| list.as_ref().is_some_and(Vec::is_empty));
     let is_partly_null = tasks.iter().any(|list| list.is_some() != request.active_tasks.is_some());
 
     let faults = [
@@ -134,16 +136,16 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
         (request.group_id.is_empty(), "GroupId can't be empty."),
         (is_empty(&request.instance_id), "InstanceId can't be empty."),
         (is_empty(&request.rack_id), "RackId can't be empty."),
-        (epoch == 0 && request.rebalance_timeout_ms == -1, "RebalanceTimeoutMs must be provided in first request."),
-        (epoch == 0 && !no_active, "ActiveTasks must be empty when (re-)joining."),
-        (epoch == 0 && !no_standby, "StandbyTasks must be empty when (re-)joining."),
-        (epoch == 0 && !no_warmup, "WarmupTasks must be empty when (re-)joining."),
-        (epoch == 0 && request.topology.is_none(), "Topology must be non-null when (re-)joining."),
+        (is_joining && request.rebalance_timeout_ms == -1, "RebalanceTimeoutMs must be provided in first request."),
+        (is_joining && !active_is_empty, "ActiveTasks must be empty when (re-)joining."),
+        (is_joining && !standby_is_empty, "StandbyTasks must be empty when (re-)joining."),
+        (is_joining && !warmup_is_empty, "WarmupTasks must be empty when (re-)joining."),
+        (is_joining && request.topology.is_none(), "Topology must be non-null when (re-)joining."),
         (epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
         (epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH, "MemberEpoch is invalid."),
         (is_partly_null, "If one task-type is non-null, all must be non-null."),
-        (epoch != 0 && request.topology.is_some(), "Topology can only be provided when (re-)joining."),
-        (request.warmup_tasks.is_some() && !no_warmup, "WarmupTasks are not supported."),
+        (!is_joining && request.topology.is_some(), "Topology can only be provided when (re-)joining."),
+        (request.warmup_tasks.is_some() && !warmup_is_empty, "WarmupTasks are not supported."),
     ];
     for (is_found, message) in faults {
         if is_found {
@@ -295,7 +297,8 @@ impl StreamsGroup {
         }
     }
 
-    /// A standby counts as the active task that it has become, because the member may have missed that response.
+    /// Returns the reported tasks, with each standby that the coordinator has promoted replaced by the active task. The
+    /// member may have missed the response with that promotion.
     fn with_promotions(&self, id: &str, reported: &Tasks) -> Tasks {
         let Some(current) = self.members.get(id).map(|member| &member.current) else { return reported.clone() };
 

@@ -140,7 +140,8 @@ impl Protocol for StreamsProtocol {
             group.protocol.shutdown_by = None;
         }
         group.forget_task_offsets();
-        group.update_epoch(true, image);
+        let members_changed = true;
+        group.update_epoch(members_changed, image);
     }
 }
 

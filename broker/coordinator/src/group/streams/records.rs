@@ -21,7 +21,7 @@ use crate::group::consumer::records::{
 };
 use crate::group::modern::{AssignmentEpochs, CurrentAssignment, GroupRecord};
 use crate::group::share::records::{put_group_epoch, read_group_epoch};
-use crate::runtime::records::{RecordError, RecordReader, RecordWriter};
+use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 // The numbers with which the keys begin.
 const GROUP: i16 = 17;
@@ -58,7 +58,7 @@ impl StreamsRecord {
         key: &Bytes,
         value: Option<&Bytes>,
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
-        let mut key = RecordReader::new(key.clone(), false);
+        let mut key = RecordReader::new(key.clone(), NOT_FLEXIBLE);
         let number = key.read_i16()?;
         if !matches!(number, GROUP | MEMBER..=TOPOLOGY) {
             return Ok(None);

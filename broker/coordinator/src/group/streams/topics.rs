@@ -133,7 +133,8 @@ pub(super) fn repartition_counts<'a>(
         }
     }
 
-    // The largest number comes first, so the first one that reaches a topic is final, also in a loop.
+    // Pass the counts downstream, the largest first. So the first count that reaches a topic is its largest, even if the
+    // topology has a cycle.
     let mut is_done = vec![false; subtopologies.len()];
     while let Some((count, index)) = inputs.pop() {
         if is_done[index] {
@@ -150,7 +151,8 @@ pub(super) fn repartition_counts<'a>(
     counts
 }
 
-/// Topics that are joined need equal numbers of partitions. Repartition topics without their own follow the others.
+/// Gives the topics of a join equal partition counts. Repartition topics without a count of their own are *flexible*,
+/// and take the count of the other, *fixed* topics. Fails if the fixed topics differ.
 fn copartition<'a>(
     subtopology: &'a Subtopology,
     group: &CopartitionGroup,

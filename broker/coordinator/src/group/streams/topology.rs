@@ -106,13 +106,15 @@ fn check(topology: &Topology) -> Result<(), GroupError> {
                 id.len()
             )));
         }
-        if !ids.insert(id) {
+        let is_new_id = ids.insert(id);
+        if !is_new_id {
             return Err(invalid(format!("Subtopology id {id} is not unique.")));
         }
 
         check_subtopology(subtopology)?;
         for topic in subtopology.inputs() {
-            if !inputs.insert(topic.as_str()) {
+            let is_new_input = inputs.insert(topic.as_str());
+            if !is_new_input {
                 return Err(invalid(format!("Topic {topic} is a source topic more than once.")));
             }
         }

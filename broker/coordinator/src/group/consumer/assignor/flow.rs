@@ -41,8 +41,13 @@ struct Edge {
     cost: Cost,
 }
 
+/// Returns the number of the opposite edge. The pairs are 0 and 1, 2 and 3, and so on.
+fn reverse(edge: usize) -> usize {
+    edge ^ 1
+}
+
 pub(super) struct Network {
-    /// Edges come in pairs: `edge ^ 1` is the reverse of `edge`.
+    /// Edges come in pairs: see [`reverse`]. Flow through an edge gives its reverse as much room, so it can be undone.
     edges: Vec<Edge>,
     /// The edges that leave each node.
     outgoing: Vec<Vec<usize>>,
@@ -64,12 +69,12 @@ impl Network {
         let edge = self.edges.len();
         self.edges.extend([Edge { to, room: capacity, cost }, Edge { to: from, room: 0, cost: -cost }]);
         self.outgoing[from].push(edge);
-        self.outgoing[to].push(edge ^ 1);
+        self.outgoing[to].push(reverse(edge));
         edge
     }
 
     pub(super) fn flow(&self, edge: usize) -> usize {
-        self.edges[edge ^ 1].room
+        self.edges[reverse(edge)].room
     }
 
     /// Sends as much as possible from the source to the sink, at the lowest cost.
@@ -78,7 +83,7 @@ impl Network {
             let amount = path.iter().map(|edge| self.edges[*edge].room).min().expect("the sink is not the source");
             for edge in path {
                 self.edges[edge].room -= amount;
-                self.edges[edge ^ 1].room += amount;
+                self.edges[reverse(edge)].room += amount;
             }
         }
     }
@@ -119,7 +124,7 @@ impl Network {
         while node != SOURCE {
             let edge = reached_by[node];
             path.push(edge);
-            node = self.edges[edge ^ 1].to;
+            node = self.edges[reverse(edge)].to;
         }
         Some(path)
     }

@@ -1,6 +1,14 @@
-//! Places units of partitions on members: evenly first, then in the member's zone, then where they are.
+//! Places partitions on members. The goals are, in this order: an even load, partitions in their member's zone, and
+//! few changes of owner.
 //!
-//! Members with the same subscription and zone form a *class*, and units with the same subscribers and zones a *kind*.
+//! - A *unit* is a set of partitions that go to one member together.
+//! - An *audience* is the set of subscriptions that include a unit.
+//! - A *class* is all members with the same subscription and zone.
+//! - A *kind* is all units with the same audience and zones.
+//! - A *link* joins a kind to a class that subscribes to it.
+//!
+//! All of these but links are identified by indexes. The first item of a class or kind stands for all its items.
+//!
 //! A flow of minimum cost decides how many units of each kind go to each class. The network is small for any size of
 //! group: nine links for one subscription in three zones. Then the members of each class share its units evenly.
 
@@ -28,8 +36,12 @@ pub(super) struct Unit {
     pub(super) owner: Option<usize>,
 }
 
-/// Indexes of a kind and of a class that subscribes to it.
-type Link = (usize, usize);
+/// A kind of units, and a class of members that subscribes to it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Link {
+    kind: usize,
+    class: usize,
+}
 
 /// Returns the member for each unit; `None` with more than [`MAX_ZONE_LINKS`] links.
 pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]) -> Option<Vec<usize>> {
@@ -37,7 +49,8 @@ pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]
     let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
     let mut placement = Placement { members, units, classes, kinds, owned: BTreeMap::new() };
 
-    placement.count_owned(audiences)?;
+    placement.owned = placement.links(audiences)?;
+    placement.count_owned();
     let amounts = placement.amounts();
     placement.distribute(amounts)
 }
@@ -84,39 +97,43 @@ struct Placement<'a> {
     units: &'a [Unit],
     classes: Grouping,
     kinds: Grouping,
-    /// All links, each with the units of the kind that the class has.
+    /// For each link, how many units of the kind the members of the class own now.
     owned: BTreeMap<Link, usize>,
 }
 
 impl Placement<'_> {
-    /// Finds all links and counts the owned units of each. Returns `None` if there are too many links.
-    fn count_owned(&mut self, audiences: &[Vec<usize>]) -> Option<()> {
+    /// Returns all links, each with a count of 0, or `None` if there are too many.
+    fn links(&self, audiences: &[Vec<usize>]) -> Option<BTreeMap<Link, usize>> {
         let mut classes_of: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (class, members) in self.classes.items.iter().enumerate() {
             classes_of.entry(self.members[members[0]].subscription).or_default().push(class);
         }
 
+        let mut links = BTreeMap::new();
         for (kind, units) in self.kinds.items.iter().enumerate() {
             let subscriptions = &audiences[self.units[units[0]].audience];
             let classes = subscriptions.iter().filter_map(|subscription| classes_of.get(subscription)).flatten();
-            self.owned.extend(classes.map(|class| ((kind, *class), 0)));
-            if self.owned.len() > MAX_ZONE_LINKS {
+            links.extend(classes.map(|&class| (Link { kind, class }, 0)));
+            if links.len() > MAX_ZONE_LINKS {
                 return None;
             }
         }
+        Some(links)
+    }
 
+    /// Counts the owned units of each link.
+    fn count_owned(&mut self) {
         for unit in 0..self.units.len() {
             if let Some(OwnedUnit { link, .. }) = self.owner_of(unit) {
                 self.owned.entry(link).and_modify(|count| *count += 1);
             }
         }
-        Some(())
     }
 
     /// The member that has a unit, if it still subscribes to it.
     fn owner_of(&self, unit: usize) -> Option<OwnedUnit> {
         let owner = self.units[unit].owner?;
-        let link = (self.kinds.group_of[unit], self.classes.group_of[owner]);
+        let link = Link { kind: self.kinds.group_of[unit], class: self.classes.group_of[owner] };
         self.owned.contains_key(&link).then_some(OwnedUnit { unit, owner, link })
     }
 
@@ -133,8 +150,9 @@ impl Placement<'_> {
         let mut class_nodes = Vec::new();
         for members in &self.classes.items {
             let node = network.add_node();
-            // A member's n-th unit costs n. Balanced assignments differ by at most one unit for each member, so the
-            // units below that range are free, and there are none above it.
+            // A member's n-th unit costs n, so the cheapest flow is the most even one. In a balanced assignment a member
+            // has between `share - 1` and `share + 1` units. So its first `share - 1` units need no cost, and it has
+            // no edge for more than `share + 1`.
             let share = members.iter().map(|member| self.members[*member].share).sum::<usize>() / members.len();
             network.add_edge(node, SINK, members.len() * share.saturating_sub(1), Cost::default());
             for nth in share.max(1)..=share + 1 {
@@ -145,7 +163,7 @@ impl Placement<'_> {
 
         // Each link has one edge for the units that stay with the class, and a more expensive one for those that move to it.
         let mut edges = Vec::with_capacity(self.owned.len());
-        for (&(kind, class), &owned) in &self.owned {
+        for (&Link { kind, class }, &owned) in &self.owned {
             let units = &self.kinds.items[kind];
             let zone = self.members[self.classes.items[class][0]].zone;
             let remote = self.units[units[0]].zones.iter().filter(|other| Some(**other) != zone).count();
@@ -162,7 +180,7 @@ impl Placement<'_> {
         self.owned.keys().copied().zip(amounts).collect()
     }
 
-    /// Chooses the units and members for the amounts. `None` if they do not include all units.
+    /// Returns the member for each unit, so that each link carries its amount. Returns `None` if a unit is left over.
     fn distribute(&self, mut amounts: BTreeMap<Link, usize>) -> Option<Vec<usize>> {
         let mut quotas = self.quotas(&amounts);
         let mut placed = vec![None; self.units.len()];
@@ -170,8 +188,7 @@ impl Placement<'_> {
 
         // Owners keep their units as far as the amounts and their quotas allow.
         for OwnedUnit { unit, owner, link } in self.owned_units(&amounts) {
-            let (_, class) = link;
-            let quota = &mut quotas[class];
+            let quota = &mut quotas[link.class];
             let takes_extra = sizes[owner] == quota.per_member && quota.extras > 0;
             let amount = amounts.entry(link).or_default();
             if *amount > 0 && (sizes[owner] < quota.per_member || takes_extra) {
@@ -190,7 +207,7 @@ impl Placement<'_> {
             vacancies.push(list_vacancies(members, quota, &sizes).into_iter());
         }
         let mut units_of: Vec<_> = self.kinds.items.iter().map(|units| units.iter()).collect();
-        for ((kind, class), amount) in amounts {
+        for (Link { kind, class }, amount) in amounts {
             for member in vacancies[class].by_ref().take(amount) {
                 let unit = *units_of[kind].find(|unit| placed[**unit].is_none())?;
                 placed[unit] = Some(member);
@@ -202,8 +219,8 @@ impl Placement<'_> {
     /// Returns the quota of each class.
     fn quotas(&self, amounts: &BTreeMap<Link, usize>) -> Vec<Quota> {
         let mut totals = vec![0; self.classes.items.len()];
-        for ((_, class), amount) in amounts {
-            totals[*class] += amount;
+        for (link, amount) in amounts {
+            totals[link.class] += amount;
         }
 
         totals
@@ -213,8 +230,8 @@ impl Placement<'_> {
             .collect()
     }
 
-    /// Units with their owners, in the order in which they may stay: first the kinds of which a class keeps all, and
-    /// the members that have few, since those have no other unit to keep instead.
+    /// Returns the owned units, sorted by their right to stay with their owner. First come the units whose class keeps
+    /// all its units of that kind. Ties go to the owner with fewer units, which has fewer others to keep instead.
     fn owned_units(&self, amounts: &BTreeMap<Link, usize>) -> Vec<OwnedUnit> {
         let mut owned: Vec<_> = (0..self.units.len()).filter_map(|unit| self.owner_of(unit)).collect();
         let mut counts = vec![0; self.members.len()];

@@ -2,6 +2,7 @@
 //! subscribed topics, and the least loaded subscribers get the free ones. Then partitions move from the most to the
 //! least loaded subscribers of each topic until nothing changes.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ struct UniformAssignmentBuilder<'a> {
     /// Numbers of the members that subscribe to a topic.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
     assigned: Vec<Assignment>,
+    /// The *load* of each member: the number of partitions in its assignment.
     sizes: Vec<usize>,
     /// The new owner of each partition.
     owners: BTreeMap<Uuid, Vec<Option<usize>>>,
@@ -90,20 +92,27 @@ impl<'a> UniformAssignmentBuilder<'a> {
     /// Returns the topics, beginning with those that have the most partitions per subscriber.
     fn sorted_topics(&self) -> Vec<Uuid> {
         let mut topics: Vec<Uuid> = self.subscribers.keys().copied().collect();
-        topics.sort_by(|one, other| {
-            let measure = |topic: &Uuid| (self.spec.partitions(*topic) as u64, self.subscribers[topic].len());
-            let (partitions, members) = measure(one);
-            let (other_partitions, other_members) = measure(other);
-            let by_ratio = (other_partitions * members as u64).cmp(&(partitions * other_members as u64));
-            by_ratio.then(members.cmp(&other_members)).then(one.cmp(other))
-        });
+        topics.sort_by(|one, other| self.compare_topics(*one, *other));
         topics
+    }
+
+    /// Orders by more partitions per subscriber, then by fewer subscribers, then by id.
+    fn compare_topics(&self, one: Uuid, other: Uuid) -> Ordering {
+        let partitions = self.spec.partitions(one) as u64;
+        let subscribers = self.subscribers[&one].len() as u64;
+        let other_partitions = self.spec.partitions(other) as u64;
+        let other_subscribers = self.subscribers[&other].len() as u64;
+
+        // Cross-multiplying compares the two ratios without rounding.
+        let by_ratio = (other_partitions * subscribers).cmp(&(partitions * other_subscribers));
+        by_ratio.then(subscribers.cmp(&other_subscribers)).then(one.cmp(&other))
     }
 
     fn balance(&mut self) {
         let mut topics = self.sorted_topics();
         topics.retain(|topic| self.subscribers[topic].len() >= 2);
 
+        // The index of the last topic in which a partition moved, or of the first topic until one does.
         let mut last_moved = None;
         for _ in 0..MAX_ROUNDS {
             for (index, topic) in topics.iter().enumerate() {
@@ -111,7 +120,8 @@ impl<'a> UniformAssignmentBuilder<'a> {
                 if last_moved == Some(index) {
                     return;
                 }
-                if self.balance_topic(*topic) || last_moved.is_none() {
+                let moved = self.balance_topic(*topic);
+                if moved || last_moved.is_none() {
                     last_moved = Some(index);
                 }
             }
@@ -127,13 +137,16 @@ impl<'a> UniformAssignmentBuilder<'a> {
 
         let mut owned: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
         for (partition, owner) in self.owners[&topic].iter().enumerate() {
-            owned.entry(owner.unwrap_or(usize::MAX)).or_default().push(partition as i32);
+            if let Some(owner) = owner {
+                owned.entry(*owner).or_default().push(partition as i32);
+            }
         }
 
         let mut moved = false;
         while !loads.is_balanced() {
             let Some(partition) = loads.take_from_most(&self.sizes, &mut owned) else { break };
             let member = loads.next_least(&self.sizes);
+            // Choosing the two members has updated the loads of both ranges, so the move may no longer help.
             if loads.is_balanced() {
                 break;
             }
@@ -170,6 +183,8 @@ impl SubscriberLoads {
         members.sort_by_key(|member| (sizes[*member], *member));
         let count = members.len();
         let load = |at: usize| sizes[members[at]] as i64;
+
+        // Both ranges start empty, one step outside the real loads. The first use of each range takes that step.
         let least_count = load(0) - 1;
         let most_count = load(count - 1) + 1;
 
@@ -197,6 +212,7 @@ impl SubscriberLoads {
     /// Returns the next member that should receive a partition.
     fn next_least(&mut self, sizes: &[usize]) -> usize {
         if self.next_least >= self.least_end {
+            // Each member of the range has received a partition. Widen the range to the members with the new load.
             self.least_count += 1;
             while self.least_end < self.members.len() && sizes[self.members[self.least_end]] as i64 == self.least_count
             {
@@ -213,6 +229,7 @@ impl SubscriberLoads {
     /// Returns the next member that should give a partition away.
     fn next_most(&mut self, sizes: &[usize]) -> Option<usize> {
         if self.next_most <= self.most_start {
+            // Each member of the range has had its turn. Lower the load, and widen the range to the members that have it.
             if self.most_end <= self.most_start && self.most_start > 0 {
                 // No member of the range had a partition of this topic. Continue with the next load.
                 self.most_count = sizes[self.members[self.most_start - 1]] as i64;

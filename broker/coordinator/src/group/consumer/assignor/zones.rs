@@ -1,5 +1,7 @@
 //! The assignors for groups with members in the zones of brokers (KIP-881). They are as balanced as the plain ones, and
 //! within that give members as many partitions of their own zone as possible.
+//!
+//! [`super::placement`] does the work, and defines *unit* and *audience*.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,6 +11,11 @@ use uuid::Uuid;
 use super::placement::{Grouping, Member, Unit, place};
 use super::{GroupSpec, MemberSpec};
 use crate::group::modern::Assignment;
+
+// The range assignor places each set of topics by itself. The other topics of the set's subscribers do not matter
+// then, so all have the same subscription, which is the only audience.
+const ONLY_SUBSCRIPTION: usize = 0;
+const ONLY_AUDIENCE: usize = 0;
 
 /// Each partition is a unit. `balanced` is the result of the plain uniform assignor. Returns `None` if the group has too
 /// many different subscriptions and zones.
@@ -52,16 +59,17 @@ pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> 
         let subscribers = group.subscribers(audience);
         let mut units = Vec::new();
         for index in 0..count {
-            let mut unit = group.unit(0, &topics, index);
+            let mut unit = group.unit(ONLY_AUDIENCE, &topics, index);
             unit.owner = unit.owner.and_then(|owner| subscribers.binary_search(&owner).ok());
             units.push(unit);
         }
 
-        // Their other topics do not matter here, so all have subscription 0, which is the only audience.
         let share = units.len() / subscribers.len();
-        let members: Vec<_> =
-            subscribers.iter().map(|number| Member { subscription: 0, ..group.member(*number, share) }).collect();
-        let placed = place(&members, &units, &[vec![0]])?;
+        let members: Vec<_> = subscribers
+            .iter()
+            .map(|number| Member { subscription: ONLY_SUBSCRIPTION, ..group.member(*number, share) })
+            .collect();
+        let placed = place(&members, &units, &[vec![ONLY_SUBSCRIPTION]])?;
 
         for (index, member) in (0..).zip(placed) {
             assigned[subscribers[member]].extend(topics.iter().map(|topic| (*topic, index)));
@@ -96,10 +104,10 @@ impl<'a> NumberedGroup<'a> {
         }
 
         // Topics that are in the same subscriptions share an audience.
-        let (ids, of_topics): (Vec<_>, Vec<_>) = by_topic.into_iter().unzip();
-        let equal = Grouping::by(of_topics.iter());
-        let audiences = equal.items.iter().map(|topics| of_topics[topics[0]].clone()).collect();
-        let topics = ids.into_iter().zip(equal.group_of).collect();
+        let (topic_ids, subscriptions_of_topic): (Vec<_>, Vec<_>) = by_topic.into_iter().unzip();
+        let by_audience = Grouping::by(subscriptions_of_topic.iter());
+        let audiences = by_audience.items.iter().map(|topics| subscriptions_of_topic[topics[0]].clone()).collect();
+        let topics = topic_ids.into_iter().zip(by_audience.group_of).collect();
 
         let mut owners = HashMap::new();
         for (number, member) in members.iter().enumerate() {
