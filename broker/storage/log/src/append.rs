@@ -23,6 +23,8 @@ use crate::store::{FlushTiming, NewBatch, StateEntry};
 /// How long the broker expects the retries of a refused batch and of those after it. Earlier responses and quotas can
 /// delay a retry, but librdkafka closes a connection after this time (`socket.timeout.ms`).
 pub const RETRY_WINDOW: Duration = Duration::from_secs(60);
+/// The broker compresses its own records at zstd's fastest regular level.
+const BROKER_ZSTD_LEVEL: i32 = 1;
 
 /// What the broker knows about the batches that a producer has sent to the partition before this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,8 +62,9 @@ impl Partition {
     /// transaction is already open in this partition.
     pub fn begin_verification(&self, producer_id: i64, epoch: i16) -> Result<Option<VerificationGuard>, LogError> {
         let handle = self.handle()?;
-        let ends = handle.tail.lock().producers.ended_transactions_unless_open(producer_id, epoch);
-        Ok(ends.map(|ends| VerificationGuard { producer_id, opening_id: handle.opening_id, ended_transactions: ends }))
+        let ended_count = handle.tail.lock().producers.ended_transactions_unless_open(producer_id, epoch);
+        let Some(ended_transactions) = ended_count else { return Ok(None) };
+        Ok(Some(VerificationGuard { producer_id, opening_id: handle.opening_id, ended_transactions }))
     }
 
     /// Validates and appends exactly one batch from a client.
@@ -115,7 +118,7 @@ impl Partition {
         let handle = self.handle()?;
         let (mut header, mut body) = validate::build_broker_batch(records, &self.config.load())?;
 
-        if let Ok(compressed) = codec::compress_at(Codec::Zstd, Some(1), &body)
+        if let Ok(compressed) = codec::compress_at(Codec::Zstd, Some(BROKER_ZSTD_LEVEL), &body)
             && compressed.len() < body.len()
         {
             body = compressed;
@@ -141,7 +144,7 @@ impl Partition {
             return Ok(None);
         }
 
-        self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &Vec::new)?;
+        self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &no_state_changes)?;
         drop(tail);
         Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
     }
@@ -179,6 +182,7 @@ impl Partition {
             WriteMode::Writable => {}
             // The transaction added this partition before a mirror took it over, and has no records in it.
             WriteMode::Mirrored { .. } if !tail.producers.has_open_transaction(marker.producer_id) => {
+                // No marker is written. The result names an offset that is already durable, so the caller does not wait.
                 header.base_offset = handle.bounds().high_watermark - 1;
                 return Ok(append_info(&handle, &header, FlushTiming::Soon, None));
             }
@@ -236,17 +240,21 @@ impl Partition {
 
         // An earlier batch is missing and may still arrive, so the client has to retry. OUT_OF_ORDER_SEQUENCE_NUMBER would end a
         // producer of librdkafka, and make others begin a new epoch, in which duplicates of earlier batches are not detected.
-        if has_gap_before(&sequence_check) && handle.may_miss_batches(earlier, sequence_check.is_ok()) {
+        // A gap passes the sequence check only if the partition does not know the producer.
+        let is_unknown_producer = sequence_check.is_ok();
+        if has_gap_before(&sequence_check) && handle.may_miss_batches(earlier, is_unknown_producer) {
             return Err(LogError::NotLeader);
         }
         let update = match sequence_check? {
             SequenceCheck::New(update) => update,
-            sequence_check => return self.duplicate_append_info(handle, sequence_check, log_append_time.is_some()),
+            duplicate @ (SequenceCheck::Duplicate { .. } | SequenceCheck::OldDuplicate { .. }) => {
+                return self.duplicate_append_info(handle, duplicate, log_append_time.is_some());
+            }
         };
 
         // The transaction begins before its records are written, or consumers with `read_committed` could see them.
-        let begins = update.as_ref().and_then(|update| update.begun_transaction);
-        if let Some(first) = begins {
+        let transaction_start = update.as_ref().and_then(|update| update.begun_transaction);
+        if let Some(first) = transaction_start {
             handle.transactions.lock().begin(header.producer_id, first);
             handle.has_unstable.store(true, Ordering::Release);
         }
@@ -258,7 +266,7 @@ impl Partition {
         };
         let written = self.write_batch(handle, &mut tail, &mut header, records, flush, &delta);
         if written.is_err()
-            && let Some(first) = begins
+            && let Some(first) = transaction_start
         {
             handle.transactions.lock().undo_begin(first);
         }
@@ -313,10 +321,10 @@ impl Partition {
         sequence_check: SequenceCheck,
         uses_log_append_time: bool,
     ) -> Result<LogAppendInfo, LogError> {
-        let durable = handle.durable.borrow().end;
+        let durable_end = handle.durable.borrow().end;
         match sequence_check {
             SequenceCheck::Duplicate { base_offset, last_offset, timestamp } => {
-                let undurable = durable <= last_offset;
+                let needs_flush = durable_end <= last_offset;
                 Ok(LogAppendInfo {
                     base_offset,
                     last_offset,
@@ -325,11 +333,11 @@ impl Partition {
                     duplicate: true,
                     is_expired: false,
                     durable: handle.durable.clone(),
-                    flush: PendingFlush(undurable.then(|| Arc::clone(&handle.bytes))),
+                    flush: PendingFlush(needs_flush.then(|| Arc::clone(&handle.bytes))),
                 })
             }
             // The original may not be durable yet, so the client has to retry after the flush.
-            SequenceCheck::OldDuplicate { below } if durable < below => {
+            SequenceCheck::OldDuplicate { below } if durable_end < below => {
                 handle.bytes.flush();
                 Err(LogError::NotLeader)
             }
@@ -341,14 +349,27 @@ impl Partition {
 impl VerificationGuard {
     /// Whether the guard allows this batch to begin a transaction.
     fn allows(self, handle: &PartitionHandle, tail: &LogTail, header: &BatchHeader) -> Result<bool, LogError> {
-        // Each opening counts ended transactions from 0, and two openings may have the same leader epoch.
+        // The partition was reopened since the guard was taken, so its count of ended transactions has restarted at 0.
+        // The leader epoch would not show that, because two openings may have the same one.
         if self.opening_id != handle.opening_id {
             return Err(LogError::NotLeader);
         }
 
-        let ends = tail.producers.ended_transactions_unless_open(header.producer_id, header.producer_epoch);
-        Ok(self.producer_id == header.producer_id && ends.is_none_or(|ends| ends == self.ended_transactions))
+        if self.producer_id != header.producer_id {
+            return Ok(false);
+        }
+
+        match tail.producers.ended_transactions_unless_open(header.producer_id, header.producer_epoch) {
+            Some(ended_count) => Ok(ended_count == self.ended_transactions),
+            // The transaction is already open.
+            None => Ok(true),
+        }
     }
+}
+
+/// The `delta` of [`Partition::write_batch`] for a batch without a producer.
+pub(super) fn no_state_changes() -> Vec<StateEntry> {
+    Vec::new()
 }
 
 /// Whether `block_in_place` works here: it panics in a single-threaded runtime.

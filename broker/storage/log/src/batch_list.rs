@@ -53,18 +53,21 @@ impl Partition {
         let (fetched, cold) =
             self.fetch_with(offsets.clone(), max_bytes, at_least_one, isolation, Some(loaded)).await?;
         let FetchDataInfo { slice, bounds, mut aborted } = fetched;
-        let len = slice.len();
-        let end = bounds.visible_end(isolation);
+        let fetched_bytes = slice.len();
+        let visible_end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
 
-        if cold.is_none() && list.next_offset < offsets.end.min(end) {
+        if cold.is_none() && list.next_offset < offsets.end.min(visible_end) {
             // Stores return no batch that ends after the range, so the batch with the last offsets needs a read of its own.
-            let (last, cold) = self.fetch_with(list.next_offset..end, 0, true, isolation, Some(loaded)).await?;
-            list.cold = cold;
-            if last.slice.is_empty() && cold.is_none() {
+            let (last, last_cold) = self.fetch_one_batch(list.next_offset..visible_end, isolation, loaded).await?;
+            list.cold = last_cold;
+
+            let fits = fetched_bytes + last.slice.len() <= max_bytes;
+            let is_required = at_least_one && fetched_bytes == 0;
+            if last.slice.is_empty() && last_cold.is_none() {
                 // Compaction has removed the rest.
-                list.next_offset = end;
-            } else if len + last.slice.len() <= max_bytes || (len == 0 && at_least_one) {
+                list.next_offset = visible_end;
+            } else if fits || is_required {
                 list.next_offset = last.slice.next_offset;
                 for piece in last.slice.pieces {
                     push_joined(&mut list.pieces, piece);
@@ -73,9 +76,21 @@ impl Partition {
             }
         }
 
-        list.next_offset = list.next_offset.min(end).max(offsets.start);
+        list.next_offset = list.next_offset.min(visible_end).max(offsets.start);
         list.batches = describe(&read_headers(&list.pieces).await?, aborted);
         Ok(list)
+    }
+
+    /// Reads only the first batch of `offsets`, whatever its size.
+    async fn fetch_one_batch(
+        &self,
+        offsets: Range<Offset>,
+        isolation: IsolationLevel,
+        loaded: &Arc<Notify>,
+    ) -> Result<(FetchDataInfo, Option<ColdRead>), LogError> {
+        let max_bytes = 0;
+        let at_least_one = true;
+        self.fetch_with(offsets, max_bytes, at_least_one, isolation, Some(loaded)).await
     }
 }
 
@@ -85,19 +100,22 @@ impl BatchList {
         let from = self.batches.partition_point(|batch| batch.last < first);
         let until = self.batches.partition_point(|batch| batch.first <= last);
         let chosen = self.batches.get(from..until).unwrap_or_default();
-        let (Some(first), Some(last)) = (chosen.first(), chosen.last()) else { return BatchSlice::default() };
+        let (Some(first_batch), Some(last_batch)) = (chosen.first(), chosen.last()) else {
+            return BatchSlice::default();
+        };
 
+        // Byte positions count through all pieces. Take from each piece what overlaps the chosen batches.
         let mut pieces = Vec::new();
-        let mut at = 0;
+        let mut piece_start = 0;
         for piece in &self.pieces {
-            let start = first.bytes.start.max(at);
-            let end = last.bytes.end.min(at + piece.len());
+            let start = first_batch.bytes.start.max(piece_start);
+            let end = last_batch.bytes.end.min(piece_start + piece.len());
             if start < end {
-                pieces.push(part_of(piece, start - at..end - at));
+                pieces.push(part_of(piece, start - piece_start..end - piece_start));
             }
-            at += piece.len();
+            piece_start += piece.len();
         }
-        BatchSlice { pieces, next_offset: last.last + 1 }
+        BatchSlice { pieces, next_offset: last_batch.last + 1 }
     }
 }
 
@@ -127,6 +145,7 @@ fn push_joined(pieces: &mut Vec<ByteSource>, piece: ByteSource) {
 fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<ListedBatch> {
     aborted.sort_unstable_by_key(|(_, first)| *first);
     let mut aborted = aborted.into_iter().peekable();
+    // The producers that are within an aborted transaction at the current batch.
     let mut aborting = HashSet::new();
     let mut at = 0;
 

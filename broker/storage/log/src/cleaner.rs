@@ -22,7 +22,7 @@ use crate::store::{BatchSlice, LogSegment, Offset, ReadRange, StoreError};
 
 /// Bytes that are read at a time.
 const READ_BYTES: usize = 4 << 20;
-/// While a search finds only gaps, each read is larger than the one before by this factor.
+/// While the search for a timestamp finds only a mirror's empty gap batches, each read grows by this factor.
 const READ_GROWTH: usize = 256;
 /// Maximum offset range of a segment: indexes have 32-bit relative offsets.
 const MAX_OFFSET_SPAN: i64 = i32::MAX as i64;
@@ -57,11 +57,11 @@ impl Partition {
             last_records,
         });
 
-        let cleaned = log.segments.partition_point(|segment| segment.offsets.start < end);
+        let segment_count = log.segments.partition_point(|segment| segment.offsets.start < end);
         let log_start = handle.bounds().log_start;
         let mut transaction_metadata =
             CleanedTransactionMetadata::new(handle.transactions.lock().aborted_transactions_from(log_start));
-        for group in group_segments(&log.segments[..cleaned], &config, handle.bytes.max_segment_bytes()) {
+        for group in group_segments(&log.segments[..segment_count], &config, handle.bytes.max_segment_bytes()) {
             if stop.is_cancelled() {
                 return Ok(());
             }
@@ -71,8 +71,8 @@ impl Partition {
         }
 
         handle.tail.lock().cleaned = end;
-        // The previous pass removed all records of these transactions, and reads of the segments that it replaced have
-        // ended.
+        // Aborted transactions are forgotten one pass late. The previous pass removed their records, and by now no read
+        // uses the segments that it replaced.
         handle.transactions.lock().forget_aborted_below(log.first_dirty);
         self.checkpoint(maintenance).await
     }
@@ -80,13 +80,13 @@ impl Partition {
     /// Closes the active segment when `max.compaction.lag.ms` requires its compaction.
     async fn roll_overdue_segment(&self, handle: &Arc<PartitionHandle>, config: &LogConfig) -> Result<(), LogError> {
         let cutoff = self.clock.expiry_now_ms().saturating_sub(config.max_compaction_lag_ms);
-        let Some(open) = handle.bytes.segments().pop() else { return Ok(()) };
-        if cutoff <= 0 || open.bytes == 0 {
+        let Some(active) = handle.bytes.segments().pop() else { return Ok(()) };
+        if cutoff <= 0 || active.bytes == 0 {
             return Ok(());
         }
 
-        let all_old = (0..cutoff).contains(&open.max_timestamp);
-        if all_old || self.first_timestamp(handle, open.offsets).await?.is_some_and(|first| first < cutoff) {
+        let all_old = (0..cutoff).contains(&active.max_timestamp);
+        if all_old || self.first_timestamp(handle, active.offsets).await?.is_some_and(|first| first < cutoff) {
             let _appending = handle.tail.lock();
             handle.bytes.roll().map_err(|error| self.store_error(handle, error))?;
         }
@@ -210,16 +210,18 @@ impl Partition {
         let rules = Arc::clone(rules);
         let source = slices.clone();
         let mut dry_run = CleanedBatches::new(source, Arc::clone(&rules), transaction_metadata.clone());
-        let (changes, metadata_at_end) = run_blocking(move || {
-            let mut changes = false;
+        let (has_changes, metadata_at_end) = run_blocking(move || {
+            let mut has_changes = false;
             while let Some((_, retention)) = dry_run.next_batch()? {
-                changes |= retention != BatchRetention::Retain;
+                if retention != BatchRetention::Retain {
+                    has_changes = true;
+                }
             }
-            Ok((changes, dry_run.transaction_metadata))
+            Ok((has_changes, dry_run.transaction_metadata))
         })
         .await?;
 
-        if changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
+        if has_changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
             handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
             let batches = Box::new(CleanedBatches::new(slices, rules, transaction_metadata));
             handle.bytes.replace(offsets, batches).await.map_err(|error| self.store_error(handle, error))?;
@@ -303,8 +305,9 @@ impl LogToClean {
         let cleanable = segments
             .iter()
             .take_while(|segment| {
-                let old = config.min_compaction_lag_ms <= 0 || segment.max_timestamp <= cutoff || !is_dirty(segment);
-                segment.closed && segment.offsets.end <= last_stable && old
+                let is_too_recent =
+                    config.min_compaction_lag_ms > 0 && is_dirty(segment) && segment.max_timestamp > cutoff;
+                segment.closed && segment.offsets.end <= last_stable && !is_too_recent
             })
             .count();
         segments.truncate(cleanable);
@@ -333,15 +336,22 @@ fn group_segments<'a>(segments: &'a [LogSegment], config: &LogConfig, max_segmen
     let mut groups = Vec::new();
     let mut rest = segments;
     while let Some(first) = rest.first() {
-        let mut bytes = 0;
-        let fitting = rest.iter().take_while(|segment| {
-            bytes += segment.bytes;
+        let mut group_bytes = 0;
+        let mut count = 0;
+        for segment in rest {
+            group_bytes += segment.bytes;
             let age_difference = segment.max_timestamp.saturating_sub(first.max_timestamp);
-            bytes <= config.segment_bytes.min(max_segment_bytes)
+            let fits = group_bytes <= config.segment_bytes.min(max_segment_bytes)
                 && segment.offsets.end - first.offsets.start <= MAX_OFFSET_SPAN
-                && age_difference <= max_age_difference
-        });
-        let (group, tail) = rest.split_at(fitting.count().max(1));
+                && age_difference <= max_age_difference;
+            if !fits {
+                break;
+            }
+            count += 1;
+        }
+
+        // A segment that exceeds the limits by itself is a group of its own.
+        let (group, tail) = rest.split_at(count.max(1));
         groups.push(group);
         rest = tail;
     }

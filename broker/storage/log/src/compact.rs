@@ -79,12 +79,18 @@ impl OffsetMap {
         transaction_metadata: &mut CleanedTransactionMetadata,
         buffer: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
-        if header.attributes.control() {
+        let has_live_records = if header.attributes.control() {
             transaction_metadata.on_control_batch_read(header, batch);
-        } else if !transaction_metadata.on_batch_read(header) {
+            false
+        } else {
+            let is_aborted = transaction_metadata.on_batch_read(header);
+            !is_aborted
+        };
+
+        if has_live_records {
             for record in records::views(records::plain(header, batch, buffer)?, header.count) {
                 let record = record?;
-                // A batch that was mirrored before its topic became compacted was not decompressed.
+                // The records may never have been validated: a mirror does not decompress batches until the topic is compacted.
                 if !(0..=header.last_offset_delta).contains(&record.offset_delta) {
                     return Err(RecordError::OffsetDelta(record.offset_delta));
                 }
@@ -157,19 +163,19 @@ impl CompactionRules {
     /// Decides on a data batch by its decompressed records.
     fn filter_records(&self, header: &BatchHeader, plain: &[u8]) -> Result<BatchRetention, RecordError> {
         let mut kept = 0;
-        let mut tombstones = false;
+        let mut has_tombstones = false;
         for record in records::views(plain, header.count) {
             let record = record?;
             if self.retains_record(header, &record) {
                 kept += 1;
-                tombstones |= record.value.is_none();
+                has_tombstones |= record.value.is_none();
             }
         }
 
         if kept == 0 {
             return Ok(self.remove_records(header));
         }
-        let needs_horizon = tombstones && !header.attributes.delete_horizon();
+        let needs_horizon = has_tombstones && !header.attributes.delete_horizon();
         if kept == header.count && !needs_horizon {
             return Ok(BatchRetention::Retain);
         }

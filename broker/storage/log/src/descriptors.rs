@@ -21,6 +21,11 @@ use crate::limits;
 const MAX_RETRIES: u32 = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
+/// With a low limit, the reserve is at most this fraction (1/n) of it, so that most descriptors remain usable.
+const MAX_RESERVE_DIVISOR: u64 = 4;
+/// This fraction (1/n) of the limit is always open to connections, so that an administrator can delete topics.
+const GUARANTEED_CONNECTIONS_DIVISOR: u64 = 16;
+
 static FILES: AtomicU64 = AtomicU64::new(0);
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
@@ -58,12 +63,13 @@ impl Descriptors {
     /// Whether one more descriptor may be used. Existing partitions do not ask for their necessary files.
     pub fn allow(&self, purpose: DescriptorPurpose) -> bool {
         let left = self.limit.saturating_sub(limits::OTHER_DESCRIPTORS + self.files + self.connections);
-        let reserve = limits::RESERVED_DESCRIPTORS.min(self.limit / 4);
+        let reserve = limits::RESERVED_DESCRIPTORS.min(self.limit / MAX_RESERVE_DIVISOR);
 
         // As descriptors run out, connections are refused first, then new partitions, and then early segments.
         match purpose {
-            // A few connections are always possible, so that an administrator can delete topics.
-            DescriptorPurpose::Connection => left > reserve || self.connections < self.limit / 16,
+            DescriptorPurpose::Connection => {
+                left > reserve || self.connections < self.limit / GUARANTEED_CONNECTIONS_DIVISOR
+            }
             DescriptorPurpose::Partition => left > reserve / 2,
             DescriptorPurpose::Segment => left > reserve / 4,
         }

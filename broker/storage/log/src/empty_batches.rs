@@ -46,7 +46,8 @@ impl Partition {
             if !result.is_gap {
                 break;
             }
-            // This read may wait for the bucket, because the client would not come back for a load at this offset.
+            // This read waits for the bucket. A load in the background would not help, because the client's next fetch
+            // would begin at `from` again and not at this offset.
             let next = self.fetch(result.fetched.slice.next_offset, max_bytes, at_least_one, isolation).await?;
             if next.slice.is_empty() {
                 break;
@@ -67,7 +68,7 @@ async fn filter(mut fetched: FetchDataInfo, cold: Option<ColdRead>) -> FilteredF
     FilteredFetch { fetched, cold, is_gap: headers.iter().all(is_empty) }
 }
 
-/// The length decides, so that a damaged count hides no records.
+/// Whether a batch has no records. This goes by its length, so that a damaged record count hides no records.
 fn is_empty(header: &BatchHeader) -> bool {
     header.total_len() == HEADER_LEN
 }

@@ -183,14 +183,15 @@ impl Partition {
     }
 
     async fn largest_timestamp(&self, handle: &Arc<PartitionHandle>) -> Result<Option<i64>, LogError> {
+        // The visitor runs on blocking threads, hence the mutex. It never returns a result, so it sees every batch.
         let largest = Arc::new(parking_lot::Mutex::new(None));
-        let seen = Arc::clone(&largest);
+        let shared = Arc::clone(&largest);
         self.find_in_batches(handle, handle.bounds().log_start, move |header, batch, log_start| {
-            let mut seen = seen.lock();
-            if seen.is_none_or(|seen| header.max_timestamp > seen) {
+            let mut so_far = shared.lock();
+            if so_far.is_none_or(|max| header.max_timestamp > max) {
                 for_each_record(header, batch, |offset, timestamp| {
-                    if offset >= log_start && seen.is_none_or(|seen| timestamp > seen) {
-                        *seen = Some(timestamp);
+                    if offset >= log_start && so_far.is_none_or(|max| timestamp > max) {
+                        *so_far = Some(timestamp);
                     }
                     ControlFlow::Continue(())
                 })?;
@@ -226,21 +227,37 @@ impl Partition {
 
             let next = slice.next_offset;
             let visit = Arc::clone(&visit);
-            let found = run_blocking(move || {
+            let search = run_blocking(move || {
                 let bytes = read_slice_blocking(&slice)?;
-                Ok(RecordBatches::new(&bytes).find_map(|batch| match batch {
-                    Ok((header, batch)) => visit(&header, batch, bounds.log_start).transpose(),
-                    Err(error) => Some(Err(RecordError::from(error))),
-                }))
+                Ok(visit_batches(&bytes, bounds.log_start, &*visit))
             });
-            match found.await.map_err(|error| self.read_error(handle, error))? {
-                Some(found) => return Ok(Some(found?)),
-                None if next <= from => return Ok(None),
-                None => from = next,
+            let visited = search.await.map_err(|error| self.read_error(handle, error))?;
+            if let Some(found) = visited? {
+                return Ok(Some(found));
             }
+
+            if next <= from {
+                break;
+            }
+            from = next;
         }
         Ok(None)
     }
+}
+
+/// Calls `visit` with each batch in `bytes`, and returns its first result.
+fn visit_batches(
+    bytes: &[u8],
+    log_start: Offset,
+    visit: &impl Fn(&BatchHeader, &[u8], Offset) -> Result<Option<TimestampOffset>, RecordError>,
+) -> Result<Option<TimestampOffset>, RecordError> {
+    for batch in RecordBatches::new(bytes) {
+        let (header, batch) = batch?;
+        if let Some(found) = visit(&header, batch, log_start)? {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
 }
 
 fn check_in_range(handle: &PartitionHandle, from: Offset) -> Result<LogBounds, LogError> {
@@ -256,12 +273,12 @@ fn check_in_range(handle: &PartitionHandle, from: Offset) -> Result<LogBounds, L
 fn first_record_at(
     header: &BatchHeader,
     batch: &[u8],
-    wanted: i64,
-    log_start: Offset,
+    min_timestamp: i64,
+    min_offset: Offset,
 ) -> Result<Option<TimestampOffset>, RecordError> {
     let mut found = None;
     for_each_record(header, batch, |offset, timestamp| {
-        if timestamp < wanted || offset < log_start {
+        if timestamp < min_timestamp || offset < min_offset {
             return ControlFlow::Continue(());
         }
         found = Some(TimestampOffset { timestamp, offset, leader_epoch: header.leader_epoch });

@@ -36,13 +36,15 @@ const CLEANED_KEY: &[u8] = b"c";
 static OPENINGS: AtomicU64 = AtomicU64::new(0);
 
 pub(super) struct PartitionHandle {
+    /// The store that holds the partition's batches.
     pub(super) bytes: Arc<dyn PartitionStore>,
     pub(super) durable: watch::Receiver<DurableEnd>,
     pub(super) leader_epoch: i32,
     /// Identifies this opening among all of this process.
     pub(super) opening_id: u64,
     opened_at: Instant,
-    /// Whether clients may still wait for responses about an earlier handle, here or at another broker.
+    /// Whether the partition may have been open just before, here or at another broker. Clients may then still wait for
+    /// responses to requests that went to the earlier handle.
     pub(super) is_takeover: bool,
     /// Whether this process has created the partition.
     pub(super) is_new: AtomicBool,
@@ -96,6 +98,8 @@ impl LogTail {
                 tail.cleaned = i64::from_be_bytes(value);
                 continue;
             }
+
+            // Each part of the state restores the entry if it is of its kind, and returns whether it was.
             let is_known =
                 tail.epochs.restore(entry)? || tail.producers.restore(entry)? || transactions.restore(entry)?;
             if !is_known {
@@ -211,6 +215,7 @@ impl PartitionHandle {
         durable.end
     }
 
+    /// Returns the last stable offset. Clears `has_unstable` if no transaction holds that offset back any more.
     fn last_stable(&self, high_watermark: Offset) -> Offset {
         let mut transactions = self.transactions.lock();
         match transactions.first_unstable(high_watermark) {
@@ -227,7 +232,8 @@ impl PartitionHandle {
         match earlier {
             EarlierBatches::Pending => true,
             EarlierBatches::Completed => false,
-            // They may have gone to another broker, or to this one before its restart. The client's retry will show that.
+            // Shortly after the opening, the missing batches may have gone to another broker, or to this one before its
+            // restart. The client would then send them again.
             EarlierBatches::Unknown => {
                 let may_predate_opening =
                     self.is_takeover || (is_unknown_producer && !self.is_new.load(Ordering::Relaxed));

@@ -268,12 +268,18 @@ impl<'a> Iterator for RecordBatches<'a> {
             return None;
         }
 
-        let rest = std::mem::take(&mut self.rest);
-        Some(BatchHeader::parse(rest).and_then(|header| {
-            let (batch, rest) = rest.split_at_checked(header.total_len()).ok_or(BatchHeaderError::Short(rest.len()))?;
-            self.rest = rest;
-            Ok((header, batch))
-        }))
+        // After an error, `self.rest` stays empty, which ends the iteration.
+        let bytes = std::mem::take(&mut self.rest);
+        let header = match BatchHeader::parse(bytes) {
+            Ok(header) => header,
+            Err(error) => return Some(Err(error)),
+        };
+        let Some((batch, rest)) = bytes.split_at_checked(header.total_len()) else {
+            return Some(Err(BatchHeaderError::Short(bytes.len())));
+        };
+
+        self.rest = rest;
+        Some(Ok((header, batch)))
     }
 }
 

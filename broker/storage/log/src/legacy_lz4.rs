@@ -45,24 +45,24 @@ impl CheckedLz4Ranges {
             return true;
         }
 
-        let seen = self.checked_ranges.lock();
-        let at = seen.partition_point(|range| range.end < end);
-        seen.get(at).is_some_and(|range| range.start <= offsets.start)
+        let ranges = self.checked_ranges.lock();
+        let index = ranges.partition_point(|range| range.end < end);
+        ranges.get(index).is_some_and(|range| range.start <= offsets.start)
     }
 
     /// Adds a checked range, and merges it with those that it touches.
     fn add(&self, mut offsets: Range<Offset>) {
-        let mut seen = self.checked_ranges.lock();
-        if seen.len() >= MAX_RANGES {
-            seen.clear();
+        let mut ranges = self.checked_ranges.lock();
+        if ranges.len() >= MAX_RANGES {
+            ranges.clear();
         }
 
-        let first = seen.partition_point(|range| range.end < offsets.start);
-        let behind = seen.partition_point(|range| range.start <= offsets.end);
-        for range in &seen[first..behind] {
+        let touching_start = ranges.partition_point(|range| range.end < offsets.start);
+        let touching_end = ranges.partition_point(|range| range.start <= offsets.end);
+        for range in &ranges[touching_start..touching_end] {
             offsets = offsets.start.min(range.start)..offsets.end.max(range.end);
         }
-        seen.splice(first..behind, [offsets]);
+        ranges.splice(touching_start..touching_end, [offsets]);
     }
 }
 
@@ -86,7 +86,8 @@ impl Partition {
             let checked = slice.clone();
             run_blocking(move || has_legacy_lz4(&checked).map_err(read_failed)).await
         };
-        if !found.map_err(|error| self.read_error(handle, error))? {
+        let has_legacy_frames = found.map_err(|error| self.read_error(handle, error))?;
+        if !has_legacy_frames {
             handle.checked_lz4.add(offsets);
             return Ok(slice);
         }
@@ -122,7 +123,9 @@ fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
     let mut window = 0..0;
     let mut at = 0;
     while at < range.len {
-        if (at + HEADER_LEN + lz4::START_LEN).min(range.len) > window.end {
+        // Refill the buffer unless it has the batch's header and the start of its frame.
+        let needed_end = (at + HEADER_LEN + lz4::START_LEN).min(range.len);
+        if needed_end > window.end {
             window = at..range.len.min(at + READ_BYTES);
             range.file.read_exact_at(&mut buffer[..window.len()], range.position + at as u64)?;
         }
@@ -133,9 +136,9 @@ fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
         at += header.total_len();
 
         if is_lz4(&header) && at <= range.len {
-            let mut end = [0; lz4::END_LEN];
-            range.file.read_exact_at(&mut end, range.position + (at - lz4::END_LEN) as u64)?;
-            if lz4::is_legacy_frame(&batch[HEADER_LEN..], &end) {
+            let mut frame_end = [0; lz4::END_LEN];
+            range.file.read_exact_at(&mut frame_end, range.position + (at - lz4::END_LEN) as u64)?;
+            if lz4::is_legacy_frame(&batch[HEADER_LEN..], &frame_end) {
                 return Ok(true);
             }
         }
@@ -161,8 +164,7 @@ fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSli
         let replaced = if is_legacy_lz4(&header, batch) { with_independent_blocks(&header, batch) } else { None };
         let batch = replaced.as_deref().unwrap_or(batch);
 
-        let is_first = rebuilt.is_empty() && read.at_least_one;
-        if rebuilt.len() + batch.len() > read.max_bytes && !is_first {
+        if !read.fits(rebuilt.len(), batch.len()) {
             return Ok(BatchSlice { pieces: vec![ByteSource::Memory(rebuilt.into())], next_offset });
         }
         rebuilt.extend_from_slice(batch);

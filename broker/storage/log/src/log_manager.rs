@@ -25,7 +25,8 @@ use crate::store::{PartitionId, StorageSpace, Store, StoreError};
 /// the memory of their read buffers.
 const MAX_CONCURRENT: usize = 16;
 
-/// On a bucket, a lock is held for a whole flush, so partitions should rarely have the same one.
+/// Partitions share their opening locks by hash. On a bucket, such a lock is held for a whole flush, so there are enough
+/// locks that two partitions of one flush rarely share one.
 const OPENING_LOCKS_ON_BUCKET: usize = 16 * PARTITIONS_SHARING_A_FLUSH;
 
 /// Batches without a checkpoint that a clean stop leaves to the next start (bytes). Even on a slow disk, replaying them
@@ -91,8 +92,10 @@ impl LogManager {
             if self.partitions.read().contains_key(&stray) {
                 continue;
             }
-            // Partitions are created before their topic is in the catalog. The last process was killed in between.
-            if self.store.delete_unused(stray).await.unwrap_or(false) {
+            // A stray without records is left over if the broker was killed after it created a topic's partitions, but before
+            // it added the topic to the catalog.
+            let is_deleted = self.store.delete_unused(stray).await.unwrap_or(false);
+            if is_deleted {
                 unused += 1;
                 continue;
             }
@@ -198,6 +201,7 @@ impl LogManager {
     /// Deletes partitions. Waiting fetches end with `UnknownPartition`.
     pub async fn delete(&self, ids: &[PartitionId]) -> Result<(), LogError> {
         let mut deleted = stream::iter(ids.to_vec()).map(|id| self.delete_one(id)).buffer_unordered(MAX_CONCURRENT);
+        // All deletions run to their end, and the first error is returned.
         let mut outcome = Ok(());
         while let Some(result) = deleted.next().await {
             outcome = outcome.and(result);
@@ -222,8 +226,10 @@ impl LogManager {
     /// NOT_LEADER_OR_FOLLOWER.
     pub fn release(&self, ids: &[PartitionId]) {
         let mut partitions = self.partitions.write();
-        for partition in ids.iter().filter_map(|id| partitions.remove(id)) {
-            partition.close();
+        for id in ids {
+            if let Some(partition) = partitions.remove(id) {
+                partition.close();
+            }
         }
     }
 

@@ -80,9 +80,9 @@ impl LogManager {
     async fn maintain_once(&self, stop: &CancellationToken) {
         let at_once = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
         let partitions = self.all_partitions();
-        let running = || stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()));
-        running().for_each_concurrent(at_once, |partition| partition.expire()).await;
-        running().for_each_concurrent(at_once, |partition| partition.checkpoint_when_due()).await;
+        let until_stopped = || stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()));
+        until_stopped().for_each_concurrent(at_once, |partition| partition.expire()).await;
+        until_stopped().for_each_concurrent(at_once, |partition| partition.checkpoint_when_due()).await;
     }
 }
 
@@ -94,7 +94,7 @@ impl ReopenBackoff {
 
 impl Partition {
     async fn reopen_when_due(&self) {
-        // The lock is held by a compaction that is about to fail with the handle.
+        // A compaction may still hold the lock. It will soon fail on the failed handle, so leave this to a later round.
         let Ok(mut maintenance) = self.maintenance.try_lock() else { return };
         if maintenance.reopen.not_before.is_some_and(|moment| moment > Instant::now()) {
             return;
@@ -151,12 +151,12 @@ impl Partition {
         let mut maintenance = self.maintenance.lock().await;
         let Ok(handle) = self.handle() else { return };
 
-        let end = handle.bounds().log_end;
-        let rolled =
+        let has_new_batches = handle.bounds().log_end > maintenance.checkpointed;
+        let has_new_segment =
             handle.bytes.segments().last().is_some_and(|segment| segment.offsets.start > maintenance.segment_start);
         // The difference is absolute, so that a clock that was set back does not stop checkpoints.
-        let old = self.clock.now_ms().abs_diff(maintenance.checkpointed_at) >= CHECKPOINT_MS;
-        if end > maintenance.checkpointed && (rolled || old) {
+        let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpointed_at) >= CHECKPOINT_MS;
+        if has_new_batches && (has_new_segment || is_overdue) {
             self.log_failure(self.checkpoint(&mut maintenance).await, "checkpoint");
         }
     }

@@ -1,6 +1,8 @@
-//! Writes of a mirror, which keeps the offsets of its source, and the modes that keep them apart from those of producers.
+//! Writes of a mirror, and the checks of the write mode, which lets either a mirror or producers write a partition.
 //!
-//! Every write names the log end that it expects. Otherwise the records that a reopening has lost would become a gap.
+//! A mirror keeps the offsets of its source. Offsets without records form a *gap*, which is stored as an empty batch.
+//! Every write names the log end that it expects. Otherwise, if the partition lost records when it was reopened, the
+//! next write would cover their offsets with a gap.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use kafka_protocol::ResponseError;
 
-use super::append::{append_info, can_block_in_place};
+use super::append::{append_info, can_block_in_place, no_state_changes};
 use super::config::WriteMode;
 use super::handle::{LogTail, PartitionHandle};
 use super::header::{BatchHeader, HEADER_LEN};
@@ -44,11 +46,11 @@ impl Partition {
         let mut tail = handle.tail.lock();
         self.check_mirrored_at(&tail, expected_end)?;
 
-        // If the batch is then refused, the gap still has to become durable.
+        // The gap asks for its own flush, because it has to become durable even if the store refuses the batch.
         if expected_end < header.base_offset {
             self.write_gap(&handle, &mut tail, expected_end..header.base_offset, FlushTiming::Soon)?;
         }
-        self.write_batch(&handle, &mut tail, &mut header, &records, FlushTiming::Now, &Vec::new)?;
+        self.write_batch(&handle, &mut tail, &mut header, &records, FlushTiming::Now, &no_state_changes)?;
         drop(tail);
         Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
     }
@@ -74,12 +76,17 @@ impl Partition {
 
     /// Makes a partition without records begin at `start`, and returns the log end. A partition with records does not change.
     pub async fn start_at(&self, start: Offset) -> Result<Offset, LogError> {
+        // A round writes a gap up to `start`, closes its segment and moves the log start past it. If an interrupted call has
+        // left a gap behind, an extra round removes that one first.
         loop {
             let handle = self.handle()?;
             let bounds = handle.bounds();
+            if bounds.log_start >= start {
+                return Ok(bounds.log_end);
+            }
             let is_empty = bounds.log_start == bounds.log_end;
-            // An attempt that was interrupted has left one empty batch, which the first round removes.
-            if bounds.log_start >= start || !(is_empty || has_only_gap(&handle)) {
+            let has_records = !is_empty && !has_only_gap(&handle);
+            if has_records {
                 return Ok(bounds.log_end);
             }
 
@@ -156,7 +163,7 @@ impl Partition {
     ) -> Result<BatchHeader, LogError> {
         handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
         let mut header = gap_batch(offsets);
-        self.write_batch(handle, tail, &mut header, &[], flush, &Vec::new)?;
+        self.write_batch(handle, tail, &mut header, &[], flush, &no_state_changes)?;
         Ok(header)
     }
 }

@@ -117,13 +117,12 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
     if header.base_offset < 0 || header.last_offset_delta < 0 || header.last_offset() >= MAX_MIRRORED_OFFSET {
         return Err(MirroredBatchError::Offsets);
     }
-    if header.count < 0
-        || header.count - 1 > header.last_offset_delta
-        || (header.count > 0 && batch.len() == HEADER_LEN)
-    {
+    let has_more_records_than_offsets = i64::from(header.count) > i64::from(header.last_offset_delta) + 1;
+    let lacks_record_bytes = header.count > 0 && batch.len() == HEADER_LEN;
+    if header.count < 0 || has_more_records_than_offsets || lacks_record_bytes {
         return Err(MirroredBatchError::Count(header.count));
     }
-    // Compaction could empty such a batch, and it would then look like a wide gap.
+    // An empty batch with a negative delete horizon encodes a wide gap (see `gap_batch`), and compaction could empty this one.
     if header.count > 0 && header.attributes.delete_horizon() && header.base_timestamp < 0 {
         return Err(MirroredBatchError::DeleteHorizon(header.base_timestamp));
     }
@@ -186,6 +185,7 @@ pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
         Err(_) => {
             header.base_offset = last;
             header.last_offset_delta = 0;
+            // The number of skipped offsets is stored as a negative delete horizon.
             header.attributes = Attributes::new(Codec::None, false).with_delete_horizon();
             header.base_timestamp = offsets.start - last;
         }

@@ -313,9 +313,9 @@ impl Partition {
     }
 
     /// Fails with FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH unless the client's leader epoch is the current one, or -1.
-    pub fn check_epoch(&self, current_epoch: i32) -> Result<(), LogError> {
+    pub fn check_epoch(&self, client_epoch: i32) -> Result<(), LogError> {
         let epoch = self.handle()?.leader_epoch;
-        match current_epoch {
+        match client_epoch {
             ..0 => Ok(()),
             older if older < epoch => {
                 Err(refusal(ResponseError::FencedLeaderEpoch, format!("the leader epoch is {epoch}, not {older}")))
@@ -348,7 +348,11 @@ impl Partition {
                 durable.mark_unchanged();
                 durable
             }
-            None => watch::channel(DurableEnd { end: 0, failed: Some(Arc::from("the partition is not open")) }).1,
+            None => {
+                let (_sender, receiver) =
+                    watch::channel(DurableEnd { end: 0, failed: Some(Arc::from("the partition is not open")) });
+                receiver
+            }
         }
     }
 

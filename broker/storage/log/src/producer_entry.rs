@@ -73,7 +73,8 @@ impl ProducerStateEntry {
         &self.batches[..self.batch_count]
     }
 
-    /// Whether this state has no new batch in the epoch of `previous`, or one with the next sequence number.
+    /// Whether this state continues `previous` without a gap in sequence numbers. It always does in another epoch, or
+    /// without a new batch.
     pub(super) fn follows(&self, previous: &Self) -> bool {
         match (previous.last_batch(), self.last_batch()) {
             (Some(old), Some(new)) if self.epoch == previous.epoch && old != new => {
@@ -106,10 +107,14 @@ impl ProducerStateEntry {
         // Sequence numbers wrap, so they are compared by how far they are behind the last one.
         let oldest = self.batches().first()?;
         let last = self.last_batch()?;
-        let distance = |sequence: i32| (last.last_sequence().wrapping_sub(sequence) & i32::MAX) as u32;
-        let first = distance(header.base_sequence);
-        let end = distance(header.last_sequence());
-        let is_duplicate = first >= end && first < self.contiguous_sequences && end > distance(oldest.first_sequence);
+        let first_behind = sequence_distance(header.base_sequence, last.last_sequence());
+        let last_behind = sequence_distance(header.last_sequence(), last.last_sequence());
+        let retained_behind = sequence_distance(oldest.first_sequence, last.last_sequence());
+
+        let is_wholly_behind = first_behind >= last_behind;
+        let begins_in_appended = first_behind < self.contiguous_sequences;
+        let ends_before_retained = last_behind > retained_behind;
+        let is_duplicate = is_wholly_behind && begins_in_appended && ends_before_retained;
         is_duplicate.then_some(SequenceCheck::OldDuplicate { below: oldest.base_offset })
     }
 
@@ -202,7 +207,7 @@ impl ProducerStateEntry {
         producer
     }
 
-    /// Removes batches at or above `end`. Returns false if that leaves nothing of the producer.
+    /// Removes batches at or above `end`. Returns whether to keep the producer: false if it had batches and has lost them all.
     pub(super) fn truncate(&mut self, end: Offset) -> bool {
         let had_batches = self.batch_count > 0;
         self.open_transaction = self.open_transaction.filter(|first| *first < end);
@@ -277,6 +282,11 @@ impl ProducerStateEntry {
         }
         Ok(producer)
     }
+}
+
+/// The number of steps from one sequence number forward to another. Sequence numbers wrap at 2^31.
+fn sequence_distance(from: i32, to: i32) -> u32 {
+    (to.wrapping_sub(from) & i32::MAX) as u32
 }
 
 /// Whether the broker wrote the batch for the producer, such as offsets in a transaction.

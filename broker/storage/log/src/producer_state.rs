@@ -246,11 +246,12 @@ impl ProducerStateManager {
     /// Removes producers without an open transaction that appended nothing for `after_ms`. After the clock was set
     /// back, times in the future count as now.
     pub(super) fn remove_expired(&mut self, after_ms: i64, now_ms: i64) {
-        let before = now_ms.saturating_sub(after_ms);
-        self.by_id.retain(|_, producer| {
+        for producer in self.by_id.values_mut() {
             producer.last_seen = producer.last_seen.min(now_ms);
-            producer.last_seen >= before || producer.open_transaction.is_some()
-        });
+        }
+
+        let cutoff_ms = now_ms.saturating_sub(after_ms);
+        self.by_id.retain(|_, producer| producer.last_seen >= cutoff_ms || producer.open_transaction.is_some());
     }
 
     /// Removes state of batches at or above `end`, which are not in the log.
@@ -287,10 +288,12 @@ impl ProducerStateManager {
         Ok(true)
     }
 
+    /// Removes up to [`EVICTED_PRODUCERS`] of the producers that have been idle longest, but none with an open transaction.
     fn evict_longest_idle(&mut self) {
         let mut seen: Vec<i64> = self.by_id.values().map(|producer| producer.last_seen).collect();
         let (_, &mut cutoff, _) = seen.select_nth_unstable(EVICTED_PRODUCERS);
 
+        // Many producers can have exactly the cutoff time, so the removals are also counted.
         let mut left = EVICTED_PRODUCERS;
         self.by_id.retain(|_, producer| {
             let forget = left > 0 && producer.last_seen <= cutoff && producer.open_transaction.is_none();

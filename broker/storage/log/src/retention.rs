@@ -38,14 +38,15 @@ impl Partition {
         self.move_log_start(&mut maintenance, &handle, before).await
     }
 
-    /// The larger of the shares of `retention.ms` and `retention.bytes` that a record has used up. From 1 on, it may be deleted.
+    /// Returns how close a record is to deletion: the fraction of `retention.ms` or of `retention.bytes` that it has used
+    /// up, whichever is larger. At 1 or more, the record may be deleted.
     pub fn retention_used(&self, offset: Offset, age_ms: u64) -> f64 {
         let config = self.config.load();
         if !config.cleanup.delete {
             return 0.0;
         }
 
-        // A segment is deleted when the later ones alone have the size to keep.
+        // A segment is deleted once the segments after it add up to `retention.bytes`.
         let segments = self.handle().map(|handle| handle.bytes.segments()).unwrap_or_default();
         let later_bytes =
             segments.iter().filter(|segment| segment.offsets.start > offset).map(|segment| segment.bytes).sum();
@@ -127,25 +128,29 @@ fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> u
     }
 
     let cutoff = now_ms.saturating_sub(retention_ms);
-    let old = segments.iter().take_while(|segment| segment.max_timestamp < cutoff).count();
-    segments[..old].iter().rposition(|segment| segment.max_timestamp >= 0).map_or(0, |index| index + 1)
+    let old_count = segments.iter().take_while(|segment| segment.max_timestamp < cutoff).count();
+    let last_with_timestamp = segments[..old_count].iter().rposition(|segment| segment.max_timestamp >= 0);
+    last_with_timestamp.map_or(0, |index| index + 1)
 }
 
 /// Number of the oldest segments whose deletion leaves at least `retention_bytes`, as in Kafka.
 fn expired_by_size(segments: &[LogSegment], retention_bytes: i64) -> usize {
-    let Ok(keep) = u64::try_from(retention_bytes) else { return 0 };
-    let total: u64 = segments.iter().map(|segment| segment.bytes).sum();
-    let mut excess = total.saturating_sub(keep);
+    // A negative limit means that there is none.
+    let Ok(bytes_to_keep) = u64::try_from(retention_bytes) else { return 0 };
+    let total_bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+    let mut excess_bytes = total_bytes.saturating_sub(bytes_to_keep);
 
-    segments
-        .iter()
-        .take_while(|segment| {
-            // Closed segments may be empty after compaction.
-            let goes = (segment.closed || segment.bytes > 0) && segment.bytes <= excess;
-            excess = excess.saturating_sub(segment.bytes);
-            goes
-        })
-        .count()
+    let mut count = 0;
+    for segment in segments {
+        // An empty active segment stays. Closed segments that compaction has emptied are deleted.
+        let is_active_and_empty = !segment.closed && segment.bytes == 0;
+        if is_active_and_empty || segment.bytes > excess_bytes {
+            break;
+        }
+        excess_bytes -= segment.bytes;
+        count += 1;
+    }
+    count
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! Operations of the [`LogManager`] that name a shard. During a move, one broker may have both shards of a partition, and its id
 //! alone does not tell them apart.
+//!
+//! A *move* takes a partition from its source shard to another one. The source *seals* the partition: it accepts no more
+//! writes for it. Moves are numbered, and a placement's `last_move` is 0 if the partition has never moved.
 
 use std::sync::{Arc, Weak};
 
@@ -13,7 +16,7 @@ use super::partition::{Partition, partition_options};
 use crate::store::{OpenPartition, PartitionId, PartitionOptions, StoreError};
 use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
 
-/// The opening of a shard in which a partition is open, and the partition's placement there.
+/// The open shard that holds a partition, and the partition's placement in it.
 pub(super) struct ShardLocation {
     /// The reference is weak, because dropping a shard ends it.
     shard: Weak<dyn ShardStore>,
@@ -46,7 +49,7 @@ impl Partition {
         self.location.as_ref().map(|location| location.number)
     }
 
-    /// The partition's placement, if it was opened in this opening of the shard.
+    /// The partition's placement, if it was opened in this very instance of the shard. A reopened shard is another instance.
     fn placement_in(&self, shard: &dyn ShardStore) -> Option<PartitionPlacement> {
         let location = self.location.as_ref()?;
         if std::ptr::addr_eq(location.shard.as_ptr(), shard) { Some(location.placement) } else { None }
@@ -85,7 +88,8 @@ impl LogManager {
         let epoch = partition.handle()?.leader_epoch;
 
         let mut partitions = self.partitions.write();
-        // This shard was taken over before the move, and does not know it yet.
+        // The partition is open here with a higher epoch, so `shard` is stale: it was taken over before the move, and has
+        // not noticed yet.
         if partitions.get(&id).is_some_and(|known| known.leader_epoch() > epoch) {
             return Err(LogError::NotLeader);
         }

@@ -60,9 +60,12 @@ impl PartitionTransactions {
             return None;
         }
 
-        // In a replay, the marker's offset comes from a file, and the CRC does not cover it.
-        let next = marker.saturating_add(1);
-        let last_stable = self.ongoing.keys().next().map_or(next, |open| (*open).min(next));
+        // The addition saturates because a replayed offset may be damaged: the CRC does not cover it.
+        let after_marker = marker.saturating_add(1);
+        let last_stable = match self.ongoing.keys().next() {
+            Some(&oldest_open) => oldest_open.min(after_marker),
+            None => after_marker,
+        };
         let aborted = AbortedTxn { producer_id, first, last: marker, last_stable };
         self.aborted.push_back(aborted);
         Some(aborted)
@@ -76,6 +79,7 @@ impl PartitionTransactions {
     }
 
     /// First offset of the oldest transaction that is open or whose marker is not durable.
+    /// It also drops the completed transactions whose markers have become durable.
     pub(super) fn first_unstable(&mut self, high_watermark: Offset) -> Option<Offset> {
         while self.completed.front().is_some_and(|completed| completed.marker < high_watermark) {
             self.completed.pop_front();

@@ -45,7 +45,9 @@ impl Lz4FrameDescriptor {
         if !frame.starts_with(&MAGIC) {
             return Err(invalid("not a valid lz4 frame"));
         }
-        let Some(&[flags, sizes]) = frame.get(MAGIC.len()..MIN_DESCRIPTOR_LEN) else { return Err(truncated_frame()) };
+        let Some(&[flags, block_size_code]) = frame.get(MAGIC.len()..MIN_DESCRIPTOR_LEN) else {
+            return Err(truncated_frame());
+        };
 
         if flags & VERSION_BITS != VERSION || flags & RESERVED != 0 {
             return Err(invalid("the lz4 frame uses a dictionary, or a version that Kafka's clients do not read"));
@@ -57,7 +59,8 @@ impl Lz4FrameDescriptor {
             ));
         }
 
-        let max_block = match sizes {
+        // The frame format defines these four block sizes.
+        let max_block = match block_size_code {
             0x40 => 64 << 10,
             0x50 => 256 << 10,
             0x60 => 1 << 20,
@@ -65,15 +68,16 @@ impl Lz4FrameDescriptor {
             _ => return Err(invalid("the lz4 frame has an unknown block size")),
         };
 
-        let end = MIN_DESCRIPTOR_LEN + if flags & HAS_CONTENT_SIZE != 0 { CONTENT_SIZE_LEN } else { 0 };
+        let content_size_len = if flags & HAS_CONTENT_SIZE != 0 { CONTENT_SIZE_LEN } else { 0 };
+        let checksum_at = MIN_DESCRIPTOR_LEN + content_size_len;
         // The checksum is the second byte of the header's hash.
-        let checksum = frame.get(end).ok_or_else(truncated_frame)?;
-        if *checksum != (XxHash32::oneshot(0, &frame[MAGIC.len()..end]) >> 8) as u8 {
+        let checksum = frame.get(checksum_at).ok_or_else(truncated_frame)?;
+        if *checksum != (XxHash32::oneshot(0, &frame[MAGIC.len()..checksum_at]) >> 8) as u8 {
             return Err(invalid("lz4 frame header checksum mismatch"));
         }
 
         Ok(Self {
-            len: end + 1,
+            len: checksum_at + 1,
             max_block,
             block_checksums: flags & BLOCK_CHECKSUMS != 0,
             content_checksum: flags & CONTENT_CHECKSUM != 0,
@@ -108,18 +112,19 @@ pub(super) fn check(frame: &[u8]) -> io::Result<()> {
     let descriptor = Lz4FrameDescriptor::read(frame)?;
     let mut rest = &frame[descriptor.len..];
     loop {
-        let (size, behind) = rest.split_first_chunk().ok_or_else(truncated_frame)?;
-        let size = u32::from_le_bytes(*size);
-        let len = (size & !STORED) as usize;
+        let (block_header, body) = rest.split_first_chunk().ok_or_else(truncated_frame)?;
+        let block_header = u32::from_le_bytes(*block_header);
+        let len = (block_header & !STORED) as usize;
         let is_end_mark = len == 0;
 
         let has_checksum = if is_end_mark { descriptor.content_checksum } else { descriptor.block_checksums };
         let checksum_len = if has_checksum { CHECKSUM_LEN } else { 0 };
-        rest = behind.get(len + checksum_len..).ok_or_else(truncated_frame)?;
+        rest = body.get(len + checksum_len..).ok_or_else(truncated_frame)?;
 
         // Kafka's Java client stops at a block that decompresses to nothing: one byte without literals.
         // The upper four bits of that byte are the number of literals.
-        let is_empty_block = size == 1 && behind[0] >> 4 == 0;
+        let is_compressed = block_header & STORED == 0;
+        let is_empty_block = is_compressed && len == 1 && body[0] >> 4 == 0;
         if is_end_mark || is_empty_block {
             return Ok(());
         }
@@ -175,9 +180,9 @@ impl Read for Lz4Blocks<'_> {
 impl Lz4Blocks<'_> {
     fn next_block(&mut self) -> io::Result<()> {
         // Legacy frames may have no end mark.
-        let Some((size, rest)) = self.rest.split_first_chunk() else { return Ok(()) };
-        let size = u32::from_le_bytes(*size);
-        let len = (size & !STORED) as usize;
+        let Some((block_header, rest)) = self.rest.split_first_chunk() else { return Ok(()) };
+        let block_header = u32::from_le_bytes(*block_header);
+        let len = (block_header & !STORED) as usize;
         if len == 0 {
             self.rest = &[];
             return Ok(());
@@ -196,7 +201,7 @@ impl Lz4Blocks<'_> {
         }
         self.rest = rest;
 
-        let decompressed = if size & STORED != 0 {
+        let decompressed_len = if block_header & STORED != 0 {
             self.buffer.clear();
             self.buffer.extend_from_slice(block);
             len
@@ -205,7 +210,7 @@ impl Lz4Blocks<'_> {
             lz4_flex::block::decompress_into(block, &mut self.buffer)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
         };
-        self.block = 0..decompressed;
+        self.block = 0..decompressed_len;
         Ok(())
     }
 }

@@ -116,12 +116,15 @@ pub fn views(plain: &[u8], count: i32) -> impl Iterator<Item = Result<RecordView
     let mut seen = 0;
     let mut failed = false;
     std::iter::from_fn(move || {
-        if failed || (seen >= count && rest.is_empty()) {
+        let expects_record = seen < count;
+        let has_bytes = !rest.is_empty();
+        let is_complete = !expects_record && !has_bytes;
+        if failed || is_complete {
             return None;
         }
 
         let record =
-            if seen >= count || rest.is_empty() { Err(RecordError::Count(count)) } else { RecordView::take(&mut rest) };
+            if expects_record && has_bytes { RecordView::take(&mut rest) } else { Err(RecordError::Count(count)) };
         seen = seen.saturating_add(1);
         failed = record.is_err();
         Some(record)
@@ -179,14 +182,15 @@ pub(super) fn read_batch(header: &BatchHeader, batch: &Bytes) -> Result<Vec<Reco
 
 /// Appends an encoded record to `out`.
 pub fn encode(out: &mut Vec<u8>, record: &RecordView<'_>) {
-    let body = 1
+    let attributes_len = 1;
+    let body_len = attributes_len
         + varlong_len(record.timestamp_delta)
         + varlong_len(i64::from(record.offset_delta))
         + nullable_len(record.key)
         + nullable_len(record.value)
         + record.headers.len();
 
-    put_varlong(out, body as i64);
+    put_varlong(out, body_len as i64);
     out.push(0); // attributes, unused
     put_varlong(out, record.timestamp_delta);
     put_varlong(out, i64::from(record.offset_delta));

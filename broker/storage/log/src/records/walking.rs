@@ -146,7 +146,7 @@ struct StreamInput<'a, R> {
 }
 
 impl<R: Read> StreamInput<'_, R> {
-    /// Whether there is at least one more byte.
+    /// Refills the buffer if it is used up. Returns whether there is at least one more byte.
     fn fill(&mut self) -> Result<bool, RecordError> {
         if self.position == self.filled {
             self.position = 0;

@@ -42,14 +42,19 @@ impl Uncommitted {
 
     /// Counts the producer's open transaction as committed.
     pub fn commit(&mut self, producer_id: i64) {
-        self.ends.retain(|(producer, _), end| *producer != producer_id || *end != Offset::MAX);
+        self.ends.retain(|(producer, _), last_offset| {
+            let is_its_open_transaction = *producer == producer_id && *last_offset == Offset::MAX;
+            !is_its_open_transaction
+        });
     }
 
+    /// Whether a batch belongs to an aborted or open transaction.
     pub fn contains(&self, header: &BatchHeader) -> bool {
         if !header.attributes.transactional() {
             return false;
         }
 
+        // Only the producer's last transaction that began at or before the batch can contain it.
         let mut begun = self.ends.range((header.producer_id, 0)..=(header.producer_id, header.base_offset));
         begun.next_back().is_some_and(|(_, end)| header.base_offset < *end)
     }
@@ -89,7 +94,7 @@ impl BatchBuilder {
             return false;
         }
 
-        // The topic's consumers are known to read its codecs.
+        // Use the source batch's codec, because the topic's consumers are known to support it.
         if let Some(codec) = source.attributes.codec()
             && codec != Codec::None
         {
@@ -103,6 +108,7 @@ impl BatchBuilder {
 
     /// Encodes the batch for an idempotent producer that has already sent `sent` records.
     pub fn finish(self, producer_id: i64, sent: i64) -> Result<Vec<u8>, RecordError> {
+        // Sequence numbers wrap at 2^31.
         let base_sequence = (sent & i64::from(i32::MAX)) as i32;
         let mut header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..self.header };
         let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;

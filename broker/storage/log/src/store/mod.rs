@@ -323,8 +323,8 @@ pub trait PartitionStore: Send + Sync + 'static {
 
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>>;
 
-    /// Reads what is in memory; `loaded` is notified when a load that it lacks has ended. `None` from stores whose
-    /// [`read`](Self::read) needs no network.
+    /// Reads only what is in memory. If batches are missing, `loaded` is notified when their load has ended. Stores whose
+    /// [`read`](Self::read) needs no network return `None`.
     fn read_buffered(&self, _read: ReadRange, _loaded: &Arc<Notify>) -> Option<Result<BufferedRead, StoreError>> {
         None
     }
@@ -341,7 +341,8 @@ pub trait PartitionStore: Send + Sync + 'static {
     /// All segments, the oldest first. The last one is open.
     fn segments(&self) -> Vec<LogSegment>;
 
-    /// Whether any of these offsets is still stored where the partition was before a move. Replacing it frees that place.
+    /// Whether any of these offsets is still stored in the shard that had the partition before a move. Replacing such
+    /// segments frees their space in that shard.
     fn is_foreign(&self, _offsets: Range<Offset>) -> bool {
         false
     }
