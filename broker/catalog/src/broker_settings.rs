@@ -26,8 +26,8 @@ pub struct SettingsReport {
     pub features: usize,
     /// The values by full name. A setting that is missing here has its default.
     pub values: BTreeMap<String, String>,
-    /// The topic defaults that the file has with their built-in values, and that `values` therefore lacks. They end a
-    /// [remembered](crate::topic_config::remembered) value. Release 0.4.0 ignores the field.
+    /// The topic defaults that the config file explicitly sets to their built-in values. `values` omits these, but they matter:
+    /// an explicit value replaces a [remembered](crate::topic_config::remembered) one. Release 0.4.0 ignores the field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub written_out_defaults: DefaultsSection,
 }
@@ -55,7 +55,7 @@ pub enum Retention {
 }
 
 impl Retention {
-    /// Reports always have these, also with their defaults.
+    /// A report always includes these settings, even if they have their default values.
     pub const ALL: [Self; 4] = [Self::DeletedTopics, Self::RestorePoints, Self::Offsets, Self::Logs];
 
     pub fn setting(self) -> &'static str {
@@ -83,7 +83,7 @@ impl CatalogRecord {
         Self::BrokerConfig { name: format!("{REPORT_PREFIX}{address}"), value }
     }
 
-    /// The record after which nothing holds back the first `features` of the table.
+    /// The record that finalizes the first `features` entries of [`Feature::ALL`], so that they can no longer be held back.
     pub fn finalized(features: usize) -> Self {
         Self::BrokerConfig { name: FINALIZED.to_owned(), value: Some(features.to_string()) }
     }
@@ -94,6 +94,7 @@ impl BrokerSettings {
         config == FINALIZED || config.starts_with(REPORT_PREFIX)
     }
 
+    /// Applies a change of a hidden broker config, which is either a broker's report or the number of finalized features.
     pub(crate) fn apply(&mut self, config: &str, value: Option<&str>) {
         let Some(address) = config.strip_prefix(REPORT_PREFIX) else {
             let count = value.and_then(|count| count.parse().ok()).unwrap_or(0);

@@ -37,27 +37,28 @@ impl Catalog {
         mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
         // `store_change` is not generic, so the result or the refusal of the last decision is kept here.
-        let mut last = None;
-        let mut records = |image: &CatalogImage| match decide(image) {
+        let mut last_decision = None;
+        let mut decide_records = |image: &CatalogImage| match decide(image) {
             Ok((records, answer)) => {
-                last = Some(Ok(answer));
+                last_decision = Some(Ok(answer));
                 Ok(records)
             }
             Err(refusal) => {
-                last = Some(Err(refusal));
+                last_decision = Some(Err(refusal));
                 Err(())
             }
         };
 
-        if let Err(ChangeError::Catalog(error)) = self.store_change(&mut records).await {
+        if let Err(ChangeError::Catalog(error)) = self.store_change(&mut decide_records).await {
             return Err(ChangeError::Catalog(error));
         }
-        last.expect("a change is decided before it is stored or refused").map_err(ChangeError::Refused)
+        last_decision.expect("a change is decided before it is stored or refused").map_err(ChangeError::Refused)
     }
 
     /// Runs the attempts of a change. It is boxed and not generic, so that it is compiled once for all changes.
     fn store_change<'a>(&'a self, decide: Decide<'a>) -> BoxFuture<'a, Result<(), ChangeError<()>>> {
         Box::pin(async move {
+            // A single broker has no controller to ask: it leads its own catalog until that is closed.
             let Some(controller) = &self.controller else {
                 let no_controller = || CatalogError::NoController("the catalog is closed".to_owned());
                 let leader = self.leader().ok_or_else(|| ChangeError::Catalog(no_controller()))?;
@@ -106,8 +107,10 @@ impl Catalog {
         self.commit(leader, decide).await.map(drop)
     }
 
-    /// Proposes the change to the leader. This broker decides on its changes one after the other, because concurrent
-    /// ones would make each other outdated. It waits for their results concurrently.
+    /// Proposes the change to the leader.
+    ///
+    /// Of two proposals that are based on the same image, the leader refuses the second. So this broker's changes take turns
+    /// with the lock `proposal_turn`. A change gives up its turn as soon as a newer image arrives, even before it has its answer.
     async fn change_as_follower(
         &self,
         controller: &dyn ControllerClient,
@@ -127,24 +130,24 @@ impl Catalog {
             }
 
             let proposal = CatalogProposal { version: image.version, records: batch.into_encoded() };
-            let mut proposed = pin!(controller.propose(proposal));
-            let proposed = tokio::select! {
+            let mut proposing = pin!(controller.propose(proposal));
+            let answer = tokio::select! {
                 biased;
-                proposed = &mut proposed => proposed,
+                answer = &mut proposing => answer,
                 // A newer image has arrived, so the next change can be decided.
                 () = self.wait_until_version(image.version + 1) => {
                     turn = None;
-                    proposed.await
+                    proposing.await
                 }
             };
 
-            match proposed {
+            match answer {
                 Ok(version) => {
                     self.wait_until_version(version).await;
                     return Ok(());
                 }
                 Err(ProposeError::Outdated(_)) => {
-                    // The lock is kept if it is still held.
+                    // Another change came first. Take the turn again, and wait for the image that has that change.
                     if turn.is_none() {
                         turn = Some(self.proposal_turn.lock().await);
                     }

@@ -23,6 +23,7 @@ const KEPT_BYTES: usize = 4 << 20;
 /// The newest changes, oldest first and without gaps.
 #[derive(Default)]
 pub(super) struct UpdateHistory {
+    /// Each change with its base: the version of the image that it applies to.
     updates: VecDeque<(u64, CatalogUpdate)>,
     bytes: usize,
 }
@@ -80,6 +81,7 @@ impl FeedFollower {
                 return None;
             }
 
+            // Mark the current version as seen before reading the image, so that the wait below misses no later version.
             self.versions.borrow_and_update();
             let update = match self.next_update() {
                 NextUpdate::Change(update) => update,
@@ -146,6 +148,7 @@ impl Catalog {
     /// `Unreadable` if this release does not know a record.
     pub fn apply(&self, update: CatalogUpdate) -> Result<u64, CatalogError> {
         let CatalogUpdate { base, version, records } = update;
+        // Skip the decoding of an old update. The check is repeated under the lock.
         if self.is_usable() && version <= self.image().version {
             return Ok(self.image().version);
         }
@@ -161,6 +164,7 @@ impl Catalog {
         }
 
         let mut image = match base {
+            // An update without a base is a snapshot, which replaces the image.
             None if version >= current.version => CatalogImage::default(),
             Some(base) if base == current.version => CatalogImage::clone(&current),
             _ => {

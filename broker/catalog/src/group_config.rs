@@ -271,12 +271,15 @@ pub fn max_lag(group: &str, image: &CatalogImage) -> Option<Duration> {
 
 /// The values of the config file under the names of group configs, without those that are Kafka's defaults.
 pub fn from_file(settings: GroupTimes, share: &ShareGroupSettings) -> BTreeMap<String, String> {
-    let set = [(HEARTBEAT_INTERVAL, settings.heartbeat_interval), (SESSION_TIMEOUT, settings.session_timeout)];
-    let set = set.map(|(name, time)| (name, time.as_millis()));
-    let share = share.bounded().map(|bounded| (bounded.name, u128::from(bounded.default)));
+    let consumer_values = [
+        (HEARTBEAT_INTERVAL, settings.heartbeat_interval.as_millis()),
+        (SESSION_TIMEOUT, settings.session_timeout.as_millis()),
+    ];
+    let share_values = share.bounded().map(|bounded| (bounded.name, u128::from(bounded.default)));
 
-    set.into_iter()
-        .chain(share)
+    consumer_values
+        .into_iter()
+        .chain(share_values)
         .map(|(name, value)| (name.to_owned(), value.to_string()))
         .filter(|(name, value)| find(name).is_some_and(|config| config.default != value))
         .collect()
@@ -306,7 +309,8 @@ impl GroupTimes {
         }
     }
 
-    /// `prefix` begins the names of the two configs. `allowed` has the session timeouts (milliseconds).
+    /// Checks that the session timeout is longer than the heartbeat interval, and within `allowed` (milliseconds) if that is
+    /// given. `prefix`, such as `consumer`, completes the names of the configs in messages.
     fn validate(self, prefix: &str, allowed: Option<&RangeInclusive<u64>>) -> Result<(), String> {
         let name = format!("{prefix}.session.timeout.ms");
         let session = self.session_timeout.as_millis() as u64;
@@ -339,7 +343,8 @@ pub fn validate_together(
     streams.times.validate("streams", if_set(streams_config::SESSION_TIMEOUT))
 }
 
-/// Checks new broker configs as the defaults of streams groups, also of those that have only one of the two times.
+/// Checks new broker configs as the defaults of streams groups. Each group is checked too, because it may set only one of
+/// session timeout and heartbeat interval, and take the other from the defaults.
 pub fn validate_streams_defaults(
     broker: &BTreeMap<String, String>,
     image: &CatalogImage,

@@ -195,11 +195,15 @@ impl CatalogImage {
     fn insert_topic(&mut self, topic: &Topic) {
         Arc::make_mut(&mut self.topic_names).insert(topic.id, topic.name.clone());
         let topic = Arc::new(self.moves.with_current_shards(topic));
-        let before = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), topic.clone());
-        let before = before.or_else(|| self.take_retained(topic.id));
+        let mut before = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), topic.clone());
+        if before.is_none() {
+            // The record may restore a deleted topic, whose partitions are counted already.
+            before = self.take_retained(topic.id);
+        }
         self.count_partitions(before.as_deref(), Some(&topic));
     }
 
+    /// Updates the partition counts of the cluster and its shards for a change of a topic. `None` means that it does not exist.
     pub(crate) fn count_partitions(&mut self, before: Option<&Topic>, after: Option<&Topic>) {
         self.count_shards(before.map_or(&[], |topic| &topic.shards), after.map_or(&[], |topic| &topic.shards));
         let count = |topic: Option<&Topic>| topic.map_or(0, |topic| i64::from(topic.partitions));
@@ -212,8 +216,13 @@ impl CatalogImage {
         self.moves.forget_topic(id);
         self.forget_former_names(id);
 
-        // A single broker deletes the records together with the topic. An unknown topic comes from a snapshot.
-        if deleted.is_none_or(|topic| !topic.shards.is_empty()) {
+        let shards_may_have_records = match deleted {
+            // A topic without shards is that of a single broker, which deletes the records together with the topic.
+            Some(topic) => !topic.shards.is_empty(),
+            // Snapshots store `deleted_topics` as deletions of unknown topics.
+            None => true,
+        };
+        if shards_may_have_records {
             self.remember_deleted(id);
         }
     }

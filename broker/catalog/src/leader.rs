@@ -46,6 +46,7 @@ impl CatalogLeader {
         })
     }
 
+    /// Returns `None` if this broker stops leading first.
     async fn lock_writer(&self) -> Option<MutexGuard<'_, CatalogLogWriter>> {
         tokio::select! {
             biased;
@@ -158,8 +159,8 @@ impl Catalog {
         let version = next.version;
         self.publish_as_leader(leader, current.version, next, batch.into_encoded()).map_err(CommitError::Catalog)?;
 
-        // The writer's lock ends with `shorten_log`: the next change does not wait until this one is applied
-        // everywhere.
+        // `shorten_log` takes the writer's lock and releases it when it returns. So the next change can begin while this one
+        // still waits for the other brokers.
         let applied =
             async { tokio::join!(leader.barrier.wait_until_applied(version), self.shorten_log(leader, writer)) };
         leader.while_leading(applied).await.map_err(CommitError::Catalog)?;
@@ -207,11 +208,12 @@ impl Catalog {
         if written.is_err() {
             writer.stale = true;
         }
-        let (version, start) = written?;
+        let (version, start_offset) = written?;
 
+        // The snapshot advances the version without changing the content, so followers get an update without records.
         let unchanged = CatalogImage { version, ..CatalogImage::clone(image) };
         self.publish_as_leader(leader, image.version, unchanged, Vec::new())?;
-        leader.while_leading(writer.forget_before(start, version)).await?
+        leader.while_leading(writer.forget_before(start_offset, version)).await?
     }
 
     /// Publishes a stored change, unless this broker has stopped leading.

@@ -80,7 +80,7 @@ pub enum CatalogError {
 }
 
 impl CatalogError {
-    /// The Kafka error for admin clients. They retry after either of the two.
+    /// The Kafka error for admin clients. Both codes are retriable.
     pub fn code(&self) -> ResponseError {
         match self {
             CatalogError::NoController(_) | CatalogError::Unknown(_) => ResponseError::RequestTimedOut,
@@ -201,7 +201,11 @@ impl Catalog {
     /// Waits until [`Self::is_usable`].
     pub async fn wait_until_usable(&self) {
         let mut versions = self.watch();
-        while !self.is_usable() && versions.changed().await.is_ok() {}
+        while !self.is_usable() {
+            if versions.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Makes `image` the newest one. Callers hold the role's lock, except in a constructor.

@@ -1,4 +1,7 @@
 //! Mirrors, and what a topic remembers of the mirror that has filled it.
+//!
+//! A *mirror* copies topics from another cluster, its *source*. The copies refuse producers until a *promotion*, which first waits
+//! for all records of the source, or a *failover*, which does not. A *sealed* topic gets no records at all.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,7 +91,7 @@ impl Mirror {
     }
 }
 
-/// The origin of a topic. It outlives the mirror, because the way back needs it.
+/// The origin of a topic. It outlives the mirror, because it is needed to mirror the topic back to its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicMirror {
     pub mirror: Uuid,
@@ -182,16 +185,18 @@ impl Topic {
             }
             None => WriteMode::Writable,
         };
-        LogConfig { mode, ..log_config(&self.configs, defaults, false) }
+        let internal = false;
+        LogConfig { mode, ..log_config(&self.configs, defaults, internal) }
     }
 
     /// Returns a copy of the topic with another mirror state. A topic without a mirror stays as it is.
     pub fn with_mirror_state(&self, state: TopicMirrorState) -> Self {
         let mut topic = self.clone();
-        if let Some(origin) = &mut topic.mirror
-            && let TopicMirrorState::Stopped { reason } = std::mem::replace(&mut origin.state, state)
-        {
-            origin.history.stop_reason = Some(reason);
+        if let Some(origin) = &mut topic.mirror {
+            let previous_state = std::mem::replace(&mut origin.state, state);
+            if let TopicMirrorState::Stopped { reason } = previous_state {
+                origin.history.stop_reason = Some(reason);
+            }
         }
         topic
     }
@@ -207,7 +212,7 @@ impl CatalogImage {
         self.topics_with_origin().filter(move |(_, origin)| origin.mirror == id)
     }
 
-    /// The topics of all mirrors, deleted ones included.
+    /// The topics that a mirror fills or has filled, even if that mirror was deleted.
     pub fn topics_with_origin(&self) -> impl Iterator<Item = (&Arc<Topic>, &TopicMirror)> {
         self.topics.values().filter_map(|topic| Some((topic, topic.mirror.as_deref()?)))
     }

@@ -16,9 +16,11 @@ const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredNamespace {
     pub spec: Namespace,
-    /// The prefix of the namespace's dead letter topics. It is stored, so that a change of the brokers' prefix grants nothing.
+    /// The prefix of the namespace's dead letter topics. It is fixed when the namespace is created, so that a later change of
+    /// the brokers' dead letter prefix does not give the owners other topics.
     pub dead_letter_prefix: Option<String>,
-    /// It is beside `spec`, where release 0.3.0 ignores it. If that release writes the record again, the right is gone.
+    /// Whether owners may purge deleted topics. The field is outside of `spec`, where release 0.3.0 ignores it. If that release
+    /// rewrites the record, the field is reset to false.
     #[serde(default)]
     pub owners_may_purge: bool,
 }
@@ -36,7 +38,8 @@ pub fn topic_of_subject(subject: &str) -> Option<&str> {
     topic.filter(|topic| TopicName::parse(topic).is_ok())
 }
 
-/// Finds the namespace whose prefix begins the name. Prefixes do not overlap, so only the last one up to the name can.
+/// Finds the namespace whose prefix the name starts with. Prefixes do not overlap, so the only candidate is the greatest prefix
+/// that does not sort after the name.
 fn find<'a>(map: &'a BTreeMap<String, Arc<StoredNamespace>>, name: &str) -> Option<&'a StoredNamespace> {
     let (prefix, found) = map.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
     name.starts_with(prefix).then_some(found)
@@ -79,7 +82,7 @@ impl Namespaces {
         }
     }
 
-    /// The namespace that has every name which the ACL matches.
+    /// The namespace that contains all resources which the ACL matches, if there is one.
     pub fn of_acl(&self, acl: &AclBinding) -> Option<&StoredNamespace> {
         let name = acl.resource_name.as_str();
         let namespace = self.of(acl.resource_type, name)?;
@@ -112,7 +115,7 @@ impl Namespaces {
 
 impl StoredNamespace {
     pub fn topic_prefixes(&self) -> impl Iterator<Item = &str> {
-        // The dead letter topics of the namespace `dlq` begin with its own prefix.
+        // Leave out a dead letter prefix that the main prefix covers, such as `dlq.dlq` in the namespace `dlq`.
         let dead_letters = self.dead_letter_prefix.as_deref().filter(|prefix| !prefix.starts_with(&self.spec.prefix));
         std::iter::once(self.spec.prefix.as_str()).chain(dead_letters)
     }

@@ -1,7 +1,7 @@
 //! Deleted topics whose data is kept for a grace period.
 //!
-//! Such a topic has no name, so no request finds it. It keeps its partitions, shards and moves. A record of a topic with
-//! its id restores it, and a deletion of its id purges it.
+//! Such a *retained* topic cannot be found by its name, but keeps its partitions, shards and moves. A [`CatalogRecord::Topic`]
+//! with its id restores it, and a [`CatalogRecord::TopicDeleted`] purges it. *Stored* topics are the live and the retained ones.
 
 use std::sync::Arc;
 
@@ -68,12 +68,14 @@ impl CatalogImage {
         Arc::make_mut(&mut self.retained).insert(topic.id, RetainedTopic { topic, deletion: deletion.clone() });
     }
 
-    /// Removes a stored topic. Its partitions still count.
+    /// Removes a stored topic. The caller has to update the partition counts.
     pub(crate) fn take_topic(&mut self, id: Uuid) -> Option<Arc<Topic>> {
-        self.take_retained(id).or_else(|| {
-            let name = Arc::make_mut(&mut self.topic_names).remove(&id)?;
-            Arc::make_mut(&mut self.topics).remove(&name)
-        })
+        if let Some(retained) = self.take_retained(id) {
+            return Some(retained);
+        }
+
+        let name = Arc::make_mut(&mut self.topic_names).remove(&id)?;
+        Arc::make_mut(&mut self.topics).remove(&name)
     }
 
     pub(crate) fn take_retained(&mut self, id: Uuid) -> Option<Arc<Topic>> {
@@ -90,14 +92,15 @@ impl CatalogImage {
 
     pub(crate) fn forget_former_names(&mut self, id: Uuid) {
         if self.former_names.values().any(|topics| topics.contains_key(&id)) {
-            Arc::make_mut(&mut self.former_names).retain(|_, topics| {
+            let former_names = Arc::make_mut(&mut self.former_names);
+            for topics in former_names.values_mut() {
                 topics.remove(&id);
-                !topics.is_empty()
-            });
+            }
+            former_names.retain(|_, topics| !topics.is_empty());
         }
     }
 
-    /// The records that rebuild this part, before those of moves.
+    /// The records that rebuild the retained topics and former names. In a snapshot they have to precede the records of moves.
     pub(crate) fn retained_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let retained = self.retained.values().map(|RetainedTopic { topic, deletion }| CatalogRecord::TopicRetained {
             topic: Topic::clone(topic),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::batch::CatalogBatch;
 use super::{CatalogError, CatalogImage, CatalogLog, CatalogRecord};
 
-/// The log is replaced by a snapshot when it has about this many records more than the image needs.
+/// The log is replaced by a snapshot when it has twice the records that the image needs, plus this many.
 const SNAPSHOT_SLACK: usize = 20_000;
 /// Records per atomic batch of a snapshot, to limit the size of batches.
 const SNAPSHOT_BATCH: usize = 1_000;
@@ -81,8 +81,10 @@ impl CatalogLogWriter {
     }
 }
 
-/// Rebuilds the image from the log. An incomplete snapshot does not reset the image, because the records before it
-/// still exist.
+/// Rebuilds the image from the log, and returns it with the number of records in the log.
+///
+/// The start of a snapshot normally resets the image. If the snapshot was interrupted, its start is skipped: the records before
+/// it still exist, and its own records only repeat them.
 async fn replay(log: &dyn CatalogLog) -> Result<(CatalogImage, usize), CatalogError> {
     let stored = log.read().await?;
     let count = stored.len();

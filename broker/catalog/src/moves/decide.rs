@@ -1,4 +1,7 @@
 //! The records that start, redirect and finish moves. These are pure functions of an image.
+//!
+//! In a move, the *source* shard first *seals* the partition against writes, and the *target* shard then *imports* it.
+//! A partition that a person has placed is *pinned*: for some time, balancing leaves it where it is.
 
 use lockgate_common::features::Feature;
 use lockgate_log::store::PartitionId;
@@ -39,9 +42,9 @@ pub enum MoveRefusal {
 /// What the controller knows when the target has stored a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveOutcome {
-    /// The highest known writer epoch of the source, at least that of the seal.
+    /// The highest known writer epoch of the source. It is at least the epoch in which the source sealed the partition.
     pub source_epoch: i32,
-    /// The writer epoch of the import. The target opens the partition in this one or a later one.
+    /// The writer epoch in which the target imported the partition. The target opens it in this epoch or a later one.
     pub target_epoch: i32,
     pub from_broker: Option<i32>,
     pub to_broker: Option<i32>,
@@ -63,7 +66,7 @@ impl MovePlan {
         self.records
     }
 
-    /// Starts a move, unless the partition is in that shard. A person's request also redirects a move in progress.
+    /// Starts a move, unless the partition is in the target already. Only a person's request may follow a move in progress.
     pub fn start(&mut self, request: &MoveRequest) -> Result<(), MoveRefusal> {
         let MoveRequest { partition: id, to, cause, .. } = *request;
         let placement = self.image.placement(id).ok_or(MoveRefusal::UnknownPartition)?;
@@ -83,14 +86,15 @@ impl MovePlan {
             return Err(MoveRefusal::Pinned);
         }
 
-        let next = NextMove { to, cause, reason: request.reason.clone() };
+        let requested = NextMove { to, cause, reason: request.reason.clone() };
         match running {
             Some(running) => {
-                let next = if to == running.to { None } else { Some(next) };
+                // A running move cannot be redirected, so a move to another shard is queued behind it.
+                let next = if to == running.to { None } else { Some(requested) };
                 self.push(CatalogRecord::MoveStarted(PartitionMove { next, ..running }));
             }
             None if to == placement.shard => {}
-            None => self.begin(id, placement, next),
+            None => self.begin(id, placement, requested),
         }
         Ok(())
     }
@@ -99,6 +103,7 @@ impl MovePlan {
     pub fn cancel(&mut self, partition: PartitionId, reason: String) -> Result<(), MoveRefusal> {
         self.image.placement(partition).ok_or(MoveRefusal::UnknownPartition)?;
         let running = self.image.moves.running.get(&partition).ok_or(MoveRefusal::NotInProgress)?;
+        // If the partition is already on its way back, a second cancellation must not turn it around again.
         let to = if running.cause == MoveCause::Cancellation { running.to } else { running.from };
         self.start(&MoveRequest { partition, to, cause: MoveCause::Cancellation, reason })
     }
@@ -110,12 +115,14 @@ impl MovePlan {
         let topic = self.image.stored_topic(id.topic)?.name.clone();
         assert_eq!((before.shard, before.move_number + 1), (moved.from, number), "a move starts where the last ended");
 
-        // The new offset puts the leader epoch above all that clients may have seen from the source.
-        let shown_epoch = outcome.source_epoch.saturating_add(before.epoch_offset);
+        // A partition's leader epoch is its shard's writer epoch plus `epoch_offset`. Choose the new offset so that the leader
+        // epoch in the target is above all that clients may have seen from the source.
+        let last_leader_epoch = outcome.source_epoch.saturating_add(before.epoch_offset);
+        let min_leader_epoch = last_leader_epoch.saturating_add(limits::EPOCH_MARGIN);
         let placement = Placement {
             shard: moved.to,
             move_number: number,
-            epoch_offset: (shown_epoch.saturating_add(limits::EPOCH_MARGIN) - outcome.target_epoch).max(0),
+            epoch_offset: (min_leader_epoch - outcome.target_epoch).max(0),
             moved_ms: self.now_ms,
             pinned_until_ms: if moved.cause.pins() { self.pin_end_ms() } else { before.pinned_until_ms },
         };

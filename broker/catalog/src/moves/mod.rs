@@ -1,9 +1,11 @@
 //! Moves of partitions between shards: where moved partitions are, which moves are in progress, and the last ones that
 //! have finished.
 //!
-//! Invariants: a partition has at most one move in progress, whose number is one above that of its placement. A stored
-//! move only goes forward. The records are not fields of [`Topic`], because earlier releases drop fields that they do not
-//! know, but stop at an unknown record.
+//! The moves of a partition are numbered, and its [`Placement`] has the number of the last finished one. At most one move is in
+//! progress, and it has the next number. Once a move is stored, it is never rolled back.
+//!
+//! Moves have records of their own instead of fields in [`Topic`]. An earlier release would silently drop an unknown field,
+//! but it stops at an unknown record.
 
 mod decide;
 #[cfg(test)]
@@ -136,6 +138,7 @@ fn partitions_of(topic: Uuid) -> RangeInclusive<PartitionId> {
 }
 
 fn remove_topic<T: Clone>(map: &mut Arc<BTreeMap<PartitionId, T>>, topic: Uuid) {
+    // Look first, because `make_mut` copies a map that other images share.
     if map.range(partitions_of(topic)).next().is_some() {
         Arc::make_mut(map).retain(|id, _| id.topic != topic);
     }
@@ -213,6 +216,7 @@ impl CatalogImage {
         self.moves.placed(id).is_some_and(|placement| now_ms < placement.pinned_until_ms)
     }
 
+    /// Records a move as running, unless it has finished already or its partition is gone.
     pub(crate) fn start_move(&mut self, started: &PartitionMove) {
         let id = started.partition();
         if self.placement(id).is_some_and(|placement| placement.move_number < started.number) {
@@ -220,6 +224,7 @@ impl CatalogImage {
         }
     }
 
+    /// Stores a placement, and ends the move that led to it. A placement with an unchanged move number only updates the pin.
     pub(crate) fn place(&mut self, id: PartitionId, placement: Placement) {
         let Some(before) = self.placement(id) else { return };
         if before.move_number > placement.move_number {

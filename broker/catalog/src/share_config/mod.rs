@@ -253,16 +253,17 @@ impl ShareGroupSettings {
     pub fn of(&self, group: &str, image: &CatalogImage) -> ShareGroupConfig {
         let none = Configs::new();
         let configs = image.group_configs.get(group).unwrap_or(&none);
-        let [session, heartbeat, lock, deliveries, locks] = self.bounded().map(|bounded| bounded.value(configs));
+        let [session_ms, heartbeat_ms, lock_ms, deliveries, max_record_locks] =
+            self.bounded().map(|bounded| bounded.value(configs));
         let time = |ms: u32| Duration::from_millis(ms.into());
         let offset_reset = configs.get(OFFSET_RESET).and_then(|value| OffsetReset::parse(value));
 
         ShareGroupConfig {
-            session_timeout: time(session),
-            heartbeat_interval: time(heartbeat),
-            record_lock_duration: time(lock),
+            session_timeout: time(session_ms),
+            heartbeat_interval: time(heartbeat_ms),
+            record_lock_duration: time(lock_ms),
             delivery_count_limit: i16::try_from(deliveries).unwrap_or(i16::MAX),
-            max_record_locks: locks,
+            max_record_locks,
             offset_reset: offset_reset.unwrap_or(OffsetReset::Latest),
             is_read_committed: configs.get(ISOLATION_LEVEL).is_some_and(|level| level == "read_committed"),
             allows_renewal: flag(configs, RENEWAL).unwrap_or(true),

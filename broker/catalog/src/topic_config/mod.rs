@@ -165,8 +165,8 @@ pub fn effective_configs<'a>(
     let of_vendors = VENDOR_CONFIGS.iter().filter(|config| configs.contains_key(config.name));
     let all = TOPIC_CONFIGS.iter().chain(of_vendors).map(move |config| EffectiveConfig::of(config, configs, defaults));
     all.filter(|effective| {
-        effective.source != ConfigSource::Default
-            || !DESCRIBED_IF_SET.iter().any(|start| effective.config.name.starts_with(start))
+        let is_set = effective.source != ConfigSource::Default;
+        is_set || !DESCRIBED_IF_SET.iter().any(|prefix| effective.config.name.starts_with(prefix))
     })
 }
 
@@ -194,6 +194,8 @@ pub fn schema_validation(
         if !value(enabled)?.eq_ignore_ascii_case("true") {
             return None;
         }
+
+        // `STRATEGIES` has the names of the Java classes in the order of the enum's variants.
         Some(match STRATEGIES.iter().position(|name| value(strategy) == Some(name)) {
             Some(1) => SubjectNameStrategy::TopicRecordName,
             Some(2) => SubjectNameStrategy::RecordName,
@@ -215,7 +217,8 @@ fn number<T: std::str::FromStr>(configs: &BTreeMap<String, String>, defaults: &T
     find(name).and_then(|config| config.default.parse().ok()).expect("defaults of the table are valid")
 }
 
-/// One of the two limits for timestamps. As in Kafka 3.6, their predecessor applies unless the topic has the newer limit.
+/// The value of `message.timestamp.before.max.ms` or `message.timestamp.after.max.ms`. As in Kafka 3.6, the older config
+/// `message.timestamp.difference.max.ms` applies instead if it is set, unless the topic itself sets the newer one.
 fn timestamp_limit(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, name: &str) -> i64 {
     let limit = number(configs, defaults, name);
     let difference = number(configs, defaults, "message.timestamp.difference.max.ms");

@@ -57,12 +57,13 @@ impl LifetimeConfig {
         broker_configs.get(&self.hidden_name()).map(String::as_str)
     }
 
-    /// The remembered value, if it replaces the built-in one for a file that lacks this config.
+    /// The value to use for a file that lacks this config: the remembered one, if the built-in default would delete more records.
     pub fn replacement(self, broker_configs: &BTreeMap<String, String>) -> Option<&str> {
         self.remembered(broker_configs).filter(|remembered| self.is_shorter(self.definition().default, remembered))
     }
 
-    /// Whether `value` deletes records that `other` keeps. Of the policies `delete` and `compact`, each does.
+    /// Whether `value` deletes records that `other` keeps. The policies `delete` and `compact` delete different records, so each
+    /// counts as shorter than the other.
     pub fn is_shorter(self, value: &str, other: &str) -> bool {
         if self == Self::CleanupPolicy {
             return list_items(value).any(|policy| !list_items(other).any(|known| known == policy));
@@ -70,11 +71,11 @@ impl LifetimeConfig {
         limit(value) < limit(other)
     }
 
-    /// The value that keeps all records that any of these files keeps. `None` if they have different policies: no topic may
-    /// be compacted only because one broker once had that default.
+    /// The value that keeps records longest among these files. Returns `None` if the files disagree on the cleanup policy,
+    /// because no topic may be compacted only because one broker once had that default.
     fn longest<'a>(self, image: &'a CatalogImage, files: &'a [DefaultsSection]) -> Option<&'a str> {
-        let missing = self.replacement(&image.broker_configs).unwrap_or(self.definition().default);
-        let mut values = files.iter().map(|file| file.get(self.name()).map_or(missing, |value| value.trim()));
+        let fallback = self.replacement(&image.broker_configs).unwrap_or(self.definition().default);
+        let mut values = files.iter().map(|file| file.get(self.name()).map_or(fallback, |value| value.trim()));
 
         if self != Self::CleanupPolicy {
             return values.max_by_key(|value| limit(value));

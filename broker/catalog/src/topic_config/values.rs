@@ -15,13 +15,11 @@ pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str
     match valid {
         ValidValues::Boolean if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") => Ok(()),
         ValidValues::Boolean => invalid("Expected value to be either true or false"),
-        ValidValues::Number(min, max) => match text.parse::<i64>() {
-            Ok(number) if type_holds(kind, number) && number < min => invalid(&format!("Value must be at least {min}")),
-            Ok(number) if type_holds(kind, number) && number > max => {
-                invalid(&format!("Value must be no more than {max}"))
-            }
-            Ok(number) if type_holds(kind, number) => Ok(()),
-            _ => invalid(&format!("Not a number of type {}", type_name(kind))),
+        ValidValues::Number(min, max) => match text.parse::<i64>().ok().filter(|number| type_holds(kind, *number)) {
+            Some(number) if number < min => invalid(&format!("Value must be at least {min}")),
+            Some(number) if number > max => invalid(&format!("Value must be no more than {max}")),
+            Some(_) => Ok(()),
+            None => invalid(&format!("Not a number of type {}", type_name(kind))),
         },
         ValidValues::NumberOr(min, max, other) => match text.parse::<i64>() {
             Ok(number) if (min..=max).contains(&number) || number == other => Ok(()),
