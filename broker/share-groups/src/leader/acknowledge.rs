@@ -1,4 +1,7 @@
 //! Acknowledgements of ShareAcknowledge and ShareFetch. They are confirmed when the new state is durable.
+//!
+//! A request takes three steps: [`acknowledge`] changes the states in memory, [`Applied::wait_for_coordinator`] waits until
+//! they are stored, and [`Written::confirm`] checks that this broker still leads the partitions.
 
 use std::sync::Arc;
 
@@ -21,12 +24,21 @@ use crate::state::{AcknowledgeType, Acknowledgement};
 /// The acknowledgements of a request, by partition. If it names a partition twice, the last ones count, as in Kafka.
 pub type Acknowledgements<'a> = IndexMap<PartitionId, Vec<Acknowledgement<'a>>>;
 
-/// A partition whose state has changed. `None` for one that was named without acknowledgements.
-type Changed = Option<(Arc<LivePartition>, Confirmation)>;
+/// What a request has done to the state of one partition.
+enum Changed {
+    /// The request names the partition without acknowledgements.
+    Nothing,
+    State {
+        live: Arc<LivePartition>,
+        confirmation: Confirmation,
+    },
+}
 
 /// Acknowledgements that the live states have, but the coordinator may not.
 #[derive(Default)]
-pub struct Applied(Vec<(PartitionId, Result<Changed, ShareError>)>);
+pub struct Applied {
+    results: Vec<(PartitionId, Result<Changed, ShareError>)>,
+}
 
 /// Applies the acknowledgements of a request to the live states.
 pub fn acknowledge(
@@ -46,7 +58,7 @@ pub fn acknowledge(
             results.push((id, result));
         }
     }
-    Applied(results)
+    Applied { results }
 }
 
 fn apply_to_partition(
@@ -60,7 +72,7 @@ fn apply_to_partition(
 ) -> Result<Changed, ShareError> {
     let topic = readable_topic(access, id)?;
     if batches.is_empty() {
-        return Ok(None);
+        return Ok(Changed::Nothing);
     }
     if !may_renew && batches.iter().any(|batch| batch.types.contains(&(AcknowledgeType::Renew as i8))) {
         return Err(ShareError::new(ResponseError::InvalidRequest, "renewing locks needs version 2 and IsRenewAck"));
@@ -84,7 +96,7 @@ fn apply_to_partition(
 
     // A confirmation is needed even without a change: the request may repeat one that was not confirmed.
     let confirmation = live.confirmation().ok_or(ResponseError::NotLeaderOrFollower)?;
-    Ok(Some((live, confirmation)))
+    Ok(Changed::State { live, confirmation })
 }
 
 impl Applied {
@@ -93,14 +105,14 @@ impl Applied {
         let deadline = Instant::now() + SHARE_STATE_TIMEOUT;
         let mut writes = Vec::new();
 
-        for (id, applied) in self.0 {
+        for (id, applied) in self.results {
             let outcome = outcomes.of(id);
             match applied {
-                Ok(Some((live, confirmation))) => {
+                Ok(Changed::State { live, confirmation }) => {
                     let is_stored = timeout_at(deadline, confirmation.wait()).await;
                     writes.push(StateWrite { id, live, is_stored });
                 }
-                Ok(None) => outcome.acknowledge_error = None,
+                Ok(Changed::Nothing) => outcome.acknowledge_error = None,
                 Err(error) => outcome.acknowledge_error = Some(error),
             }
         }
@@ -118,6 +130,7 @@ pub struct Written {
 struct StateWrite {
     id: PartitionId,
     live: Arc<LivePartition>,
+    /// `Ok(false)` means that the partition was closed before the coordinator answered.
     is_stored: Result<bool, Elapsed>,
 }
 
@@ -140,7 +153,7 @@ fn confirm(
     live: &LivePartition,
     is_stored: Result<bool, Elapsed>,
 ) -> Result<(), ShareError> {
-    // This is checked after the write: another broker may have loaded the state before it.
+    // Leadership is checked after the write, because a new leader may have loaded the state before the write arrived.
     live.log.check(broker, leases)?;
 
     match is_stored {

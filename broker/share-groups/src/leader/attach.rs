@@ -1,7 +1,7 @@
 //! Connects the new partitions of a session with their delivery states.
 //!
-//! A state that is not live is loaded. One that is live is checked against the coordinator, because the group's offsets may
-//! have been reset while an earlier member's session kept it.
+//! A state is *live* while this broker has it in memory. If it is not, it is loaded from the coordinator. A live state is
+//! checked against the coordinator, because the group's offsets may have been reset while an earlier session kept it live.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ use super::{ShareError, readable_topic};
 use crate::limits::SHARE_LOAD_PARTITIONS;
 use crate::state::Snapshot;
 
-/// Partitions that are attached or have an error. The others wait for the coordinator: clients do not expect its errors.
+/// A result for each partition that was attached or has failed. A partition that still waits for the coordinator has no
+/// result, because clients do not expect a coordinator's error in a fetch response.
 pub(super) type Attached = Vec<(PartitionId, Result<(), ShareError>)>;
 
 /// Attaches the session's unattached partitions. It adds to `results` as it goes, so that it can be cancelled.
@@ -35,6 +36,7 @@ pub(super) async fn attach(
 ) {
     let ids = session.state.lock().unattached.iter().copied().collect();
     let outdated = attach_once(broker, access, leases, session, ids, results).await;
+    // The outdated states have been closed, so a second attempt loads them afresh.
     attach_once(broker, access, leases, session, outdated, results).await;
 }
 
@@ -61,7 +63,8 @@ async fn attach_once(
 
     let mut outdated = Vec::new();
     for live in partitions {
-        // A first start offset has to be durable before a delivery: after a failover, `latest` would be a later one.
+        // A group's first start offset has to be durable before any delivery. Otherwise a new leader would resolve `latest`
+        // to a later offset, and skip records.
         let is_confirmed = match live.confirmation() {
             Some(confirmation) => confirmation.wait().await,
             None => false,
@@ -125,12 +128,12 @@ async fn load(
         partition: live.id().index,
         leader_epoch: live.log.leader_epoch,
     });
-    let loaded = load_states(broker, leases, session.group.name.clone(), loads.collect()).await;
-    let loaded = loaded.unwrap_or_else(|error| vec![Err(error); partitions.len()]);
+    let response = load_states(broker, leases, session.group.name.clone(), loads.collect()).await;
+    let load_results = response.unwrap_or_else(|error| vec![Err(error); partitions.len()]);
 
     let mut errors = Vec::new();
-    for (live, loaded) in partitions.iter().zip(loaded) {
-        let result = match loaded {
+    for (live, load_result) in partitions.iter().zip(load_results) {
+        let result = match load_result {
             Ok(loaded) => install(broker, leases, live, loaded).await.map_err(ShareError::from),
             Err(ResponseError::FencedLeaderEpoch) => Err(ResponseError::NotLeaderOrFollower.into()),
             // Kafka answers with this code for a partition that was never assigned.

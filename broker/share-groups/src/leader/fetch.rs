@@ -1,5 +1,9 @@
 //! Acquires records for a ShareFetch, and waits for them as long as the client allows. As in Fetch, responses refer to
 //! records in files, and no read waits for a bucket.
+//!
+//! To *visit* a partition is to read its log and acquire records from it. A fetch visits the partitions in its session's
+//! ready queue. If they have nothing, it *parks*: it sleeps until a partition is added to the queue. New records wake only
+//! one parked fetch, so a fetch that does not take them has to wake the next one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,7 +40,7 @@ pub struct FetchLimits {
 }
 
 /// One ShareFetch in progress. Each partition that it takes from the session's queue either waits for records, is unattached,
-/// or is in one of its lists. These go back to the queue when it is dropped.
+/// or is in `ready`, `deferred` or `served`. The partitions in those lists go back to the queue when the fetch is dropped.
 pub struct ShareFetch<'a> {
     broker: &'a Arc<dyn Broker>,
     is_throttled: &'a (dyn Fn() -> bool + Sync),
@@ -45,10 +49,13 @@ pub struct ShareFetch<'a> {
     session: &'a ShareSession,
     limits: FetchLimits,
     outcomes: &'a mut Outcomes,
+    /// Partitions that have yet to be visited.
     ready: VecDeque<PartitionId>,
     /// Partitions whose records are too few, too large, or being loaded.
     deferred: Vec<PartitionId>,
+    /// Partitions that have records in the response.
     served: IndexSet<PartitionId>,
+    /// The partition that ended the last wait, if one did.
     woken_for: Option<PartitionId>,
     /// Partitions of this round whose next records are in the bucket. `at` is the place in `cold_logs`.
     cold: Vec<ColdPartition>,
@@ -109,7 +116,8 @@ impl<'a> ShareFetch<'a> {
         let broker = self.broker;
         let queue = &self.session.queue;
         loop {
-            if std::mem::take(&mut self.should_attach) {
+            if self.should_attach {
+                self.should_attach = false;
                 self.attach().await;
             }
             // Other connections of the client may have used up its quota during the wait.
@@ -123,11 +131,19 @@ impl<'a> ShareFetch<'a> {
             let is_loading = self.visit_ready().await;
             let deadline = if is_loading { self.limits.load_deadline } else { self.limits.deadline };
             let has_response = !self.served.is_empty() || self.has_new_errors;
-            if has_response || (!self.should_attach && Instant::now() >= deadline) {
+            if has_response {
+                return;
+            }
+            if self.should_attach {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            if Instant::now() >= deadline {
                 return;
             }
 
-            if self.should_attach || !queue.park() {
+            let is_parked = queue.park();
+            if !is_parked {
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -155,7 +171,7 @@ impl<'a> ShareFetch<'a> {
         }
     }
 
-    /// The response names a partition while it has an error, and once after that.
+    /// Records a partition's result. Responses list a partition while it has an error, and once more when the error has ended.
     fn report(&mut self, id: PartitionId, result: Result<(), ShareError>) {
         let mut state = self.session.state.lock();
         let Some(slot) = state.slots.get_mut(&id) else { return };
@@ -170,7 +186,7 @@ impl<'a> ShareFetch<'a> {
                 }
             }
             Err(mut error) => {
-                // Kafka's sessions remember the names of deleted topics, and so answer with the error for a name.
+                // The topic was deleted. Kafka's sessions still know its name then, and so report an unknown name, not id.
                 if slot.was_attached && error.code == ResponseError::UnknownTopicId {
                     error = ResponseError::UnknownTopicOrPartition.into();
                 }
@@ -228,7 +244,7 @@ impl<'a> ShareFetch<'a> {
     /// It is also true if one has an error or records in the bucket, which a visit handles.
     async fn has_min_bytes(&self, rules: &GroupRules) -> bool {
         let queue = &self.session.queue;
-        let mut missing = self.limits.min_bytes;
+        let mut missing_bytes = self.limits.min_bytes;
         for live in self.ready.iter().filter_map(|id| self.session.attached(*id)) {
             live.wait_for_more(queue);
             let from = match live.supply(queue, 1, rules) {
@@ -237,10 +253,20 @@ impl<'a> ShareFetch<'a> {
                 Supply::Nothing | Supply::Closed => return true,
             };
 
-            let read = live.log.partition.fetch_buffered(from, missing, true, rules.isolation, &queue.notify).await;
-            let Ok((read, None)) = read else { return true };
-            missing = missing.saturating_sub(read.slice.len());
-            if missing == 0 || read.slice.next_offset < read.bounds.visible_end(rules.isolation) {
+            let at_least_one = true;
+            let read = live
+                .log
+                .partition
+                .fetch_buffered(from, missing_bytes, at_least_one, rules.isolation, &queue.notify)
+                .await;
+            let Ok((fetched, cold)) = read else { return true };
+            if cold.is_some() {
+                return true;
+            }
+
+            missing_bytes = missing_bytes.saturating_sub(fetched.slice.len());
+            // A read that stops before the visible end has left records that exceed the missing bytes.
+            if missing_bytes == 0 || fetched.slice.next_offset < fetched.bounds.visible_end(rules.isolation) {
                 return true;
             }
         }
@@ -303,6 +329,7 @@ impl<'a> ShareFetch<'a> {
             return Ok(());
         }
 
+        // All attempts have found nothing to deliver. The next round continues with this partition.
         queue.push(id);
         Ok(())
     }
@@ -331,8 +358,8 @@ impl<'a> ShareFetch<'a> {
         self.limits.max_records = max_records.saturating_sub(count.try_into().unwrap_or(i32::MAX));
         self.limits.max_bytes = self.limits.max_bytes.saturating_sub(records.len());
 
-        // A session's first records come from one partition. Kafka answers when it has loaded the first, and librdkafka's
-        // tests rely on that.
+        // A session's first records come from only one partition. Kafka answers as soon as it has loaded the state of one
+        // partition, and librdkafka's tests rely on that.
         let had_delivered = std::mem::replace(&mut self.session.state.lock().has_delivered, true);
         if !had_delivered {
             self.limits.max_records = 0;

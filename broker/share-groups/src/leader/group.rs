@@ -187,7 +187,8 @@ impl LiveGroup {
     /// Removes a partition that is closed, or has neither subscribers nor work.
     pub(super) fn remove_partition_if_unused(&self, live: &Arc<LivePartition>) {
         let mut partitions = self.partitions.lock();
-        if live.close_if_unused() && partitions.get(&live.id()).is_some_and(|known| Arc::ptr_eq(known, live)) {
+        let is_closed = live.close_if_unused();
+        if is_closed && partitions.get(&live.id()).is_some_and(|known| Arc::ptr_eq(known, live)) {
             partitions.remove(&live.id());
         }
     }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Broker;
 use super::coordinator::{is_refusal, write_states};
 use super::group::LiveGroup;
-use super::live::LivePartition;
+use super::live::{LivePartition, WriteOutcome};
 use crate::limits::{
     SHARE_EXPIRY_INTERVAL, SHARE_STATE_CHECK_INTERVAL, SHARE_STATE_RETRY_PAUSE, SHARE_STATE_TIMEOUT, SHARE_WRITE_BYTES,
     SHARE_WRITES_IN_FLIGHT,
@@ -74,12 +74,16 @@ impl GroupTask {
 
         loop {
             while self.paused_until.is_none() && self.writes.len() < SHARE_WRITES_IN_FLIGHT {
-                if !self.start_write() {
+                let has_started = self.start_write();
+                if !has_started {
                     break;
                 }
             }
-            if self.writes.is_empty() && group.remove_if_unused(self.broker.as_ref()) {
-                return;
+            if self.writes.is_empty() {
+                let is_removed = group.remove_if_unused(self.broker.as_ref());
+                if is_removed {
+                    return;
+                }
             }
 
             let next = self.next_wakeup();
@@ -90,6 +94,7 @@ impl GroupTask {
                 Some(finished) = self.writes.next() => self.finish_write(finished),
                 () = group.notify.notified() => {}
                 () = &mut timer => self.run_timers(),
+                // A stopping broker wakes the task once, because the group may then be removed although it has partitions.
                 () = &mut stopped, if !is_stopping => is_stopping = true,
             }
         }
@@ -112,7 +117,9 @@ impl GroupTask {
 
     fn run_timers(&mut self) {
         let now = Instant::now();
-        self.paused_until.take_if(|until| *until <= now);
+        if self.paused_until.is_some_and(|until| until <= now) {
+            self.paused_until = None;
+        }
 
         if self.next_expiry().is_some_and(|at| at <= now) {
             self.earliest_expiry = now + SHARE_EXPIRY_INTERVAL;
@@ -167,7 +174,7 @@ impl GroupTask {
                 Err(error) => Err(*error),
             };
             match result {
-                Ok(()) => live.finish_write(sequence, true),
+                Ok(()) => live.finish_write(sequence, WriteOutcome::Stored),
                 Err(error) if is_refusal(error) => {
                     let group = &*self.group.name;
                     let topic = live.log.topic.name.as_str();
@@ -177,7 +184,7 @@ impl GroupTask {
                 }
                 Err(error) => {
                     failure = Some(error);
-                    live.finish_write(sequence, false);
+                    live.finish_write(sequence, WriteOutcome::Failed);
                 }
             }
         }

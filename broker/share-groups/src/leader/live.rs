@@ -1,7 +1,8 @@
 //! The delivery state of one partition in one share group while it is in use, and who waits for it.
 //!
-//! Each change and each check against the coordinator gets a sequence number. A write confirms all numbers up to its own,
-//! because it has the whole state.
+//! The state is stored with the group's coordinator. A *check* asks the coordinator whether the stored state was reset or
+//! deleted. Each change and each check gets a sequence number. A write carries the whole state, so its success confirms
+//! all numbers up to its own.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ struct Inner {
 enum Phase {
     NotLoaded,
     Loaded(Loaded),
-    /// The log was closed, the stored state was changed by others, or nothing uses it. Subscribers need a new one.
+    /// The log was closed, the stored state was changed by others, or the partition is unused. Sessions that still need
+    /// the partition have to subscribe to a new `LivePartition`.
     Closed,
 }
 
@@ -53,9 +55,21 @@ struct Loaded {
     /// The sequence number of the last write that succeeded.
     confirmed: u64,
     /// Each waiter is told when its sequence number is confirmed.
-    waiters: Vec<(u64, oneshot::Sender<()>)>,
+    waiters: Vec<Waiter>,
     /// The task that is writing dead letters, if there is one.
     dead_letters: Option<AbortOnDropHandle<()>>,
+}
+
+struct Waiter {
+    sequence: u64,
+    sender: oneshot::Sender<()>,
+}
+
+/// How a write to the coordinator has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteOutcome {
+    Stored,
+    Failed,
 }
 
 struct Subscriber {
@@ -81,14 +95,17 @@ impl Drop for Subscription {
 }
 
 /// Tells when the coordinator has stored or checked a state.
-pub(super) struct Confirmation(Option<oneshot::Receiver<()>>);
+pub(super) enum Confirmation {
+    Confirmed,
+    Pending(oneshot::Receiver<()>),
+}
 
 impl Confirmation {
     /// Waits for the coordinator. Returns false if the partition was closed before.
     pub(super) async fn wait(self) -> bool {
-        match self.0 {
-            Some(receiver) => receiver.await.is_ok(),
-            None => true,
+        match self {
+            Self::Confirmed => true,
+            Self::Pending(receiver) => receiver.await.is_ok(),
         }
     }
 }
@@ -107,6 +124,7 @@ impl Inner {
         self.subscribers.iter().position(|subscriber| Arc::ptr_eq(&subscriber.queue, queue))
     }
 
+    /// Marks a session as waiting for records, and moves it to the end of the line.
     fn add_waiter(&mut self, queue: &Arc<ReadyQueue>) {
         if let Some(at) = self.position(queue) {
             let subscriber = self.subscribers.remove(at);
@@ -133,7 +151,8 @@ impl Inner {
 
 impl Loaded {
     fn note_change(&mut self) {
-        if self.state.take_change() {
+        let has_changed = self.state.take_change();
+        if has_changed {
             self.wanted += 1;
             self.changed = self.wanted;
         }
@@ -141,13 +160,13 @@ impl Loaded {
 
     fn confirmation(&mut self) -> Confirmation {
         if self.wanted <= self.confirmed {
-            return Confirmation(None);
+            return Confirmation::Confirmed;
         }
 
         let (sender, receiver) = oneshot::channel();
-        self.waiters.retain(|(_, waiter)| !waiter.is_closed());
-        self.waiters.push((self.wanted, sender));
-        Confirmation(Some(receiver))
+        self.waiters.retain(|waiter| !waiter.sender.is_closed());
+        self.waiters.push(Waiter { sequence: self.wanted, sender });
+        Confirmation::Pending(receiver)
     }
 
     fn has_new_dead_letters(&self) -> bool {
@@ -204,7 +223,7 @@ impl LivePartition {
         }
     }
 
-    /// Has the coordinator confirm that the stored state was not reset or deleted. Otherwise the partition is closed.
+    /// Schedules a check. If the coordinator finds that the stored state was reset or deleted, the partition is closed.
     pub(super) fn request_check(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         if let Phase::Loaded(loaded) = &mut inner.phase {
@@ -225,7 +244,8 @@ impl LivePartition {
         }
     }
 
-    /// Changes the state, and starts what follows from that. `None` without a state.
+    /// Changes the state, then updates metrics and timers, schedules the write and wakes a waiting fetch. Returns `None`
+    /// if the state is not loaded, or closed.
     pub(super) fn change<T>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut SharePartition, &DeliveryConfig) -> T,
@@ -360,15 +380,15 @@ impl LivePartition {
         })
     }
 
-    pub(super) fn finish_write(self: &Arc<Self>, sequence: u64, is_stored: bool) {
+    pub(super) fn finish_write(self: &Arc<Self>, sequence: u64, outcome: WriteOutcome) {
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return };
 
-        if is_stored {
+        if outcome == WriteOutcome::Stored {
             loaded.confirmed = loaded.confirmed.max(sequence);
             loaded.sent = loaded.sent.max(sequence);
-            for (_, waiter) in loaded.waiters.extract_if(.., |(wanted, _)| *wanted <= sequence) {
-                _ = waiter.send(());
+            for waiter in loaded.waiters.extract_if(.., |waiter| waiter.sequence <= sequence) {
+                let _ = waiter.sender.send(());
             }
             loaded.waiters.shrink_to_fit();
         } else if sequence == loaded.sent {

@@ -28,7 +28,8 @@ pub const FINAL_EPOCH: i32 = -1;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct SessionKey {
     group: Box<str>,
-    /// Member id and principal. Member ids are no secret, so another principal with the same one is another holder.
+    /// The name under which the session locks records. It has the principal besides the member id, so that a client
+    /// cannot acknowledge another principal's records by using its member id.
     holder: Arc<str>,
     principal: Arc<str>,
 }
@@ -192,6 +193,7 @@ impl ShareLeader {
     ) -> Result<(Arc<ShareSession>, Vec<PartitionId>), ShareError> {
         let mut table = self.sessions.lock();
         let limit = broker.parts().settings.max_sessions;
+        // The earlier session is kept until the end of this call, so that the group is never without a session in between.
         let _earlier = table.remove(&key);
         let principal = Some(&*key.principal);
         if !table.held_sessions.admits(SharedLimit(limit as u64), principal, 1) {
@@ -254,6 +256,7 @@ impl ShareLeader {
         }
 
         let added = table.update(&session, change)?;
+        // After the largest epoch comes 1, because 0 would open a new session.
         session.state.lock().next_epoch = epoch.checked_add(1).unwrap_or(1);
         Ok((session, added))
     }

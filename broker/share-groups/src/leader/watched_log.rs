@@ -81,7 +81,8 @@ impl WatchedLog {
                     self.for_each_reader(|live| live.wake_next());
                 }
                 _ = checks.tick() => {
-                    if self.unregister_if(broker.as_ref(), |readers| readers.is_empty()) {
+                    let is_unregistered = self.unregister_if(broker.as_ref(), |readers| readers.is_empty());
+                    if is_unregistered {
                         return;
                     }
                     self.check_lease_and_log_start(broker.as_ref(), &mut log_start);
@@ -109,19 +110,27 @@ impl WatchedLog {
         }
     }
 
-    /// Removes the log from the table of logs if `applies` holds for its readers, and returns whether it holds.
-    /// No reader is added afterwards.
-    fn unregister_if(self: &Arc<Self>, broker: &dyn Broker, applies: impl Fn(&[Weak<LivePartition>]) -> bool) -> bool {
+    /// Removes the log from the broker's table if its remaining readers meet `condition`, and returns whether they do.
+    /// A removed log gets no new readers.
+    fn unregister_if(
+        self: &Arc<Self>,
+        broker: &dyn Broker,
+        condition: impl Fn(&[Weak<LivePartition>]) -> bool,
+    ) -> bool {
         let id = self.partition.id();
         let mut logs = broker.leader().logs.lock();
         let mut readers = self.readers.lock();
         readers.retain(|live| live.strong_count() > 0);
 
-        let applies = applies(&readers);
-        if applies && logs.get(&id).is_some_and(|log| Arc::ptr_eq(log, self)) {
+        if !condition(&readers) {
+            return false;
+        }
+
+        // The log of a later leader epoch may have replaced this one in the table.
+        if logs.get(&id).is_some_and(|log| Arc::ptr_eq(log, self)) {
             logs.remove(&id);
         }
-        applies
+        true
     }
 
     fn for_each_reader(&self, visit: impl Fn(&Arc<LivePartition>)) {

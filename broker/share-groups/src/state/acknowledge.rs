@@ -131,7 +131,8 @@ fn check_form(acknowledgements: &[Acknowledgement<'_>]) -> Result<(), Acknowledg
         if first_offset <= previous || last_offset < first_offset {
             return Err(AcknowledgeError::Order(first_offset));
         }
-        if types.len() != 1 && types.len() as i64 - 1 != last_offset - first_offset {
+        let has_type_for_each_offset = types.len() as i64 - 1 == last_offset - first_offset;
+        if types.len() != 1 && !has_type_for_each_offset {
             return Err(AcknowledgeError::TypeCount(first_offset));
         }
         if let Some(&unknown) = types.iter().find(|id| AcknowledgeType::from_id(**id).is_none()) {

@@ -1,4 +1,7 @@
 //! Acquisition: which of the records that were read from the log a member gets.
+//!
+//! An acquisition first plans its steps in a [`Selection`], and then applies them all. Records that have failed repeatedly
+//! are delivered in ever smaller *pieces*, so that one bad record does not use up the deliveries of its neighbors.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -7,6 +10,9 @@ use std::time::Instant;
 use crate::limits::MAX_BATCH_OVERSHOOT;
 use crate::state::partition::{DeliveryConfig, SharePartition};
 use crate::state::window::{Delivery, FirstDelivery, Span, State, Window, len};
+
+/// However low the delivery limit is, a single failure does not shrink the next delivery.
+const MIN_FAILURES_FOR_PIECES: i32 = 2;
 
 /// The consumer's `share.acquire.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +67,7 @@ impl SharePartition {
         if end < lock_limit(self.window.start(), config) { Some(end) } else { None }
     }
 
-    /// How many offsets below `readable_end` could be acquired, without those that only complete a batch.
+    /// How many offsets below `readable_end` could be acquired, not counting an overshoot to the end of a batch.
     pub fn acquirable(&self, readable_end: i64, config: &DeliveryConfig) -> u64 {
         let available = self.window.spans().iter().filter(|span| span.delivery.state == State::Available);
         let new = self.window.end()..lock_limit(self.window.start(), config);
@@ -82,14 +88,15 @@ impl SharePartition {
     ) -> Vec<AcquiredRange> {
         let mut selection =
             Selection { request, config, start: self.window.start(), steps: Vec::new(), taken: 0, piece: None };
+        // The steps are valid whether the walk has reached the end of the read or has stopped at a limit.
         let _ = selection.select(&self.window, read);
         let steps = selection.steps;
-        let Some((last, _)) = steps.last() else { return Vec::new() };
-        self.window.extend_to(last.end);
+        let Some(last) = steps.last() else { return Vec::new() };
+        self.window.extend_to(last.offsets.end);
 
         let mut acquired = Vec::new();
         let mut changes = Vec::with_capacity(steps.len());
-        for (offsets, step) in steps {
+        for PlannedStep { offsets, step } in steps {
             let delivery = match step {
                 Step::Skip => {
                     self.is_changed = true;
@@ -134,14 +141,21 @@ fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
 fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
     let count = i32::from(delivery.count);
     let limit = i32::from(config.delivery_limit);
-    let threshold = ((limit + 1) / 2).max(2);
+    let half_limit = (limit + 1) / 2;
+    let threshold = half_limit.max(MIN_FAILURES_FOR_PIECES);
     if count < threshold {
         return None;
     }
 
     let first = delivery.first.as_ref()?;
-    let halved = len(&first.offsets).checked_shr((count - threshold + 1) as u32).unwrap_or(0);
-    Some(if count + 1 >= limit { 1 } else { halved.max(1) })
+    let is_last_delivery = count + 1 >= limit;
+    if is_last_delivery {
+        return Some(1);
+    }
+
+    let halvings = (count - threshold + 1) as u32;
+    let size = len(&first.offsets).checked_shr(halvings).unwrap_or(0);
+    Some(size.max(1))
 }
 
 #[derive(PartialEq, Eq)]
@@ -152,13 +166,25 @@ enum Step {
     Deliver { earlier: i16, first: Option<FirstDelivery> },
 }
 
+struct PlannedStep {
+    offsets: Range<i64>,
+    step: Step,
+}
+
+/// What a range of the log has for consumers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Records,
+    Nothing,
+}
+
 /// The steps of one acquisition, chosen before any of them is applied.
 struct Selection<'a> {
     request: &'a AcquireRequest<'a>,
     config: &'a DeliveryConfig,
     /// The start offset after the steps so far.
     start: i64,
-    steps: Vec<(Range<i64>, Step)>,
+    steps: Vec<PlannedStep>,
     /// The number of records that the steps so far deliver.
     taken: i64,
     /// The size limit, if this is a delivery after repeated failures.
@@ -178,28 +204,32 @@ impl Selection<'_> {
             if offsets.is_empty() {
                 continue;
             }
-            self.visit(window, next..offsets.start, false)?;
+            let gap_before = next..offsets.start;
+            self.visit(window, gap_before, Content::Nothing)?;
+
             next = offsets.end;
-            self.visit(window, offsets, batch.deliverable)?;
+            let content = if batch.deliverable { Content::Records } else { Content::Nothing };
+            self.visit(window, offsets, content)?;
         }
-        self.visit(window, next..read.offsets.end, false)
+        self.visit(window, next..read.offsets.end, Content::Nothing)
     }
 
     /// Handles one batch, or the gap between two.
-    fn visit(&mut self, window: &Window, offsets: Range<i64>, deliverable: bool) -> ControlFlow<()> {
+    fn visit(&mut self, window: &Window, offsets: Range<i64>, content: Content) -> ControlFlow<()> {
         if offsets.is_empty() {
             return ControlFlow::Continue(());
         }
 
         let taken_before = self.taken;
-        let new = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
-        let spans = window.spans_from(offsets.start).iter().chain([&new]);
+        let never_delivered = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
+        let spans = window.spans_from(offsets.start).iter().chain([&never_delivered]);
         for span in spans.take_while(|span| span.offsets.start < offsets.end) {
             let part = span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);
             match span.delivery.state {
-                State::Available if deliverable => {
+                State::Available if content == Content::Records => {
                     let is_new = part.start >= window.end();
-                    self.deliver(part, &span.delivery, is_new, self.taken > taken_before)?;
+                    let in_batch = self.taken > taken_before;
+                    self.deliver(part, &span.delivery, is_new, in_batch)?;
                 }
                 State::Available => {
                     self.pass(&part);
@@ -212,7 +242,7 @@ impl Selection<'_> {
         ControlFlow::Continue(())
     }
 
-    /// Notes offsets that are finished after this acquisition.
+    /// Moves the planned start offset past these finished offsets, if they begin at it.
     fn pass(&mut self, offsets: &Range<i64>) {
         if offsets.start == self.start {
             self.start = offsets.end;
@@ -226,9 +256,9 @@ impl Selection<'_> {
         if self.taken == 0 {
             self.piece = piece;
         } else if piece.is_some() || self.piece.is_some() {
-            // Records that keep failing go only with those of the same history.
-            let previous = self.steps.iter().rev().find(|(_, step)| *step != Step::Skip);
-            if previous.is_some_and(|(_, previous)| *previous != step) {
+            // A piece has only records with the same delivery count and the same first delivery.
+            let previous = self.steps.iter().rev().find(|planned| planned.step != Step::Skip);
+            if previous.is_some_and(|previous| previous.step != step) {
                 return ControlFlow::Break(());
             }
         }
@@ -246,7 +276,9 @@ impl Selection<'_> {
         let mut room = self.with_overshoot(i64::from(self.request.max_records) - self.taken, in_batch);
         if is_new {
             let free_locks = lock_limit(self.start, self.config) - offset;
-            room = room.min(self.with_overshoot(free_locks, false));
+            // New records need a free lock even if their batch is begun.
+            let is_begun = false;
+            room = room.min(self.with_overshoot(free_locks, is_begun));
         }
         if let Some(piece) = self.piece {
             room = room.min(piece - self.taken);
@@ -264,14 +296,14 @@ impl Selection<'_> {
 
     /// Adds a step, or extends the last one if it is the same and directly before.
     fn push(&mut self, offsets: Range<i64>, step: Step) {
-        let is_sized =
+        let has_size_limit =
             self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });
-        let size = if is_sized { i64::from(self.request.batch_size) } else { i64::MAX };
+        let max_len = if has_size_limit { i64::from(self.request.batch_size) } else { i64::MAX };
         match self.steps.last_mut() {
-            Some((last, same)) if last.end == offsets.start && *same == step && len(last) < size => {
-                last.end = offsets.end
+            Some(last) if last.offsets.end == offsets.start && last.step == step && len(&last.offsets) < max_len => {
+                last.offsets.end = offsets.end;
             }
-            _ => self.steps.push((offsets, step)),
+            _ => self.steps.push(PlannedStep { offsets, step }),
         }
     }
 }

@@ -113,10 +113,10 @@ impl Snapshot {
 
     /// The number of offsets in `log` that are not finished.
     pub fn lag(&self, log: Range<i64>) -> i64 {
-        let start = self.start_offset.max(log.start);
-        let within = |offsets: &Range<i64>| offsets.end.min(log.end).saturating_sub(offsets.start.max(start)).max(0);
+        let from_start = self.start_offset.max(log.start)..log.end;
         let finished = self.ranges.iter().filter(|range| range.state == StoredState::Finished);
-        within(&log) - finished.map(|range| within(&range.offsets)).sum::<i64>()
+        let finished_count: i64 = finished.map(|range| overlap_len(&range.offsets, &from_start)).sum();
+        overlap_len(&log, &from_start) - finished_count
     }
 
     /// The number of records that wait for their dead letters.
@@ -174,4 +174,11 @@ impl Snapshot {
         }
         Ok(Self { start_offset, ranges: ranges.into() })
     }
+}
+
+/// The number of offsets that are in both ranges.
+fn overlap_len(one: &Range<i64>, other: &Range<i64>) -> i64 {
+    let start = one.start.max(other.start);
+    let end = one.end.min(other.end);
+    end.saturating_sub(start).max(0)
 }

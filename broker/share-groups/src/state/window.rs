@@ -135,17 +135,20 @@ impl Window {
         for span in old_spans {
             let mut rest = Some(span);
             while let Some(mut part) = rest {
-                // Changes that end before this part are done. The part ends where the next change ends or begins.
-                while changes.next_if(|(offsets, _)| offsets.end <= part.offsets.start).is_some() {}
-                let (end, change) = match changes.peek() {
-                    Some((offsets, change)) if offsets.start <= part.offsets.start => (offsets.end, Some(change)),
-                    Some((offsets, _)) => (offsets.start, None),
-                    None => (part.offsets.end, None),
-                };
+                // Skip the changes that end before this part.
+                while changes.peek().is_some_and(|(offsets, _)| offsets.end <= part.offsets.start) {
+                    changes.next();
+                }
 
-                rest = part.split_off(end);
-                if let Some(change) = change {
-                    apply(&mut part, change);
+                match changes.peek() {
+                    // The next change covers the beginning of the part.
+                    Some((offsets, change)) if offsets.start <= part.offsets.start => {
+                        rest = part.split_off(offsets.end);
+                        apply(&mut part, change);
+                    }
+                    // The part stays as it is up to the next change.
+                    Some((offsets, _)) => rest = part.split_off(offsets.start),
+                    None => rest = None,
                 }
                 self.push(part);
             }

@@ -1,4 +1,5 @@
-//! Builds a batch of dead letters with Kafka's headers. As there, a copy has the record's key and value, but not its headers.
+//! Builds a batch of dead letters. Each *letter* is a record whose headers name the failed record, its *original*. A letter
+//! may also carry a *copy* of the original: as in Kafka, its key and value, but not its headers.
 
 use std::collections::VecDeque;
 
@@ -26,6 +27,11 @@ pub(super) struct Letters {
     pub rest: VecDeque<DeadLetterRange>,
 }
 
+struct Original {
+    offset: i64,
+    record: OwnedRecord,
+}
+
 /// Builds a batch with at least one letter, and only for offsets below `end`.
 /// A record that is not in `source`, cannot be read or does not fit into a batch gets a letter without a copy.
 pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>, source: &[u8], end: i64) -> Letters {
@@ -37,18 +43,20 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
     {
         let offset = range.offsets.start;
         // The source also has records that get no letter, which are skipped.
-        while originals.next_if(|(at, _)| *at < offset).is_some() {}
-        let original = originals.next_if(|(at, _)| *at == offset);
+        while originals.peek().is_some_and(|original| original.offset < offset) {
+            originals.next();
+        }
+        let original = originals.next_if(|original| original.offset == offset);
 
-        let mut record = letter(settings, range, original.as_ref().map(|(_, record)| record.view()));
+        let mut record = letter(settings, range, original.as_ref().map(|original| original.record.view()));
         if HEADER_LEN + record.as_bytes().len() > settings.max_bytes {
             record = letter(settings, range, None);
         }
 
-        let before = body.len();
+        let len_before = body.len();
         records::encode(&mut body, &RecordView { offset_delta: count, ..record.view() });
         if count > 0 && HEADER_LEN + body.len() > settings.max_bytes {
-            body.truncate(before);
+            body.truncate(len_before);
             break;
         }
 
@@ -59,6 +67,7 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
         }
     }
 
+    // A batch with one empty record supplies a header with the right timestamps.
     let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp: settings.timestamp }]);
     header.count = count;
     header.last_offset_delta = count - 1;
@@ -67,7 +76,7 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
 }
 
 /// The readable records that may fit into a letter, with their offsets, decompressed one by one.
-fn originals(source: &[u8]) -> impl Iterator<Item = (i64, OwnedRecord)> {
+fn originals(source: &[u8]) -> impl Iterator<Item = Original> {
     RecordBatches::new(source)
         .map_while(Result::ok)
         .filter(|(header, _)| !header.attributes.control())
@@ -76,11 +85,11 @@ fn originals(source: &[u8]) -> impl Iterator<Item = (i64, OwnedRecord)> {
 }
 
 /// Returns `None` if the batch cannot be read at all.
-fn originals_in_batch(header: BatchHeader, batch: &[u8]) -> Option<impl Iterator<Item = (i64, OwnedRecord)>> {
+fn originals_in_batch(header: BatchHeader, batch: &[u8]) -> Option<impl Iterator<Item = Original>> {
     let records = read_small_records(&header, batch, DEAD_LETTER_BATCH_BYTES).ok()?;
     Some(records.map_while(Result::ok).map(move |record| {
         let offset = header.offset(record.view().offset_delta);
-        (offset, record)
+        Original { offset, record }
     }))
 }
 
@@ -127,7 +136,7 @@ mod tests {
         while !due.is_empty() {
             let letters = build(&settings, due, &source, i64::MAX);
             validate(&letters.batch, &config, 1).expect("a valid batch");
-            for (_, letter) in originals(&letters.batch) {
+            for Original { record: letter, .. } in originals(&letters.batch) {
                 let view = letter.view();
                 assert_eq!(view.header("__dlq.errors.delivery.count"), Some(&b"2"[..]));
                 found.push((view.header("__dlq.errors.offset").expect("an offset")[0], view.value.map(<[u8]>::len)));

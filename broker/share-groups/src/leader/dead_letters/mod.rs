@@ -1,4 +1,5 @@
-//! Writes dead letters to the leader of their topic. Unlike Kafka it never gives up, because their records are archived next.
+//! Writes dead letters to the leader of the dead letter topic. Unlike Kafka it retries without limit: the failed records
+//! are archived after the write, and would never be seen again without their dead letters.
 
 mod batch;
 
@@ -41,8 +42,8 @@ enum WriteError {
     Append(#[from] ResponseError),
 }
 
-/// Returns when all dead letters are stored, or with the rest when the group has no topic for them. Closing the live state
-/// drops this future.
+/// Writes the dead letters for `due`, and returns the ranges that got none. There are such ranges only if the group has no
+/// dead letter topic any more, or if that is `topic` itself. Closing the live state drops this future.
 pub(super) async fn write(
     broker: &Arc<dyn Broker>,
     group: &str,
@@ -53,7 +54,8 @@ pub(super) async fn write(
     let mut writer = Writer { broker, group, topic, partition, due: due.iter().cloned().collect(), halvings: 0 };
     let mut backoff = DeadLetterBackoff::default();
     while !writer.due.is_empty() {
-        if !writer.is_state_stored(backoff.failures > 0).await {
+        let is_retry = backoff.failures > 0;
+        if !writer.is_state_stored(is_retry).await {
             // The live state is closed, which drops this future. A return would archive the records.
             return std::future::pending().await;
         }
@@ -72,7 +74,7 @@ pub(super) async fn write(
             continue;
         };
 
-        // The topic's codec can make a batch larger.
+        // The dead letter topic's codec can make a batch larger than it was built, so the next attempt uses half the size.
         if matches!(error, WriteError::Append(ResponseError::MessageTooLarge)) {
             writer.halvings += 1;
         }
@@ -106,12 +108,13 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Waits until the coordinator has the state, so that no letter comes from one that was reset, deleted or taken over by
-    /// another leader. `check` asks it even if nothing has changed. Returns false if the live state is closed.
-    async fn is_state_stored(&self, check: bool) -> bool {
+    /// Waits until the coordinator has stored the delivery state, so that no dead letter is written for a state that was
+    /// reset, deleted or taken over by another leader. With `force_check`, the coordinator is asked even if the state has
+    /// not changed. Returns false if the live state is closed.
+    async fn is_state_stored(&self, force_check: bool) -> bool {
         let group = self.broker.leader().groups.lock().get(self.group).cloned();
         let Some(live) = group.and_then(|group| group.partition(self.partition.id())) else { return false };
-        if check {
+        if force_check {
             live.request_check();
         }
         let Some(confirmation) = live.confirmation() else { return false };
@@ -132,7 +135,7 @@ impl Writer<'_> {
     /// Stores the first of the dead letters that are due.
     async fn write_batch(&mut self, config: &DeadLetterConfig) -> Result<(), WriteError> {
         let broker = self.broker;
-        let (target, allowed) = broker.clone().dead_letter_target(&config.topic).await?;
+        let (target, allowed_bytes) = broker.clone().dead_letter_target(&config.topic).await?;
         let _permit = WRITES.acquire().await;
 
         let source = self.topic.name.as_str();
@@ -142,11 +145,12 @@ impl Writer<'_> {
             topic: source.to_owned(),
             partition: index,
             timestamp: broker.parts().clock.now_ms(),
-            max_bytes: allowed.min(DEAD_LETTER_BATCH_BYTES).checked_shr(self.halvings).unwrap_or(0),
+            max_bytes: allowed_bytes.min(DEAD_LETTER_BATCH_BYTES).checked_shr(self.halvings).unwrap_or(0),
         };
         let (records, end) = if config.copies_records && self.may_copy() {
             self.read(self.due[0].offsets.start).await?
         } else {
+            // No records are copied, so no read limits the offsets that this batch can cover.
             (Bytes::new(), i64::MAX)
         };
 
@@ -173,7 +177,8 @@ impl Writer<'_> {
 
     /// The batches from this offset on, and the offset up to which they have all records that still exist.
     async fn read(&self, from: i64) -> Result<(Bytes, i64), LogError> {
-        match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, true, IsolationLevel::ReadUncommitted).await {
+        let at_least_one = true;
+        match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, at_least_one, IsolationLevel::ReadUncommitted).await {
             Ok(found) => {
                 let end = found.slice.next_offset.max(from + 1);
                 Ok((read_slice(found.slice).await?, end))
