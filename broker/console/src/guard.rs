@@ -32,7 +32,8 @@ const MAX_SECRETS_PER_USER: usize = 20;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 
 const SESSION_COOKIE: &str = "session";
-/// The field of a link with the id of the broker that has its secret. The guard leaves such links to the pages.
+/// The query field of a login link that names the broker which created the link and keeps its secret. The guard does
+/// not redeem a link with this field itself, since another broker may have to be asked; see `link.rs`.
 pub(super) const LINK_MAKER_FIELD: &str = "broker";
 
 const HEADERS: [(&str, &str); 7] = [
@@ -47,7 +48,7 @@ const HEADERS: [(&str, &str); 7] = [
     ("cross-origin-opener-policy", "same-origin"),
     ("cross-origin-resource-policy", "same-origin"),
     ("cache-control", "no-store"),
-    // The operations listener ends old connections even during a request.
+    // Connections are not reused, because the operations listener closes old ones even during a request.
     ("connection", "close"),
 ];
 
@@ -72,9 +73,10 @@ impl<U: Clone + PartialEq> Secrets<U> {
         let mut entries = self.entries.lock();
         entries.retain(|entry| entry.issued.elapsed() < self.lifetime);
 
-        let own: Vec<_> = (0..entries.len()).filter(|index| entries[*index].user == user).collect();
-        if own.len() >= MAX_SECRETS_PER_USER {
-            entries.remove(own[0]);
+        // At a limit, the oldest secret makes room: the user's own, or else anyone's.
+        let indexes_of_user: Vec<_> = (0..entries.len()).filter(|index| entries[*index].user == user).collect();
+        if indexes_of_user.len() >= MAX_SECRETS_PER_USER {
+            entries.remove(indexes_of_user[0]);
         } else if entries.len() >= MAX_SECRETS {
             entries.pop_front();
         }
@@ -198,6 +200,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
     }
 
     pub(super) fn log_in(&self, request: &BrowserRequest, user: U, destination: &Destination) -> HttpResponse {
+        // A new login ends the browser's previous session.
         self.sessions.take(request.cookie(SESSION_COOKIE));
         let secret = self.sessions.issue(user);
 
@@ -234,34 +237,47 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
 
         let path = session_path::page_of(&address.root, head.uri.path()).to_owned();
         let page = PageRequest { is_post: head.method == Method::POST, path, fields: Default::default() };
-        let mut request = BrowserRequest { page, address, cluster: self.cluster.clone(), headers: head.headers };
+        let request = BrowserRequest { page, address, cluster: self.cluster.clone(), headers: head.headers };
         let session_path = request.session_path();
 
-        let answer = async {
-            let form = read_form(&request, head.method, head.uri, body).await?;
-            request.page.fields = url::form_urlencoded::parse(&form).into_owned().collect();
-            if let Some((media_type, content)) = assets::find(&request.page.path) {
-                return Ok(response(200, media_type, content));
-            }
-
-            let is_post = request.page.is_post;
-            match request.page.path.as_str() {
-                // Programs that only preview the link must not use it up.
-                "link" if !is_post => Ok(request.repost()),
-                "link" if request.page.field(LINK_MAKER_FIELD).is_empty() => {
-                    let user = self.take_link(request.page.field("secret")).ok_or_else(invalid_link)?;
-                    Ok(self.log_in(&request, user, &Destination::default()))
-                }
-                "logout" if is_post => Ok(self.log_out(&request)),
-                _ => {
-                    let user = self.sessions.get(request.cookie(SESSION_COOKIE));
-                    pages(request, user).await
-                }
-            }
+        let answer = match read_form(&request, head.method, head.uri, body).await {
+            Ok(form) => self.route(request, &form, pages).await,
+            Err(error) => Err(error),
         };
 
         let frame = Frame { cluster: &self.cluster, ..Frame::default() };
-        answer.await.unwrap_or_else(|error| session_path.apply(frame.error(&error)).into())
+        answer.unwrap_or_else(|error| session_path.apply(frame.error(&error)).into())
+    }
+
+    /// Answers with an asset, a login by link, a logout, or else a page. `form` has the request's URL-encoded fields.
+    async fn route<F>(
+        &self,
+        mut request: BrowserRequest,
+        form: &[u8],
+        pages: impl FnOnce(BrowserRequest, Option<U>) -> F,
+    ) -> Result<HttpResponse, PageError>
+    where
+        F: Future<Output = Result<HttpResponse, PageError>>,
+    {
+        request.page.fields = url::form_urlencoded::parse(form).into_owned().collect();
+        if let Some((media_type, content)) = assets::find(&request.page.path) {
+            return Ok(response(200, media_type, content));
+        }
+
+        let is_post = request.page.is_post;
+        match request.page.path.as_str() {
+            // Programs that only preview the link must not use it up.
+            "link" if !is_post => Ok(request.repost()),
+            "link" if request.page.field(LINK_MAKER_FIELD).is_empty() => {
+                let user = self.take_link(request.page.field("secret")).ok_or_else(invalid_link)?;
+                Ok(self.log_in(&request, user, &Destination::default()))
+            }
+            "logout" if is_post => Ok(self.log_out(&request)),
+            _ => {
+                let user = self.sessions.get(request.cookie(SESSION_COOKIE));
+                pages(request, user).await
+            }
+        }
     }
 }
 

@@ -39,11 +39,16 @@ fn asks_no_more(config: &Config, listener: &ListenerSettings) -> bool {
 }
 
 /// Whether people may log in with a password. They may not if clients can only use tokens, tickets or certificates.
+/// If no listener uses SASL at all, the console still accepts passwords.
 fn takes_passwords(config: &Config) -> bool {
-    let has_sasl = config.listeners.iter().any(|listener| listener.protocol.sasl());
-    config.listeners.iter().any(|listener| {
-        let has_password = listener.protocol.sasl() && listener.mechanisms.iter().any(|it| it.has_password());
-        asks_no_more(config, listener) && (!has_sasl || has_password)
+    let any_listener_has_sasl = config.listeners.iter().any(|listener| listener.protocol.sasl());
+    let mut comparable_listeners = config.listeners.iter().filter(|listener| asks_no_more(config, listener));
+    if !any_listener_has_sasl {
+        return comparable_listeners.next().is_some();
+    }
+
+    comparable_listeners.any(|listener| {
+        listener.protocol.sasl() && listener.mechanisms.iter().any(|mechanism| mechanism.has_password())
     })
 }
 
@@ -64,7 +69,8 @@ pub(super) fn login_link(console: &Console, services: &Services, principal: &Pri
     }
     login::check(services, principal)?;
 
-    let link = format!("{}{}", listener.url, listener.guard.login_path(Login::new(principal.clone(), None)));
+    let refresh_token = None;
+    let link = format!("{}{}", listener.url, listener.guard.login_path(Login::new(principal.clone(), refresh_token)));
     let is_behind_proxy = services.config.console.public_url.is_some();
     Ok(if is_behind_proxy { format!("{link}&{LINK_MAKER_FIELD}={}", services.cluster.membership.id()) } else { link })
 }
@@ -119,7 +125,7 @@ impl ConsoleListener {
     ) -> Result<HttpResponse, PageError> {
         let host = client_address(host, &request.headers, &services.config.console.trusted_proxies)?;
         let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
-        let is_unknown = login.is_none() && request.has_session_cookie();
+        let is_session_unknown = login.is_none() && request.has_session_cookie();
         let user = match login {
             Some(login) => login.principal(services.clone(), peer.clone()).await?,
             None => None,
@@ -148,7 +154,7 @@ impl ConsoleListener {
                     Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
                 }
                 None => {
-                    let error = PageError::new(401, if is_unknown { UNKNOWN_SESSION } else { "" });
+                    let error = PageError::new(401, if is_session_unknown { UNKNOWN_SESSION } else { "" });
                     Ok(login_page(services, &request, &Destination::of(&request.page), &error))
                 }
             },
@@ -166,6 +172,7 @@ impl ConsoleListener {
         match self.log_in(services, request, peer).await {
             Ok(login) => {
                 let redirect = self.guard.log_in(request, login, next);
+                // The empty value deletes the cookie of a single sign-on, which has served its purpose.
                 request.with_cookie(redirect, oauth::COOKIE, "", request.root().as_str())
             }
             Err(error) => login_page(services, request, next, &error),
@@ -208,10 +215,11 @@ impl ConsoleListener {
         let mut attempts = self.attempts.lock();
         attempts.retain(|other| other.at.elapsed() < FAILURE_WINDOW);
 
-        let of_host = attempts.iter().filter(|other| other.host == host).count();
-        let of_name = attempts.iter().filter(|other| other.host == host && other.name == attempt.name).count();
-        if of_name >= MAX_FAILURES_PER_NAME_AND_ADDRESS
-            || of_host >= MAX_FAILURES_PER_ADDRESS
+        let attempts_from_host = attempts.iter().filter(|other| other.host == host).count();
+        let attempts_with_name =
+            attempts.iter().filter(|other| other.host == host && other.name == attempt.name).count();
+        if attempts_with_name >= MAX_FAILURES_PER_NAME_AND_ADDRESS
+            || attempts_from_host >= MAX_FAILURES_PER_ADDRESS
             || attempts.len() >= MAX_FAILURES
         {
             return Err(PageError::new(429, "Too many logins have failed. Try again in a minute."));

@@ -61,18 +61,19 @@ impl Login {
 }
 
 impl Renewal {
+    /// The current principal, with a new access token if the last one has expired. `None` if the login has ended.
     async fn principal(&mut self, services: &Services, peer: &Session) -> Result<Option<Principal>, PageError> {
         if check(services, &self.principal).is_ok() {
             return Ok(Some(self.principal.clone()));
         }
 
-        let Some(used) = self.refresh_token.take() else { return Ok(None) };
-        let tokens = match oauth::refresh(&services.config.single_sign_on(), &used).await {
+        let Some(refresh_token) = self.refresh_token.take() else { return Ok(None) };
+        let tokens = match oauth::refresh(&services.config.single_sign_on(), &refresh_token).await {
             Ok(tokens) => tokens,
             Err(error) if error.status == 401 => return Ok(None),
             Err(error) => {
                 // The issuer has not refused the token, so the next request tries it again.
-                self.refresh_token = Some(used);
+                self.refresh_token = Some(refresh_token);
                 return Err(error);
             }
         };
@@ -84,7 +85,8 @@ impl Renewal {
             return Ok(None);
         }
 
-        *self = Self { principal: principal.clone(), refresh_token: tokens.refresh.or(Some(used)) };
+        // If the issuer sends no new refresh token, the old one stays in use.
+        *self = Self { principal: principal.clone(), refresh_token: tokens.refresh.or(Some(refresh_token)) };
         Ok(Some(principal))
     }
 }

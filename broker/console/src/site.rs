@@ -42,7 +42,8 @@ impl Address {
 
 impl Site {
     /// The address at which the browser has asked.
-    /// Other hosts are refused: another site can point its name at this machine, but cannot have an address as its name.
+    /// Unknown host names are refused, against DNS rebinding: another site can point its name at this machine. IP addresses
+    /// cannot be misused in that way.
     pub(super) fn address(&self, headers: &HeaderMap) -> Result<Address, PageError> {
         let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
         match self {

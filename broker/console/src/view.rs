@@ -87,11 +87,13 @@ impl View {
         Self { problem, ..self }
     }
 
-    pub(crate) fn action_if(mut self, is_allowed: bool, action: Action) -> Self {
-        if is_allowed {
-            self.actions.push(action);
-        }
+    pub(crate) fn action(mut self, action: Action) -> Self {
+        self.actions.push(action);
         self
+    }
+
+    pub(crate) fn action_if(self, is_allowed: bool, action: Action) -> Self {
+        if is_allowed { self.action(action) } else { self }
     }
 }
 

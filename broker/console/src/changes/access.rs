@@ -10,7 +10,9 @@ use lockgate_client::admin::{
 use lockgate_client::{FIRST_USERS, Secret};
 use lockgate_common::hcl::HclExpression;
 
-use super::{Apply, ChangeKind, Details, FormField, Plan, bare, command, required, resource, text};
+use super::{
+    Apply, ChangeKind, Details, EXECUTE, FormField, Plan, VALIDATE_ONLY, bare, command, required, resource, text,
+};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -84,6 +86,7 @@ async fn changed_user(context: &PageContext) -> Result<(&str, Vec<ScramMechanism
         )));
     }
 
+    // The result for a user who does not exist is an error, which counts as no credentials.
     let credentials = context.admin.describe_users(Some(&[user])).await?.into_values().flatten().flatten();
     Ok((user, credentials.map(|credential| credential.mechanism).collect()))
 }
@@ -211,10 +214,11 @@ struct AclDescription {
     terraform: String,
 }
 
-/// Describes an ACL. The command begins with `words`.
-fn describe_acl(acl: &Acl, words: &str) -> Result<AclDescription, PageError> {
+/// Describes an ACL. Its command begins with `subcommand`, such as `acl create`.
+fn describe_acl(acl: &Acl, subcommand: &str) -> Result<AclDescription, PageError> {
     let Acl { resource_type, resource_name: name, pattern_type, principal, host, operation, permission } = acl;
-    let mut command = command(words, &[("principal", principal), ("operation", operation.name()), ("host", host)], "");
+    let mut command =
+        command(subcommand, &[("principal", principal), ("operation", operation.name()), ("host", host)], "");
     command.push(match resource_type {
         AclResourceType::Cluster => "--cluster-resource".to_owned(),
         AclResourceType::TransactionalId => format!("--transactional-id={name}"),
@@ -253,14 +257,20 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let next = link("acls", [("search", acl.principal.as_str())]);
     let details =
         Details { warnings: LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect(), ..Details::default() };
-    let apply = async move { all(context.admin.create_acls(&[acl]).await?.into_iter().enumerate()).map(drop) }.boxed();
+    let apply = async move {
+        for result in context.admin.create_acls(&[acl]).await? {
+            result?;
+        }
+        Ok(())
+    };
+
     Ok(Plan {
         summary: format!("Create the ACL: {words}."),
         command,
         terraform,
         details,
         next,
-        apply: Apply::Whole(apply),
+        apply: Apply::Whole(apply.boxed()),
     })
 }
 
@@ -268,18 +278,22 @@ async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let acl = acl_of(context)?;
     let AclDescription { words, command, terraform } =
         describe_acl(&acl, &format!("acl delete --pattern-type={} --permission={}", acl.pattern_type, acl.permission))?;
+    let details = Details { destroys: Some(acl.principal.clone()), ..Details::default() };
+
+    let apply = async move {
+        for result in context.admin.delete_acls(&[AclFilter::exactly(&acl)]).await? {
+            result?;
+        }
+        Ok(())
+    };
+
     Ok(Plan {
         summary: format!("Delete the ACL: {words}."),
         command,
         terraform: format!("# Remove this operation, or the resource.\n{terraform}"),
-        details: Details { destroys: Some(acl.principal.clone()), ..Details::default() },
+        details,
         next: link("acls", []),
-        apply: Apply::Whole(
-            async move {
-                all(context.admin.delete_acls(&[AclFilter::exactly(&acl)]).await?.into_iter().enumerate()).map(drop)
-            }
-            .boxed(),
-        ),
+        apply: Apply::Whole(apply.boxed()),
     })
 }
 
@@ -307,11 +321,12 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let [user, client_id, ip] = ENTITY_FIELDS.map(|field| quota_name(context.request.field(field)));
     let entity = QuotaEntity { user, client_id, ip };
     let alteration = [QuotaAlteration { entity: entity.clone(), changes: [(key.to_owned(), value)].into() }];
-    all(context.admin.alter_quotas(&alteration, true).await?)?;
+    all(context.admin.alter_quotas(&alteration, VALIDATE_ONLY).await?)?;
 
     // The Terraform resource lists all quotas that the entity has after the change.
-    let mut values =
-        context.admin.list_quotas(&entity, true).await?.pop().map(|quota| quota.values).unwrap_or_default();
+    let is_strict = true;
+    let mut quotas = context.admin.list_quotas(&entity, is_strict).await?;
+    let mut values = quotas.pop().map(|quota| quota.values).unwrap_or_default();
     match value {
         Some(value) => values.insert(key.to_owned(), value),
         None => values.remove(key),
@@ -349,7 +364,7 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         details: Details::default(),
         next: link("quotas", []),
         apply: Apply::Whole(
-            async move { all(context.admin.alter_quotas(&alteration, false).await?).map(drop) }.boxed(),
+            async move { all(context.admin.alter_quotas(&alteration, EXECUTE).await?).map(drop) }.boxed(),
         ),
     })
 }

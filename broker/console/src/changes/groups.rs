@@ -43,8 +43,8 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let topic = context.request.field("topic");
     require(&context.access, Operation::Read, ResourceType::Group, group)?;
 
-    // A group that reads a topic which the user may not see is not described, and is taken for a consumer group.
-    // If that is wrong, the broker refuses the reset.
+    // The broker does not describe a group that reads a topic which the user may not see. Such a group is assumed to be
+    // a consumer group. If it is of another kind, the broker refuses the reset.
     let described = context.admin.describe_groups(&[group]).await?.remove(group).and_then(Result::ok);
     if described.as_ref().is_some_and(|group| !group.members.is_empty()) {
         return Err(PageError::invalid("The group has members. Stop its consumers first."));
@@ -73,8 +73,8 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     }
 
     let (option, words) = describe_target(target);
-    let index = index.map_or_else(String::new, |index| index.to_string());
-    let mut options = vec![("topic", topic), ("partition", index.as_str())];
+    let index_text = index.map_or_else(String::new, |index| index.to_string());
+    let mut options = vec![("topic", topic), ("partition", index_text.as_str())];
     options.retain(|(_, value)| !value.is_empty());
 
     let apply = async move {
@@ -98,6 +98,7 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     })
 }
 
+/// The partitions that the form selects. Without a topic, they are all those in `before`, the group's current offsets.
 fn chosen_partitions(
     context: &PageContext,
     index: Option<i32>,

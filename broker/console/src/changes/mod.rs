@@ -23,6 +23,10 @@ pub(super) use topics::may_lose_records;
 /// The field in which the user types the name of what is destroyed.
 const TYPED_NAME: &str = "typed_name";
 
+// The last argument of the admin client's changes. A preview only has the broker validate its change.
+const VALIDATE_ONLY: bool = true;
+const EXECUTE: bool = false;
+
 /// A kind of change, with its form.
 struct ChangeKind {
     name: &'static str,
@@ -119,6 +123,7 @@ fn kind_of(request: &PageRequest) -> Result<&'static ChangeKind, PageError> {
         .ok_or_else(|| PageError::new(404, "The console has no such change."))
 }
 
+/// Shows the form of a change, or its preview if there is a `plan`.
 fn form_view(context: &PageContext, kind: &ChangeKind, plan: Option<Plan<'_>>) -> View {
     let mut fields = Vec::new();
     for &FormField { name, label, choices } in kind.fields {
@@ -153,7 +158,7 @@ pub(super) async fn apply(context: &PageContext) -> Page {
     let kind = kind_of(&context.request)?;
     let plan = (kind.plan)(context).await?;
 
-    // The preview always sends the field. It guards against slips, so a script may leave it out.
+    // The typed name only guards against slips. The preview's form always sends the field, but a script may omit it.
     if let Some(name) = &plan.details.destroys
         && let Some(typed) = context.request.fields.get(TYPED_NAME)
         && typed.trim() != name.trim()
@@ -207,6 +212,7 @@ fn shell_word(word: &str) -> String {
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
+/// The text of a Terraform resource, with a label that is derived from `name`.
 fn resource(kind: &str, name: &str, attributes: Vec<(&str, HclExpression)>) -> String {
     HclBlock::resource(kind, &labels(&[name.to_owned()])[0], attributes).to_string()
 }

@@ -11,7 +11,9 @@ use lockgate_client::admin::{
 use lockgate_common::hcl::{HclExpression, quoted};
 
 use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
-use super::{Apply, ChangeKind, Details, FormField, Plan, bare, command, required, resource, text};
+use super::{
+    Apply, ChangeKind, Details, EXECUTE, FormField, Plan, VALIDATE_ONLY, bare, command, required, resource, text,
+};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::render::link;
@@ -56,9 +58,9 @@ pub(super) const KINDS: &[ChangeKind] = &[
     },
 ];
 
-fn topic_resource(name: &str, partitions: i32, more: Option<(&str, HclExpression)>) -> String {
+fn topic_resource(name: &str, partitions: i32, extra_attribute: Option<(&str, HclExpression)>) -> String {
     let mut attributes = vec![("name", text(name)), ("partitions", bare(partitions))];
-    attributes.extend(more);
+    attributes.extend(extra_attribute);
     resource("lockgate_topic", name, attributes)
 }
 
@@ -72,7 +74,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         replication_factor: None,
         configs: BTreeMap::new(),
     }];
-    all(context.admin.create_topics(&topic, true).await?)?;
+    all(context.admin.create_topics(&topic, VALIDATE_ONLY).await?)?;
 
     Ok(Plan {
         summary: format!(
@@ -83,7 +85,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, partitions, None),
         details: Details::default(),
         next: link("topics", [("search", name)]),
-        apply: Apply::Whole(async move { all(context.admin.create_topics(&topic, false).await?).map(drop) }.boxed()),
+        apply: Apply::Whole(async move { all(context.admin.create_topics(&topic, EXECUTE).await?).map(drop) }.boxed()),
     })
 }
 
@@ -104,7 +106,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let alteration =
         [Alteration { resource: ConfigResource::Topic(name.to_owned()), changes: vec![(config.to_owned(), change)] }];
-    all(context.admin.alter_configs(&alteration, true).await?)?;
+    all(context.admin.alter_configs(&alteration, VALIDATE_ONLY).await?)?;
 
     // The Terraform resource shows the other configs only to users who may describe them.
     configs.retain(|other, _| other == config || context.may_on_topic(Operation::DescribeConfigs, name));
@@ -122,7 +124,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
         details: Details { warnings, ..Details::default() },
         next: link("topic", [("topic", name)]),
         apply: Apply::Whole(
-            async move { all(context.admin.alter_configs(&alteration, false).await?).map(drop) }.boxed(),
+            async move { all(context.admin.alter_configs(&alteration, EXECUTE).await?).map(drop) }.boxed(),
         ),
     })
 }
@@ -135,7 +137,7 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
     })?;
 
     let added = [NewPartitions { topic: name.to_owned(), total }];
-    all(context.admin.create_partitions(&added, true).await?)?;
+    all(context.admin.create_partitions(&added, VALIDATE_ONLY).await?)?;
 
     let warning = "Producers choose a record's partition by its key and the number of partitions. New records of a key \
                    can go to another partition, and be read before its older ones.";
@@ -149,7 +151,7 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
         details: Details { is_final: true, warnings, ..Details::default() },
         next: link("topic", [("topic", name)]),
         apply: Apply::Whole(
-            async move { all(context.admin.create_partitions(&added, false).await?).map(drop) }.boxed(),
+            async move { all(context.admin.create_partitions(&added, EXECUTE).await?).map(drop) }.boxed(),
         ),
     })
 }
@@ -169,17 +171,23 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
     }
 
     let partitions = partitions_of(&topic);
-    let firsts = BTreeMap::from_iter(all(context.admin.list_offsets(&partitions, OffsetSpec::Earliest).await?)?);
-    let planned = all(context.admin.plan_offsets(&partitions, &firsts, OffsetTarget::Latest).await?)?;
+    let start_offsets =
+        BTreeMap::from_iter(all(context.admin.list_offsets(&partitions, OffsetSpec::Earliest).await?)?);
+    let planned = all(context.admin.plan_offsets(&partitions, &start_offsets, OffsetTarget::Latest).await?)?;
     let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
 
     let apply = async move {
-        let ends = previewed(context)?;
-        if ends.keys().any(|partition| partition.topic != name) {
+        let end_offsets = previewed(context)?;
+        if end_offsets.keys().any(|partition| partition.topic != name) {
             return Err(PageError::invalid("The preview is of another topic."));
         }
-        let results = context.admin.delete_records(&ends).await?;
-        Ok(MovedOffsets { action: "Delete records by moving the first offsets", group: None, before: firsts, results })
+        let results = context.admin.delete_records(&end_offsets).await?;
+        Ok(MovedOffsets {
+            action: "Delete records by moving the first offsets",
+            group: None,
+            before: start_offsets,
+            results,
+        })
     };
 
     Ok(Plan {

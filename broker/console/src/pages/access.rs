@@ -117,7 +117,8 @@ struct QuotaRow<'a> {
 }
 
 pub(super) async fn quotas(context: &PageContext) -> Page {
-    let quotas = context.admin.list_quotas(&QuotaEntity::default(), false).await?;
+    let is_strict = false;
+    let quotas = context.admin.list_quotas(&QuotaEntity::default(), is_strict).await?;
     let mut values = Vec::new();
     for quota in quotas.iter().filter(|quota| context.matches(&quota.entity.to_string())) {
         for (key, value) in &quota.values {
@@ -214,8 +215,11 @@ fn access_row<'a>(
     let address = host.parse().unwrap_or(IpAddr::V4(Ipv4Addr::BROADCAST));
     let is_group = principal.starts_with(GROUP_TYPE);
     // A group's row shows a member who has no other ACLs.
-    let client = Principal::parse(if is_group { ANY_USER } else { principal })
-        .with_groups(is_group.then(|| principal.to_owned()));
+    let client = if is_group {
+        Principal::parse(ANY_USER).with_groups([principal.to_owned()])
+    } else {
+        Principal::parse(principal)
+    };
     let access =
         context.services.access(&Arc::new(Session { principal: client, host: address, listener: Arc::default() }));
 

@@ -69,7 +69,8 @@ pub(super) async fn config(context: &PageContext) -> Page {
 }
 
 pub(super) async fn authorities(context: &PageContext) -> Page {
-    Ok(Reply::file(CA_FILE, context.published().await?.1))
+    let (_, ca_pem) = context.published().await?;
+    Ok(Reply::file(CA_FILE, ca_pem))
 }
 
 /// The listener whose address is the first bootstrap address.

@@ -39,13 +39,15 @@ struct GroupRow<'a> {
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
-    // Earlier releases refuse the query for seconds, which is not worth a note.
-    let (listed, (answers, lag_notes), (seconds, _)) = tokio::join!(
+    let (listed, lag_result, seconds_result) = tokio::join!(
         context.admin.list_available_groups(),
         context.ask_all::<HashMap<String, i64>>(&Query::Lags),
         context.ask_all::<HashMap<String, u64>>(&Query::LagSeconds),
     );
     let (mut groups, errors) = listed?;
+    let (lags_by_broker, lag_notes) = lag_result;
+    // Earlier releases refuse the query for seconds, which is not worth a note.
+    let (seconds_by_broker, _) = seconds_result;
 
     // A broker that is down needs only one note.
     let notes = if errors.is_empty() {
@@ -53,8 +55,8 @@ pub(super) async fn list(context: &PageContext) -> Page {
     } else {
         errors.into_iter().map(|(broker, error)| missing_groups(broker, &error)).collect()
     };
-    let lags: HashMap<_, _> = answers.into_iter().flat_map(|(_, lags)| lags).collect();
-    let seconds: HashMap<_, _> = seconds.into_iter().flat_map(|(_, seconds)| seconds).collect();
+    let lags: HashMap<_, _> = lags_by_broker.into_iter().flat_map(|(_, lags)| lags).collect();
+    let seconds: HashMap<_, _> = seconds_by_broker.into_iter().flat_map(|(_, seconds)| seconds).collect();
 
     groups.retain(|listing| context.matches(&listing.group));
     let is_by_name = context.request.field("sort") == "name";
@@ -182,6 +184,14 @@ async fn describe(context: &PageContext, name: &str) -> Result<Group, PageError>
     }
 }
 
+/// The dead letters that a share group has not written yet, or why they are unknown.
+async fn waiting_dead_letters(context: &PageContext, group: &str) -> Result<Vec<WaitingLetters>, String> {
+    match tokio::time::timeout(COORDINATOR_TIMEOUT, context.admin.waiting_dead_letters(group)).await {
+        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Err(_) => Err("The request timed out.".to_owned()),
+    }
+}
+
 /// Sums up a share group's deliveries over all brokers, with notes about what is missing. Other groups have none.
 async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDetails>, Vec<String>) {
     if group.kind() != GroupKind::Share {
@@ -189,14 +199,12 @@ async fn share_details(context: &PageContext, group: &Group) -> (Option<ShareDet
     }
 
     let query = Query::Deliveries { group: group.group.clone() };
-    let waiting = tokio::time::timeout(COORDINATOR_TIMEOUT, context.admin.waiting_dead_letters(&group.group));
-    let ((answers, mut notes), waiting) =
-        tokio::join!(context.ask_all::<BTreeMap<String, Deliveries>>(&query), waiting);
-    let waiting = match waiting {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err("The request timed out.".to_owned()),
-    };
-    let waiting = waiting.unwrap_or_else(|reason| {
+    let (delivery_result, waiting_result) = tokio::join!(
+        context.ask_all::<BTreeMap<String, Deliveries>>(&query),
+        waiting_dead_letters(context, &group.group)
+    );
+    let (answers, mut notes) = delivery_result;
+    let waiting = waiting_result.unwrap_or_else(|reason| {
         notes.push(format!("The waiting dead letters are missing: {reason}"));
         Vec::new()
     });
@@ -243,28 +251,31 @@ pub(super) async fn details(context: &PageContext) -> Page {
     let group = describe(context, name).await?;
 
     let history = Query::LagHistory { group: name.to_owned() };
-    let (lags, (histories, mut notes), (share, share_notes), causes) = tokio::join!(
+    let (progress, history_result, share_result, causes) = tokio::join!(
         context.admin.group_progress(&group),
         context.ask_all::<Vec<(i64, i64)>>(&history),
         share_details(context, &group),
         context.services.all_clients(&context.access, ClientsRequest::Rebalances { group: name.to_owned() }),
     );
+    let (histories, mut notes) = history_result;
+    let (share, share_notes) = share_result;
+
     notes.extend(share_notes);
     notes.extend(causes.missing_brokers.iter().map(|broker| format!("No rebalances from {broker}.")));
     notes.sort();
     notes.dedup();
 
-    let is_listed = lags.is_ok();
-    let lags = lags.unwrap_or_else(|error| {
+    let has_offsets = progress.is_ok();
+    let all_lags = progress.unwrap_or_else(|error| {
         notes.push(format!("The offsets are missing: {error}"));
         Vec::new()
     });
-    let unknown = lags.iter().filter(|lag| lag.lag.is_none()).count();
-    if unknown > 0 {
-        notes.push(missing_partitions(unknown));
+    let unknown_lag_count = all_lags.iter().filter(|partition| partition.lag.is_none()).count();
+    if unknown_lag_count > 0 {
+        notes.push(missing_partitions(unknown_lag_count));
     }
-    let total = lags.iter().filter_map(|lag| lag.lag).sum::<i64>();
-    let is_complete = is_listed && unknown == 0;
+    let total = all_lags.iter().filter_map(|partition| partition.lag).sum::<i64>();
+    let is_complete = has_offsets && unknown_lag_count == 0;
 
     let mut points: BTreeMap<_, _> =
         histories.into_iter().flat_map(|(_, points)| points).map(|(at, lag)| (at, lag as f64)).collect();
@@ -273,7 +284,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
         points.insert(context.services.clock.now_ms(), total as f64);
     }
 
-    let (lags, paging) = context.page_of(&lags)?;
+    let (lags, paging) = context.page_of(&all_lags)?;
     let mut lags = lags.to_vec();
     if let Err(error) = context.admin.add_backlogs(&mut lags).await {
         notes.push(format!("The lag in seconds is missing: {error}"));

@@ -148,25 +148,33 @@ pub(super) async fn respond(
     let frame = Frame { cluster: cluster_name(services), user: &user, section, follows_change: false };
     let follows_change = !request.field("done").is_empty();
 
-    let page = async {
-        let route = route.ok_or_else(|| PageError::new(404, "The console has no such page."))?;
-        let _permit = console.pages.acquire().await;
-        confirm_catalog(services).await?;
-
-        let context = PageContext::new(console.clone(), console.source()?.services(), session, request);
-        if route.is_post {
-            // The task runs to its end, so that a change is audited even if the browser leaves.
-            tokio::spawn(async move { (route.handler)(&context).await }).await.map_err(PageError::unavailable)?
-        } else {
-            (route.handler)(&context).await
-        }
-    };
-
+    let page = run_route(console, services, session, request, route);
     match tokio::time::timeout(PAGE_TIMEOUT, page).await {
         Ok(Ok(Reply::View(view))) => Frame { follows_change, ..frame }.page(200, &view),
         Ok(Ok(Reply::Bare(response))) => response,
         Ok(Err(error)) => frame.error(&error),
         Err(_) => frame.error(&PageError::unavailable("The request to the cluster timed out.")),
+    }
+}
+
+/// Runs the handler of a page, once it is its turn. `route` is `None` for an unknown path.
+async fn run_route(
+    console: &Arc<Console>,
+    services: &Services,
+    session: Arc<Session>,
+    request: PageRequest,
+    route: Option<&'static Route>,
+) -> Page {
+    let route = route.ok_or_else(|| PageError::new(404, "The console has no such page."))?;
+    let _permit = console.pages.acquire().await;
+    confirm_catalog(services).await?;
+
+    let context = PageContext::new(console.clone(), console.source()?.services(), session, request);
+    if route.is_post {
+        // The task runs to its end, so that a change is audited even if the browser leaves.
+        tokio::spawn(async move { (route.handler)(&context).await }).await.map_err(PageError::unavailable)?
+    } else {
+        (route.handler)(&context).await
     }
 }
 

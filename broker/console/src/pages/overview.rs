@@ -213,21 +213,22 @@ fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
 }
 
 /// Adds up one value of the samples over all brokers, for each time.
-fn sums(loads: &[(i32, BrokerLoad)], of: fn(&Sample) -> f64) -> Vec<(i64, f64)> {
+fn sums(loads: &[(i32, BrokerLoad)], value_of: fn(&Sample) -> f64) -> Vec<(i64, f64)> {
     // A time is left out until all brokers have taken its sample.
     let newest = loads.iter().filter_map(|(_, load)| Some(load.samples.last()?.at_ms)).min().unwrap_or(0);
 
     let mut sums = BTreeMap::new();
     for sample in loads.iter().flat_map(|(_, load)| &load.samples).filter(|sample| sample.at_ms <= newest) {
-        *sums.entry(sample.at_ms).or_insert(0.0) += of(sample);
+        *sums.entry(sample.at_ms).or_insert(0.0) += value_of(sample);
     }
     Vec::from_iter(sums)
 }
 
 /// Says how many errors of each kind the chart covers.
 fn error_causes(loads: &[(i32, BrokerLoad)]) -> String {
-    let total = |of| {
-        let rates: f64 = sums(loads, of).iter().map(|(_, rate)| rate).sum();
+    // Samples hold rates per second. Multiplied by the seconds between samples, they give a count.
+    let total = |rate_of| {
+        let rates: f64 = sums(loads, rate_of).iter().map(|(_, rate)| rate).sum();
         (rates * SAMPLE_MS as f64 / 1e3).round()
     };
     let causes = [

@@ -16,7 +16,7 @@ use crate::queries::{Query, TopicLoad, may_see_load};
 use crate::render::{bytes, count, link};
 use crate::view::{Action, Paging, Search, View};
 
-/// The sums of all brokers, and notes about missing ones.
+/// The load of all topics, or `only` of one, summed over the brokers. Also returns a note for each broker without an answer.
 async fn loads(context: &PageContext, only: Option<String>) -> (HashMap<String, TopicLoad>, Vec<String>) {
     let (answers, notes) = context.ask_all::<HashMap<String, TopicLoad>>(&Query::Topics { only }).await;
     let mut sums: HashMap<_, TopicLoad> = HashMap::new();
@@ -204,14 +204,15 @@ pub(super) async fn details(context: &PageContext) -> Page {
         });
     }
 
-    let mut configs = Vec::new();
+    let mut config_entries = Vec::new();
     if context.may_on_topic(Operation::DescribeConfigs, name) {
         let described = context.admin.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await?;
         for (_, entries) in all(described)? {
-            configs.extend(entries);
+            config_entries.extend(entries);
         }
     }
-    let mut configs: Vec<_> = configs.iter().map(config_row).collect();
+    let mut configs: Vec<_> = config_entries.iter().map(config_row).collect();
+    // The topic's own configs come first. Within a rank, configs without an effect come last.
     configs.sort_by_key(|config| (config.rank, !config.has_effect));
 
     let content = TopicDetails {

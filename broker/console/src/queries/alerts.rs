@@ -19,6 +19,8 @@ const STALLED_SECONDS: u64 = 780;
 const FAR_BEHIND_SECONDS: u64 = 300;
 const RECORD_STUCK_AFTER: Duration = Duration::from_secs(600);
 const RECORDS_DISCARDED_FOR: Duration = Duration::from_secs(900);
+/// A growing lag raises an alert only if it was above this many records at the start of the compared time.
+const MIN_GROWING_LAG: i64 = 1_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Alert {
@@ -42,13 +44,13 @@ impl Alert {
 /// Lists each alert with whether it fires. The thresholds are those of `lockgate.rules.yml`.
 fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool); 27] {
     // The mean of a value over the last minutes.
-    let mean = |minutes: usize, of: fn(&Sample) -> f64| {
+    let mean = |minutes: usize, value_of: fn(&Sample) -> f64| {
         let count = minutes * 60_000 / SAMPLE_MS as usize;
-        history.newest(count).iter().map(of).sum::<f64>() / count as f64
+        history.newest(count).iter().map(value_of).sum::<f64>() / count as f64
     };
     let now = state.clock_ms / 1_000;
     let cluster = &state.cluster;
-    let (free, total) = state.volume;
+    let (free_bytes, volume_bytes) = state.volume;
     let is_near = |limit: &LimitUsage| limit.max.is_some_and(|max| limit.used as f64 > 0.8 * max as f64);
     let points = cluster.restore_points;
     let mut copies = cluster.shards.iter().filter_map(|shard| shard.journal_copies);
@@ -74,7 +76,7 @@ fn conditions(state: &ObservedState, history: &History) -> [(&'static str, bool)
         ("LockgateClockSkew", cluster.skew_seconds.abs() > 20),
         ("LockgatePartitionOffline", state.partitions_offline > 0),
         ("LockgateSegmentDamaged", state.damaged_segments > 0),
-        ("LockgateDiskFull", free.saturating_sub(state.volume_reserve) < total / 20),
+        ("LockgateDiskFull", free_bytes.saturating_sub(state.volume_reserve) < volume_bytes / 20),
         ("LockgateCertificateEnds", state.certificates.iter().any(|(_, end)| end - now < DAY_SECONDS)),
         ("LockgateAuthorityEnds", authority_end - now < 30 * DAY_SECONDS),
         ("LockgateAuthorityInvalid", !(authority_start..=authority_end).contains(&now)),
@@ -119,9 +121,13 @@ fn lags(group: &ObservedGroup, history: &History) -> bool {
 
     // The lag is sampled once a minute, so 16 samples span 15 minutes.
     let samples = history.lags_of(&group.group);
-    let Some([(_, first), .., (_, last)]) = samples.last_chunk::<16>() else { return false };
+    let Some(recent_samples) = samples.last_chunk::<16>() else { return false };
+    let [(_, earlier_lag), .., (_, current_lag)] = *recent_samples;
+    let is_growing = earlier_lag > MIN_GROWING_LAG && current_lag > earlier_lag;
+
+    // A group with members also has to be far behind in time. One without members alerts unless it is exempt.
     let matters = if group.members > 0 { seconds > FAR_BEHIND_SECONDS } else { group.exemption.is_none() };
-    matters && *first > 1_000 && last > first
+    matters && is_growing
 }
 
 pub(super) fn of_lost_brokers(membership: &Membership) -> Vec<Alert> {

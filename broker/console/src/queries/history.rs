@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::Console;
 
 pub(crate) const SAMPLE_MS: i64 = 10_000;
+/// Three hours of samples.
 const SAMPLES: usize = 1_080;
 /// The lag is sampled once a minute, because that reads all committed offsets.
 const SAMPLES_PER_LAG: usize = 6;
@@ -119,7 +120,7 @@ impl Totals {
 
     fn since(&self, earlier: &Self, at_ms: i64) -> Sample {
         let seconds = (self.at - earlier.at).as_secs_f64();
-        let rate = |of: fn(&Self) -> u64| of(self).saturating_sub(of(earlier)) as f64 / seconds;
+        let rate = |counter: fn(&Self) -> u64| counter(self).saturating_sub(counter(earlier)) as f64 / seconds;
 
         Sample {
             at_ms,
@@ -164,7 +165,8 @@ pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
         if number.is_multiple_of(SAMPLES_PER_LAG)
             && let Ok(source) = console.source()
         {
-            history.add_lags(at_ms, super::total_lags(source.groups(), |_| true));
+            let every_topic = |_: &str| true;
+            history.add_lags(at_ms, super::total_lags(source.groups(), every_topic));
         }
     }
 }

@@ -199,7 +199,7 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
         }
         Query::LagHistory { group } => {
             require(access, Operation::Describe, ResourceType::Group, &group)?;
-            // The history has only the sum over all topics.
+            // The history has only the sum over all topics, so it is shown only to a user who may see all of them.
             let own = source.groups().into_iter().find(|other| *other.group == group);
             let sees_all = own.is_some_and(|own| own.lags.iter().all(|partition| sees_topic(&partition.topic)));
             json!(if sees_all { console.history.lags_of(&group) } else { Vec::new() })
@@ -228,11 +228,12 @@ async fn answer(console: &Console, services: &Services, access: &Access, query: 
     })
 }
 
-/// Each group's lag in the topics that count, if it has offsets in one of them.
-fn total_lags(groups: Vec<ObservedGroup>, counts: impl Fn(&str) -> bool) -> Vec<(Arc<str>, i64)> {
+/// Each group's total lag in the included topics. Groups without offsets in such a topic are left out.
+fn total_lags(groups: Vec<ObservedGroup>, includes_topic: impl Fn(&str) -> bool) -> Vec<(Arc<str>, i64)> {
     let mut totals = Vec::new();
     for group in groups {
-        let lags = group.lags.iter().filter(|partition| counts(&partition.topic)).map(|partition| partition.lag);
+        let lags =
+            group.lags.iter().filter(|partition| includes_topic(&partition.topic)).map(|partition| partition.lag);
         if let Some(total) = lags.reduce(i64::saturating_add) {
             totals.push((group.group, total));
         }

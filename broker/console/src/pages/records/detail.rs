@@ -99,13 +99,16 @@ impl PartView {
         let content = part.content();
         let (tree, is_tree_cut) =
             if let Content::Json(json) = content { tree(json, SHOWN_TEXT_BYTES) } else { (Vec::new(), false) };
-        let raw = match content {
-            Content::Null | Content::Binary(_) => None,
+        let (raw, is_raw_cut) = match content {
+            Content::Null | Content::Binary(_) => (None, false),
             Content::Json(_) if part.decoded.is_some() => {
                 let shown = content.line(SHOWN_TEXT_BYTES);
-                Some((shown.text, shown.is_cut))
+                (Some(shown.text), shown.is_cut)
             }
-            Content::Json(text) | Content::Text(text) => Some(shortened([text], SHOWN_TEXT_BYTES)),
+            Content::Json(text) | Content::Text(text) => {
+                let (shown_text, is_cut) = shortened([text], SHOWN_TEXT_BYTES);
+                (Some(shown_text), is_cut)
+            }
         };
 
         Self {
@@ -116,8 +119,8 @@ impl PartView {
             number: part.stored.and_then(|stored| Content::Binary(stored).number()),
             problem: part.problem.clone(),
             tree,
-            is_cut: is_tree_cut || raw.as_ref().is_some_and(|(_, is_cut)| *is_cut),
-            raw: raw.map(|(text, _)| text),
+            is_cut: is_tree_cut || is_raw_cut,
+            raw,
             hex: part.stored.filter(|stored| !stored.is_empty()).map(Hex::new),
         }
     }
@@ -150,6 +153,15 @@ impl TreeLine {
     }
 }
 
+/// What a partition's leader can send of a record.
+enum Availability {
+    Whole(StoredRecord),
+    /// Only a scan can show the record, and only its start.
+    StartOnly {
+        reason: String,
+    },
+}
+
 /// The record that the fields `topic`, `partition` and `offset` name.
 pub(super) struct Source {
     pub(super) topic: std::sync::Arc<Topic>,
@@ -180,25 +192,31 @@ impl Source {
         record_link(path, self.topic.name.as_str(), self.partition, self.offset)
     }
 
-    /// Asks the leader for the whole record. The inner error says why the whole record is not available.
-    async fn find(&self, context: &PageContext) -> Result<Result<StoredRecord, String>, PageError> {
+    /// Asks the leader for the whole record.
+    async fn find(&self, context: &PageContext) -> Result<Availability, PageError> {
         let lookup = Lookup { topic: self.topic.name.to_string(), partition: self.partition, offset: self.offset };
         let query = Query::Record(lookup);
         match context.ask(leader(context, &self.topic, self.partition)?, &query).await {
-            Ok(LookupResult::Found(stored)) => Ok(Ok(stored)),
+            Ok(LookupResult::Found(stored)) => Ok(Availability::Whole(stored)),
             Ok(LookupResult::Missing) => Err(self.missing()),
             Ok(LookupResult::TooLarge) => {
-                Ok(Err(format!("The record has more than {} MiB.", WHOLE_RECORD_BYTES >> 20)))
+                let reason = format!("The record has more than {} MiB.", WHOLE_RECORD_BYTES >> 20);
+                Ok(Availability::StartOnly { reason })
             }
-            Err(QueryError::OtherRelease(_)) => Ok(Err("The partition's leader runs an earlier release.".to_owned())),
+            Err(QueryError::OtherRelease(_)) => {
+                Ok(Availability::StartOnly { reason: "The partition's leader runs an earlier release.".to_owned() })
+            }
             Err(QueryError::Failed(error)) => Err(error),
         }
     }
 
     pub(super) async fn whole(&self, context: &PageContext) -> Result<StoredRecord, PageError> {
-        self.find(context)
-            .await?
-            .map_err(|reason| PageError::invalid(format!("{reason} Read it with lockgate consume.")))
+        match self.find(context).await? {
+            Availability::Whole(stored) => Ok(stored),
+            Availability::StartOnly { reason } => {
+                Err(PageError::invalid(format!("{reason} Read it with lockgate consume.")))
+            }
+        }
     }
 
     /// Decodes a record for its page. The caller adds the links.
@@ -291,8 +309,8 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
     let source = Source::of(context)?;
     let decoders = decoder_fields(&context.request);
     let mut record = match source.find(context).await? {
-        Ok(stored) => source.show_with_links(context, stored).await?,
-        Err(reason) => source.show_start(context, reason).await?,
+        Availability::Whole(stored) => source.show_with_links(context, stored).await?,
+        Availability::StartOnly { reason } => source.show_start(context, reason).await?,
     };
 
     if !context.request.field("fragment").is_empty() {
@@ -303,7 +321,7 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
     let name = source.topic.name.as_str();
     let title = format!("{name}, partition {}, offset {}", source.partition, source.offset);
     let all = Action::new("All records", link("records", [("topic", name)]) + &decoders);
-    Ok(View::new(title, &RecordPage { record }).action_if(true, all).into())
+    Ok(View::new(title, &RecordPage { record }).action(all).into())
 }
 
 pub(in crate::pages) async fn download(context: &PageContext) -> Page {

@@ -65,10 +65,7 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
     if !notes.is_empty() && request.field("anyway").is_empty() {
         let advice = Advice { search: link_with_fields("records", &search_fields(request)) };
         let anyway = Action::new("Download anyway", context.link_with("anyway", "1"));
-        return Ok(View::new(format!("Download: {}", topic.name.as_str()), &advice)
-            .notes(notes)
-            .action_if(true, anyway)
-            .into());
+        return Ok(View::new(format!("Download: {}", topic.name.as_str()), &advice).notes(notes).action(anyway).into());
     }
 
     // The oldest record comes first, also for a search backwards: the last record of a key has to stay the last one.

@@ -1,4 +1,7 @@
 //! The list of a topic's records. The leaders scan their partitions, and `paging` merges the results.
+//!
+//! A *tail* is the live view, which starts at the end offsets and shows new records. The *cursor* is the field of a
+//! link that says where each partition continues on the next page.
 
 pub(super) mod detail;
 pub(super) mod export;
@@ -30,9 +33,10 @@ use paging::{Pager, PartitionCursor};
 
 /// A longer cursor is sent as a form, because servers and proxies limit URLs (bytes).
 const MAX_LINK_BYTES: usize = 2_000;
-/// A page's limits are divided into at most this many shares. With more, each would be too small to be worth a request.
+/// The scans of a page share its byte limit equally, but each gets at least one part in this many. A smaller part
+/// would not be worth a request.
 const MAX_SHARES: usize = 64;
-/// A typed number from here on is a time in milliseconds since 1970, and not an offset. This time is in 2001.
+/// A number that the user types is a time (ms since 1970) if it is at least this large, and else an offset. This is in 2001.
 const FIRST_TYPED_TIME_MS: i64 = 1_000_000_000_000;
 
 #[derive(Template)]
@@ -293,7 +297,8 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
 
     let (passed, left) = pager.progress();
     let passed = passed.saturating_add(request.field("passed").parse().unwrap_or(0));
-    let cursor = pager.cursor(true);
+    let waits_for_failed = true;
+    let cursor = pager.cursor(waits_for_failed);
     let has_failures = pager.failures().next().is_some();
     let has_progress = !is_tail && (is_stopped || !key.is_empty() || !text.is_empty());
     let total = passed.saturating_add(left);
@@ -317,7 +322,8 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
         next_pages.push(next_page(request, if is_tail { "Show new records" } else { "Read on" }, &cursor, passed));
     }
     if pager.is_waiting() {
-        next_pages.push(next_page(request, "Read on out of order", &pager.cursor(false), passed));
+        let waits_for_failed = false;
+        next_pages.push(next_page(request, "Read on out of order", &pager.cursor(waits_for_failed), passed));
     }
 
     let mut rows: Vec<_> = records.into_iter().map(|record| Row::new(request, topic.name.as_str(), record)).collect();

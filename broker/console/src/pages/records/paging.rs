@@ -15,13 +15,26 @@ use crate::queries::records::{ScanResult, ScanStart, ShownRecord};
 const CONCURRENT_PARTITIONS: usize = 16;
 const MIN_RECORDS_PER_SCAN: usize = 5;
 
+/// What the current page has done with a partition.
 #[derive(Default, PartialEq)]
 enum State {
     #[default]
     Unread,
+    /// It was scanned, and has more offsets to scan.
     Read,
+    /// It was scanned to its end.
     Finished,
     Failed(String),
+}
+
+/// The partition with the lowest rank supplies the next record. The fields are compared in their order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The time that the partition has reached, negated when reading backwards. An unknown time sorts first, because
+    /// that partition may have a record of any time.
+    time: Option<i128>,
+    /// Among equal times, a partition with a record at hand comes first.
+    lacks_records: bool,
 }
 
 /// How far one partition is read.
@@ -39,6 +52,7 @@ pub(super) struct PartitionCursor {
     /// The records that were found and are not shown yet.
     records: VecDeque<ShownRecord>,
     state: State,
+    /// The leader runs an earlier release, whose scans do not report the partition's offsets.
     has_old_leader: bool,
 }
 
@@ -55,12 +69,10 @@ impl PartitionCursor {
     fn parse(text: &str) -> Option<Self> {
         let mut fields = text.splitn(4, '-');
         let partition = fields.next()?.parse().ok()?;
-        // A number may be missing. Only a malformed one fails the cursor.
-        let mut number = || match fields.next() {
-            None | Some("") => Some(None),
-            Some(digits) => digits.parse().ok().map(Some),
-        };
-        Some(Self { partition, next: number()?, end: number()?, time: number()?, ..Self::default() })
+        let next = optional_number(fields.next()).ok()?;
+        let end = optional_number(fields.next()).ok()?;
+        let time = optional_number(fields.next()).ok()?;
+        Some(Self { partition, next, end, time, ..Self::default() })
     }
 
     /// The offset at which the next page starts. A scan backwards starts before its offset.
@@ -76,11 +88,9 @@ impl PartitionCursor {
         self.records.front().map(|record| record.timestamp).or(self.time)
     }
 
-    /// The partition with the lowest rank comes next. One whose time is unknown comes first, because it may have any record.
-    /// Among equal times, a partition with a record at hand comes before one that needs a scan.
-    fn rank(&self, is_backwards: bool) -> (Option<i128>, bool) {
-        let direction = if is_backwards { -1 } else { 1 };
-        (self.next_time().map(|time| direction * i128::from(time)), self.records.is_empty())
+    fn rank(&self, is_backwards: bool) -> Rank {
+        let time = self.next_time().map(i128::from).map(|time| if is_backwards { -time } else { time });
+        Rank { time, lacks_records: self.records.is_empty() }
     }
 
     fn needs_scan(&self) -> bool {
@@ -100,6 +110,8 @@ impl PartitionCursor {
             self.end = Some(end);
         }
 
+        // A finished scan names no next offset, but a live tail needs one. It continues at the partition's end or, if
+        // the leader does not report that, after the last record.
         let last = result.records.back();
         let end = if self.has_old_leader { None } else { self.end };
         let past_last = last.map(|record| if is_backwards { record.offset } else { record.offset + 1 });
@@ -111,10 +123,19 @@ impl PartitionCursor {
     }
 }
 
+/// Parses a number of a cursor, which may be missing or empty.
+fn optional_number(field: Option<&str>) -> Result<Option<i64>, std::num::ParseIntError> {
+    match field {
+        None | Some("") => Ok(None),
+        Some(digits) => digits.parse().map(Some),
+    }
+}
+
 pub(super) struct Pager {
     pub(super) partitions: Vec<PartitionCursor>,
     pub(super) start: ScanStart,
-    /// A live tail keeps the partitions at their end, and waits for none.
+    /// Whether this is a live tail. Its cursor keeps finished partitions, since they may get new records, and it never
+    /// holds records back for a partition that has failed.
     pub(super) is_tail: bool,
 }
 
@@ -204,7 +225,8 @@ impl Pager {
         for (cursor, answer) in round.into_iter().zip(answers) {
             match answer {
                 Ok(result) => {
-                    bytes_read = Some(result.bytes_read.saturating_add(bytes_read.unwrap_or(0)));
+                    let bytes_so_far: usize = bytes_read.unwrap_or(0);
+                    bytes_read = Some(bytes_so_far.saturating_add(result.bytes_read));
                     cursor.take(result, is_backwards);
                 }
                 Err(error) => cursor.state = State::Failed(error.message),
@@ -214,27 +236,34 @@ impl Pager {
     }
 
     /// The cursor of the next page, which is empty at the end.
-    /// Without `waits`, that page does not stop for partitions that have failed.
-    pub(super) fn cursor(&self, waits: bool) -> String {
+    /// With `waits_for_failed`, that page keeps the order of time: it stops where a failed partition may have a record.
+    pub(super) fn cursor(&self, waits_for_failed: bool) -> String {
         let mut left = Vec::from_iter(&self.partitions);
         if !self.is_tail {
             left.retain(|cursor| cursor.state != State::Finished || !cursor.records.is_empty());
         }
-        // The next page begins with the partitions for which this one had no time.
-        left.sort_by_key(|cursor| (cursor.state != State::Unread, cursor.has_failed()));
-        left.into_iter().map(|cursor| self.print(cursor, waits)).collect::<Vec<_>>().join("_")
+
+        // The next page begins with the partitions that this page did not get to scan.
+        left.sort_by_key(|cursor| match cursor.state {
+            State::Unread => 0,
+            State::Read | State::Finished => 1,
+            State::Failed(_) => 2,
+        });
+        left.into_iter().map(|cursor| self.print(cursor, waits_for_failed)).collect::<Vec<_>>().join("_")
     }
 
     /// Prints what [`PartitionCursor::parse`] reads.
-    fn print(&self, cursor: &PartitionCursor, waits: bool) -> String {
-        let keeps_order = !self.is_tail && (waits || !cursor.has_failed());
-        let time = if keeps_order { cursor.next_time() } else { None };
+    fn print(&self, cursor: &PartitionCursor, waits_for_failed: bool) -> String {
+        // A failed partition holds back the others only if its time is known.
+        let is_given_up = cursor.has_failed() && !waits_for_failed;
+        let time = if self.is_tail || is_given_up { None } else { cursor.next_time() };
+
         let numbers = [cursor.position(self.start.is_backwards()), cursor.end, time];
         let numbers = numbers.map(|number| number.map_or_else(String::new, |number| number.to_string()));
         format!("{}-{}", cursor.partition, numbers.join("-")).trim_end_matches('-').to_owned()
     }
 
-    /// The offsets that this page has passed, and those that are known to be left.
+    /// How many offsets this page has passed, and how many are known to be left.
     pub(super) fn progress(&self) -> (u64, u64) {
         let mut passed = 0u64;
         let mut left = 0u64;

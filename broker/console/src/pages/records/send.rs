@@ -68,7 +68,10 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
                 has_warning = true;
                 Err(PageError::invalid(warning))
             }
-            Ok((record, _)) => send(context, &topic, record, None, "produce-record", "Produce a record").await,
+            Ok((record, _)) => {
+                let former_partition = None;
+                send(context, &topic, record, former_partition, "produce-record", "Produce a record").await
+            }
             Err(error) => Err(error),
         };
         match sent {
@@ -77,12 +80,14 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
         }
     }
 
+    // A new form suggests the usual subject of key and value, if that subject exists.
+    let include_deleted = false;
     let mut subjects = Vec::new();
     for side in [Side::Key, Side::Value] {
         let usual = side.subject(name);
         let subject = if request.is_post {
             request.field(&format!("{}_schema", side.name())).to_owned()
-        } else if context.admin.schema_registry().versions(&usual, false).await.is_ok() {
+        } else if context.admin.schema_registry().versions(&usual, include_deleted).await.is_ok() {
             usual
         } else {
             String::new()
@@ -103,8 +108,8 @@ async fn typed_record(context: &PageContext) -> Result<(OwnedRecord, Option<Stri
     let is_tombstone = !context.request.field("tombstone").is_empty();
     let value = if is_tombstone { None } else { Some(value) };
 
-    let (key, key_warning) = encoded(context, Side::Key, key).await?;
-    let (value, value_warning) = encoded(context, Side::Value, value).await?;
+    let key = encoded(context, Side::Key, key).await?;
+    let value = encoded(context, Side::Value, value).await?;
 
     let mut pairs = Vec::new();
     for (index, line) in headers.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
@@ -116,21 +121,25 @@ async fn typed_record(context: &PageContext) -> Result<(OwnedRecord, Option<Stri
         };
         pairs.push((name.as_bytes(), Some(value.as_bytes())));
     }
-    Ok((OwnedRecord::new(key.as_deref(), value.as_deref(), &pairs), key_warning.or(value_warning)))
+    Ok((OwnedRecord::new(key.bytes.as_deref(), value.bytes.as_deref(), &pairs), key.warning.or(value.warning)))
 }
 
-/// Encodes a key or value with the schema that the form names, if any. Returns the bytes and the encoder's warning.
-async fn encoded(
-    context: &PageContext,
-    side: Side,
-    text: Option<String>,
-) -> Result<(Option<Vec<u8>>, Option<String>), PageError> {
+/// A key or value as it will be stored.
+struct EncodedPart {
+    /// `None` for null.
+    bytes: Option<Vec<u8>>,
+    /// Set if the encoding does not keep exactly what was typed.
+    warning: Option<String>,
+}
+
+/// Encodes a key or value with the latest schema of the subject that the form names, if it names one.
+async fn encoded(context: &PageContext, side: Side, text: Option<String>) -> Result<EncodedPart, PageError> {
     let name = side.name();
     let [subject, message] =
         ["schema", "message"].map(|field| context.request.field(&format!("{name}_{field}")).trim().to_owned());
     let text = match text {
         Some(text) if !subject.is_empty() => text,
-        plain => return Ok((plain.map(String::into_bytes), None)),
+        plain => return Ok(EncodedPart { bytes: plain.map(String::into_bytes), warning: None }),
     };
 
     let id = context.admin.schema_registry().version(&subject, None).await?.id;
@@ -142,7 +151,7 @@ async fn encoded(
         match schema.encode_text(&text, message, Notation::Logical) {
             Ok(encoded) => {
                 let warning = encoded.warning.map(|warning| format!("In the {name}, {warning}."));
-                Ok((Some(framing::frame(id, &encoded.bytes)), warning))
+                Ok(EncodedPart { bytes: Some(framing::frame(id, &encoded.bytes)), warning })
             }
             Err(error) => {
                 Err(PageError::invalid(format!("The {name} does not match the schema of {subject}: {error}")))

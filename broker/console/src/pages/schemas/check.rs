@@ -5,7 +5,7 @@ use lockgate_client::registry::{SchemaDefinition, optional, parse_reference};
 use lockgate_schema_formats::{CompatibilityLevel, SchemaType};
 
 use super::listing::{Listing, readable_text};
-use super::{SubjectHead, page_without_registry, refusal};
+use super::{LATEST_VERSION, SubjectHead, page_without_registry, refusal};
 use crate::context::PageContext;
 use crate::pages::Page;
 use crate::view::View;
@@ -91,7 +91,7 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
     let latest = if form.subject.is_empty() {
         None
     } else {
-        optional(context.admin.schema_registry().version(&form.subject, None).await).map_err(refusal)?
+        optional(context.admin.schema_registry().version(&form.subject, LATEST_VERSION).await).map_err(refusal)?
     };
     let head = latest.as_ref().map(|latest| SubjectHead::new(context, &latest.subject));
 

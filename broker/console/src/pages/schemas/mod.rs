@@ -22,6 +22,10 @@ use crate::limits::{CONCURRENT_SUBJECTS, LISTED_VERSIONS};
 use crate::render::link;
 use crate::view::{Action, Paging, Reply, Search, View};
 
+// Arguments of the registry's client.
+const WITHOUT_DELETED: bool = false;
+const LATEST_VERSION: Option<i32> = None;
+
 #[derive(Template)]
 #[template(path = "schemas_off.html")]
 struct RegistryOff;
@@ -173,18 +177,18 @@ pub(super) async fn list(context: &PageContext) -> Page {
         return Ok(page);
     }
 
-    let mut names = context.admin.schema_registry().subjects(false).await.map_err(refusal)?;
+    let mut names = context.admin.schema_registry().subjects(WITHOUT_DELETED).await.map_err(refusal)?;
     names.retain(|name| context.matches(name));
     let (names, paging) = context.page_of(&names)?;
 
     let rows: Vec<_> = names.iter().map(|name| subject_row(context, name.clone())).collect();
     let rows = stream::iter(rows).buffered(CONCURRENT_SUBJECTS).collect().await;
     let view = View::new("Schemas", &Subjects { search: context.search(), rows, paging });
-    Ok(view.action_if(true, Action::new("Check a schema", link("schema-check", []))).into())
+    Ok(view.action(Action::new("Check a schema", link("schema-check", []))).into())
 }
 
 async fn subject_row(context: &PageContext, name: String) -> SubjectRow {
-    let latest = match context.admin.schema_registry().version(&name, None).await {
+    let latest = match context.admin.schema_registry().version(&name, LATEST_VERSION).await {
         Ok(schema) => Facts::of(context, &schema).await,
         Err(error) => Err(refusal(error)),
     };
@@ -201,8 +205,8 @@ pub(super) async fn version(context: &PageContext) -> Page {
     let facts = Facts::of(context, &schema).await?;
     let mut versions = Vec::new();
     if may_describe(context, &subject) {
-        // An id also finds the schema of a deleted subject.
-        let listed = context.admin.schema_registry().versions(&subject, false).await;
+        // The subject may not exist any more, because a look-up by id also finds the schemas of deleted subjects.
+        let listed = context.admin.schema_registry().versions(&subject, WITHOUT_DELETED).await;
         versions = optional(listed).map_err(refusal)?.unwrap_or_default();
     }
     let is_listed = versions.contains(&schema.version);
@@ -230,7 +234,7 @@ pub(super) async fn version(context: &PageContext) -> Page {
 
     let id = schema.id.to_string();
     let download = link("schema-download", [("subject", page.subject.as_str()), ("id", id.as_str())]);
-    Ok(View::new(&page.subject, &page).notes(notes).action_if(true, Action::new("Download", download)).into())
+    Ok(View::new(&page.subject, &page).notes(notes).action(Action::new("Download", download)).into())
 }
 
 /// Downloads the text of a schema as it is stored.
@@ -247,7 +251,7 @@ pub(super) async fn differences(context: &PageContext) -> Page {
 
     let registry = context.admin.schema_registry();
     let subject = context.request.field("subject");
-    let versions = registry.versions(subject, false).await.map_err(refusal)?;
+    let versions = registry.versions(subject, WITHOUT_DELETED).await.map_err(refusal)?;
     let new = registry.version(subject, context.request.number("to")?).await.map_err(refusal)?;
     let from = context.request.number("from")?.or(version_before(&versions, new.version));
     let old = registry.version(subject, Some(from.unwrap_or(new.version))).await.map_err(refusal)?;

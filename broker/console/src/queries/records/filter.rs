@@ -49,7 +49,8 @@ impl<'a> Filter<'a> {
                 bytes.as_deref() == Some(stored) || binary.number().is_some_and(|number| typed.parse() == Ok(number))
             }
             json @ Content::Json(_) => {
-                // The shown text is at most twice as long as the compact one, and may have quotes.
+                // Only as much of the key is formatted as could still match. Formatting adds at most one space to each
+                // typed character, and two quotes.
                 let shown = json.line(2 * typed.len() + 2);
                 if shown.is_cut {
                     return false;
@@ -165,11 +166,13 @@ impl Compact {
             return;
         }
 
-        if std::mem::take(&mut self.is_after_space)
-            && !u8::try_from(letter).is_ok_and(is_punctuation)
-            && self.text.bytes().next_back().is_some_and(|last| !is_punctuation(last))
-        {
-            self.text.push(' ');
+        if self.is_after_space {
+            self.is_after_space = false;
+            let follows_word = self.text.bytes().next_back().is_some_and(|last| !is_punctuation(last));
+            let starts_word = !u8::try_from(letter).is_ok_and(is_punctuation);
+            if follows_word && starts_word {
+                self.text.push(' ');
+            }
         }
 
         if !self.ignores_case {

@@ -66,7 +66,9 @@ pub(super) fn indented(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
         }
 
         // A line breaks after an opening bracket and before a closing one, but not inside `{}` and `[]`.
-        let space = if is_opened != closes || previous == b',' {
+        let is_empty_pair = is_opened && closes;
+        let breaks_at_bracket = (is_opened || closes) && !is_empty_pair;
+        let space = if breaks_at_bracket || previous == b',' {
             Cow::Owned(format!("\n{}", "  ".repeat(depth)))
         } else {
             Cow::Borrowed(if previous == b':' { " " } else { "" })
@@ -116,7 +118,9 @@ pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
                 }
                 continue;
             }
-            b'"' if tokens.next_if(|next| next == ":").is_some() => {
+            // A string before a colon is a member's name, and goes on the line of its value.
+            b'"' if tokens.peek().is_some_and(|next| next == ":") => {
+                tokens.next();
                 key = text;
                 continue;
             }
@@ -138,10 +142,13 @@ pub(crate) fn tree(json: &str, mut limit: usize) -> (Vec<TreeLine>, bool) {
             LineKind::Close => depth -= 1,
             _ => {}
         }
-        is_cut |= depth > TREE_DEPTH;
+        if depth > TREE_DEPTH {
+            is_cut = true;
+        }
         lines.push(TreeLine { kind, key: std::mem::take(&mut key), text, has_comma: false });
     }
 
+    // Close the objects and arrays that the cut has left open.
     for _ in 0..depth {
         lines.push(TreeLine { kind: LineKind::Close, key: String::new(), text: "…".to_owned(), has_comma: false });
     }

@@ -50,7 +50,9 @@ async fn read(partition: Arc<Partition>, offset: i64) -> Result<LookupResult, Lo
         return Ok(LookupResult::Missing);
     }
 
-    let mut records = RecordReader::new(partition, offset..offset + 1, false, false).step().await?;
+    let is_backwards = false;
+    let skips_aborted = false;
+    let mut records = RecordReader::new(partition, offset..offset + 1, is_backwards, skips_aborted).step().await?;
     Ok(match records.pop_front() {
         Some(stored) if stored.record.as_bytes().len() > WHOLE_RECORD_BYTES => LookupResult::TooLarge,
         Some(stored) => LookupResult::Found(stored),

@@ -52,6 +52,13 @@ struct Batch {
     transaction: Option<Uncommitted>,
 }
 
+impl Batch {
+    /// Whether a batch belongs to the transaction that this producer began at this offset.
+    fn is_in_transaction(header: &BatchHeader, (producer_id, first_offset): (i64, i64)) -> bool {
+        header.attributes.transactional() && producer_id == header.producer_id && first_offset <= header.last_offset()
+    }
+}
+
 pub(super) struct RecordReader {
     partition: Arc<Partition>,
     /// The offsets that no step has covered yet.
@@ -60,7 +67,7 @@ pub(super) struct RecordReader {
     pub(super) bytes_read: usize,
     is_backwards: bool,
     skips_aborted: bool,
-    /// The rest of the last fetch, in the order of reading.
+    /// The batches of the last fetch that are not finished yet, in the order of reading.
     batches: VecDeque<Batch>,
     /// The offset up to which the last fetch reaches, in the direction of reading.
     fetched_to: i64,
@@ -74,7 +81,7 @@ impl RecordReader {
         Self { partition, left, bytes_read: 0, is_backwards, skips_aborted, batches, fetched_to: 0, window: 1 }
     }
 
-    /// The next records in the order of reading, perhaps none. `left` must not be empty, and gets smaller.
+    /// The next records in the order of reading, perhaps none. Call it only while `self.left` is not empty.
     pub(super) async fn step(&mut self) -> Result<VecDeque<StoredRecord>, LogError> {
         if self.batches.is_empty() {
             match self.fetch().await {
@@ -125,10 +132,13 @@ impl RecordReader {
         let Range { start, end } = self.left;
         loop {
             let from = if self.is_backwards { end.saturating_sub(self.window).max(start) } else { start };
-            let fetched = self.partition.fetch(from, FETCH_BYTES, true, IsolationLevel::ReadUncommitted).await?;
+            let at_least_one_batch = true;
+            let fetched =
+                self.partition.fetch(from, FETCH_BYTES, at_least_one_batch, IsolationLevel::ReadUncommitted).await?;
             let reached = if fetched.slice.is_empty() { end } else { fetched.slice.next_offset };
 
-            // Logs are read forwards, so a backwards read adapts its window to the offsets that one fetch covers.
+            // Logs can only be read forwards, so a backwards read fetches the last `window` offsets before `end`. If the
+            // fetch does not reach `end`, it is repeated with half the window. After a success the window doubles.
             if self.is_backwards && reached < end {
                 self.window = (self.window / 2).max(1);
                 continue;
@@ -146,15 +156,16 @@ impl RecordReader {
         // Open transactions are read before the aborted ones, so that a transaction that is aborted
         // meanwhile does not look committed.
         let producers = if offsets.end > last_stable { self.partition.active_producers()? } else { Vec::new() };
-        let open = producers.iter().map(|producer| (producer.producer_id, producer.transaction_start));
-        let open: Vec<_> = open.filter(|(_, first)| *first >= 0).collect();
+        let open: Vec<_> = producers
+            .iter()
+            .filter(|producer| producer.transaction_start >= 0)
+            .map(|producer| (producer.producer_id, producer.transaction_start))
+            .collect();
         let mut aborted = self.partition.aborted_transactions(offsets.start, offsets.end)?;
 
         for batch in RecordBatches::new(bytes) {
             let (header, batch) = batch.map_err(RecordError::from)?;
-            let covers = |(producer, first): &(i64, i64)| {
-                header.attributes.transactional() && *producer == header.producer_id && *first <= header.last_offset()
-            };
+            let covers = |transaction: &(i64, i64)| Batch::is_in_transaction(&header, *transaction);
             if header.attributes.control() {
                 // The marker ends its transaction, so the producer's later batches are not part of it.
                 aborted.retain(|transaction| !covers(transaction));
@@ -207,9 +218,8 @@ impl RecordReader {
             memory += stored.memory();
             if self.is_backwards {
                 // A batch can only be read forwards, so older records make room for newer ones.
-                while memory > STEP_BYTES
-                    && let Some(oldest) = records.pop_back()
-                {
+                while memory > STEP_BYTES {
+                    let Some(oldest) = records.pop_back() else { break };
                     memory -= StoredRecord::memory(&oldest);
                     is_whole = false;
                 }

@@ -28,6 +28,7 @@ use crate::{Console, PageError, queries};
 const VALUE_BYTES: usize = 16 << 10;
 const KEY_BYTES: usize = 1 << 10;
 const HEADERS: usize = 32;
+const HEADER_BYTES: usize = 256;
 /// A scan for a download ends with this many records, or bytes of their lines.
 const EXPORT_RECORDS: usize = 2_000;
 const EXPORT_BYTES: usize = 2 << 20;
@@ -184,8 +185,9 @@ impl Scan {
         let is_backwards = self.start.is_backwards();
         let mut reader = RecordReader::new(partition, offsets.clone(), is_backwards, self.read_committed);
         let filter = Filter::new(&self.key, &self.text, self.options.ignores_case);
-        let most = if self.options.is_export { EXPORT_RECORDS } else { RECORDS_PER_PAGE };
-        let limit = self.limit.unwrap_or(most).min(most);
+        let max_records = if self.options.is_export { EXPORT_RECORDS } else { RECORDS_PER_PAGE };
+        let limit = self.limit.unwrap_or(max_records).min(max_records);
+        let max_bytes_read = PAGE_BYTES / usize::from(self.shares.max(1));
 
         let mut line_bytes = 0;
         let mut result = ScanResult { offsets: Some(offsets.clone()), ..Default::default() };
@@ -198,13 +200,14 @@ impl Scan {
                 }
                 result.last_timestamp = Some(stored.timestamp);
                 if result.records.len() >= limit || line_bytes >= EXPORT_BYTES || Instant::now() > deadline {
+                    // The reader is already past the whole step, but the next scan has to continue after this record.
                     left = if is_backwards { left.start..stored.offset } else { stored.offset + 1..left.end };
                     break 'steps;
                 }
             }
 
             left = reader.left.clone();
-            if reader.bytes_read >= PAGE_BYTES / usize::from(self.shares.max(1)) || Instant::now() > deadline {
+            if reader.bytes_read >= max_bytes_read || Instant::now() > deadline {
                 break;
             }
         }
@@ -241,7 +244,7 @@ impl Scan {
         };
         let headers = record.each_header().take(if self.as_lines { 0 } else { HEADERS });
         let headers =
-            headers.map(|(name, value)| [Some(name), value].map(|part| layout(Content::of(part), KEY_BYTES / 4)));
+            headers.map(|(name, value)| [Some(name), value].map(|part| layout(Content::of(part), HEADER_BYTES)));
 
         Some(ShownRecord {
             partition: self.partition,

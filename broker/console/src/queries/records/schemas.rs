@@ -35,7 +35,7 @@ impl Side {
     }
 }
 
-/// A key, a value, or a half of a header.
+/// A record's key or value, or the name or value of one of its headers.
 pub(crate) struct Part<'a> {
     pub(crate) stored: Option<&'a [u8]>,
     /// The JSON, and the name of the schema or decoder.
@@ -97,7 +97,7 @@ impl Schemas {
         decoders: Decoders,
         record: &RecordView<'a>,
     ) -> Part<'a> {
-        let (stored, header) = match side {
+        let (stored, header_name) = match side {
             Side::Key => (record.key, KEY_HEADER),
             Side::Value => (record.value, VALUE_HEADER),
         };
@@ -113,7 +113,7 @@ impl Schemas {
             return part;
         }
 
-        let header = record.header(header);
+        let header = record.header(header_name);
         let subject = side.subject(topic);
         let Some((id, bytes)) = framing::unframe(data, header) else { return part };
         let Some(schema) = self.get(id, &subject).await else { return part };
@@ -139,7 +139,7 @@ impl Schemas {
 
     pub(crate) async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
         if let Some((replica, services)) = self.catch_up.take() {
-            // Without the newest schemas, their records are shown as bytes.
+            // A failure is tolerated: records whose schemas the replica lacks are then shown as bytes.
             let _ = tokio::time::timeout(PAGE_TIME / 4, replica.catch_up(&services)).await;
         }
         self.parsed.get(id, subject).await
