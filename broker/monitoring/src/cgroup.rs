@@ -21,15 +21,10 @@ impl CgroupMemory {
     }
 
     fn read_in(root: &Path, groups: &str) -> Option<Self> {
-        let path_of = |controller: &str| {
-            groups.lines().find_map(|line| {
-                let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-                controllers.split(',').any(|name| name == controller).then_some(Path::new(path))
-            })
-        };
-        let (root, path) = match path_of("memory") {
+        // Version 1 has a hierarchy for each controller. Version 2 has only one, whose line names no controller.
+        let (root, path) = match group_path(groups, "memory") {
             Some(path) => (root.join("memory"), path),
-            None => (root.to_owned(), path_of("")?),
+            None => (root.to_owned(), group_path(groups, "")?),
         };
 
         // A container may have its own group at the root, and no folders for the rest of the path.
@@ -55,6 +50,15 @@ impl CgroupMemory {
         let cache = total("active_file") + total("inactive_file");
         Some(Self { limit, available: limit.saturating_sub(used.saturating_sub(cache)) })
     }
+}
+
+/// Finds the process's group for a controller in `/proc/self/cgroup`, whose lines are `id:controllers:/path`.
+fn group_path<'a>(groups: &'a str, controller: &str) -> Option<&'a Path> {
+    groups.lines().find_map(|line| {
+        let (_id, rest) = line.split_once(':')?;
+        let (controllers, path) = rest.split_once(":/")?;
+        controllers.split(',').any(|name| name == controller).then_some(Path::new(path))
+    })
 }
 
 #[cfg(test)]

@@ -59,10 +59,12 @@ pub struct ConsoleRoute {
 }
 
 impl ConsoleRoute {
+    /// Whether the console answers this request, instead of the listener's own paths.
     fn takes(&self, request: &Request<Incoming>, token: &MetricsToken) -> bool {
         match request.uri().path() {
             "/healthz" | "/readyz" => false,
-            // Loopback needs no token, but a proxy on loopback passes on requests from anywhere.
+            // On loopback these paths need no token, but a proxy on loopback passes on requests from anywhere. Such
+            // requests go to the console, so that they get no metrics.
             "/metrics" | "/sd" => {
                 let is_forwarded =
                     ["x-forwarded-for", "forwarded"].iter().any(|name| request.headers().contains_key(*name));
@@ -147,7 +149,7 @@ impl OperationsListener {
     ) -> T {
         let connections = TaskTracker::new();
         let stop = CancellationToken::new();
-        let _end = stop.clone().drop_guard();
+        let _stop_on_return = stop.clone().drop_guard();
         tokio::select! {
             done = work => done,
             never = self.accept(tls, operations, &connections, &stop) => match never {},
@@ -162,6 +164,8 @@ impl OperationsListener {
         stop: &CancellationToken,
     ) -> Infallible {
         let operations = Arc::new(operations);
+        // One token for each connection, oldest first. Cancelling a token closes its connection, and a connection that
+        // ends cancels its own.
         let mut open: VecDeque<CancellationToken> = VecDeque::new();
         loop {
             let stream = match self.0.accept().await {
@@ -175,7 +179,7 @@ impl OperationsListener {
 
             // The oldest connection is closed when there are too many. Health checks are short, so clients that only
             // keep connections open cannot block them.
-            open.retain(|stop| !stop.is_cancelled());
+            open.retain(|connection_stop| !connection_stop.is_cancelled());
             if open.len() >= limits::HTTP_CONNECTIONS
                 && let Some(oldest) = open.pop_front()
             {
@@ -321,26 +325,33 @@ async fn respond(operations: &Arc<OperationsSources>, request: Request<Incoming>
             None => text_response(StatusCode::OK, "ready\n"),
             Some(reason) => text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
         },
-        path @ ("/metrics" | "/sd") => match operations.token.allows(&request).await {
-            Ok(true) if path == "/sd" => response_of_type(StatusCode::OK, "application/json", (operations.targets)()),
-            Ok(true) => {
-                let accept = request.headers().get_all(ACCEPT).iter().filter_map(|accept| accept.to_str().ok());
-                metrics_text(operations, MetricsFormat::from_accept(accept)).await
-            }
-            Ok(false) => {
-                let mut response = text_response(StatusCode::UNAUTHORIZED, "the bearer token is missing or wrong\n");
-                response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-                response
-            }
-            Err(error) => {
-                tracing::error!(%error, "token file cannot be read: refusing metrics requests");
-                text_response(StatusCode::INTERNAL_SERVER_ERROR, "the token file cannot be read\n")
-            }
-        },
+        "/metrics" | "/sd" => respond_with_token(operations, &request).await,
         _ => {
             text_response(StatusCode::NOT_FOUND, "not found; available paths are /metrics, /sd, /healthz and /readyz\n")
         }
     }
+}
+
+/// Answers `/metrics` or `/sd`, if the request has the token.
+async fn respond_with_token(operations: &Arc<OperationsSources>, request: &Request<Incoming>) -> HttpResponse {
+    let is_allowed = match operations.token.allows(request).await {
+        Ok(is_allowed) => is_allowed,
+        Err(error) => {
+            tracing::error!(%error, "token file cannot be read: refusing metrics requests");
+            return text_response(StatusCode::INTERNAL_SERVER_ERROR, "the token file cannot be read\n");
+        }
+    };
+    if !is_allowed {
+        let mut response = text_response(StatusCode::UNAUTHORIZED, "the bearer token is missing or wrong\n");
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        return response;
+    }
+
+    if request.uri().path() == "/sd" {
+        return response_of_type(StatusCode::OK, "application/json", (operations.targets)());
+    }
+    let accept = request.headers().get_all(ACCEPT).iter().filter_map(|accept| accept.to_str().ok());
+    metrics_text(operations, MetricsFormat::from_accept(accept)).await
 }
 
 async fn metrics_text(operations: &Arc<OperationsSources>, format: MetricsFormat) -> HttpResponse {

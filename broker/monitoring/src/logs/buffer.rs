@@ -61,6 +61,16 @@ impl EntryKind {
 struct BytesByKind([usize; KINDS]);
 
 impl BytesByKind {
+    fn add(&mut self, kind: EntryKind, bytes: usize) {
+        self.0[kind as usize] += bytes;
+    }
+
+    fn subtract(&mut self, other: Self) {
+        for (bytes, other_bytes) in self.0.iter_mut().zip(other.0) {
+            *bytes -= other_bytes;
+        }
+    }
+
     fn total(&self) -> usize {
         self.0.iter().sum()
     }
@@ -77,7 +87,7 @@ pub(crate) struct Batch {
     pub(crate) stream: LogStream,
     pub(crate) name: ObjectName,
     pub(crate) lines: Vec<u8>,
-    /// What the entries take of the buffer.
+    /// The bytes that these entries count towards the memory limit until they are uploaded.
     reserved: BytesByKind,
 }
 
@@ -92,7 +102,9 @@ struct DroppedEntries {
 #[derive(Default)]
 struct BufferState {
     batches: Vec<Batch>,
+    /// The number in the name of the next batch's object.
     next_number: u64,
+    /// The current minute since 1970, and the bytes that were accepted in it.
     minute: i64,
     in_minute: BytesByKind,
     /// The bytes that wait for their upload, including the batches that the uploader has taken.
@@ -133,10 +145,10 @@ impl LogBuffer {
         if state.in_minute.has_room(kind, line.len(), self.bytes_per_minute)
             && state.pending.has_room(kind, line.len(), LOG_BUFFER_BYTES)
         {
-            state.in_minute.0[kind as usize] += line.len();
-            state.pending.0[kind as usize] += line.len();
+            state.in_minute.add(kind, line.len());
+            state.pending.add(kind, line.len());
             let batch = self.append(&mut state, kind.stream(), time_ms, &line);
-            batch.reserved.0[kind as usize] += line.len();
+            batch.reserved.add(kind, line.len());
         } else {
             let dropped = &mut state.dropped[kind as usize];
             dropped.total += 1;
@@ -153,16 +165,23 @@ impl LogBuffer {
             batch.name.first_ms / HOUR_MS == time_ms / HOUR_MS && batch.lines.len() + line.len() <= LOG_OBJECT_BYTES
         });
 
-        let index = open.unwrap_or_else(|| {
-            if let Some(full) = last {
-                state.batches[full].lines.shrink_to_fit();
+        let index = match open {
+            Some(index) => index,
+            None => {
+                if let Some(full) = last {
+                    state.batches[full].lines.shrink_to_fit();
+                }
+                let name = ObjectName {
+                    first_ms: time_ms,
+                    last_ms: time_ms,
+                    process: self.process,
+                    number: state.next_number,
+                };
+                state.next_number += 1;
+                state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
+                state.batches.len() - 1
             }
-            let name =
-                ObjectName { first_ms: time_ms, last_ms: time_ms, process: self.process, number: state.next_number };
-            state.next_number += 1;
-            state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
-            state.batches.len() - 1
-        });
+        };
 
         let batch = &mut state.batches[index];
         batch.name.first_ms = batch.name.first_ms.min(time_ms);
@@ -171,7 +190,8 @@ impl LogBuffer {
         batch
     }
 
-    /// All entries, and one for each kind that counts the dropped ones. They take room until [`Self::release`].
+    /// Takes all batches for their upload. If entries were dropped, an entry for each kind says how many. The batches count
+    /// towards the memory limit until [`Self::release`].
     pub(crate) fn take(&self) -> Vec<Batch> {
         let mut state = self.state.lock();
         for kind in EntryKind::ALL {
@@ -188,9 +208,7 @@ impl LogBuffer {
     /// Frees the room of an uploaded batch.
     pub(crate) fn release(&self, batch: &Batch) {
         let mut state = self.state.lock();
-        for (pending, reserved) in state.pending.0.iter_mut().zip(batch.reserved.0) {
-            *pending -= reserved;
-        }
+        state.pending.subtract(batch.reserved);
         state.uploads += 1;
         state.uploaded_bytes += batch.lines.len() as u64;
     }

@@ -1,7 +1,8 @@
 //! Answers a query with one page of the entries of all brokers, in the order of their times.
 //!
-//! The reader keeps nothing between pages. A page has all matching entries from the query's position up to an end, which
-//! moves back as the page fills; the next query starts there.
+//! The reader keeps nothing between pages. A page has all matching entries from the query's position up to the page's
+//! *end*, the position at which the next query starts. Objects of different brokers overlap in time, so entries arrive
+//! out of order: when a page is too large, it drops its newest entries, and its end moves back to the first dropped one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +94,8 @@ impl LogReader {
         Ok(LogPage { entries, next: page.end, damaged, is_enabled: self.is_enabled })
     }
 
-    /// The objects for a page, by their first entries, and the position up to which they have all entries.
+    /// Lists the objects to read for a page, sorted by the time of their first entry. If further objects remain, also
+    /// returns the position at which the first of those begins.
     async fn list(&self, query: &LogQuery) -> object_store::Result<(Vec<ObjectName>, Option<LogPosition>)> {
         let from_ms = query.from.time_ms;
         let until_ms = query.until_ms.unwrap_or(i64::MAX);
@@ -104,11 +106,12 @@ impl LogReader {
         hours.retain(|hour| hour.filename().is_some_and(|name| wanted.contains(&name.to_owned())));
         hours.sort();
 
-        // Objects that span the start are all read, so that the end lies after the start. Each broker has few of them.
+        // Objects that begin at or before the query's position are all read, whatever the limit, so that each page makes
+        // progress. Each broker has few of them.
         let mut spanning = BTreeSet::new();
         let mut later = BTreeSet::new();
         let mut end = None;
-        for (listed, hour) in (1..).zip(&hours) {
+        for (listed_hours, hour) in (1..).zip(&hours) {
             let mut listing = self.bucket.store.list(Some(hour));
             while let Some(object) = listing.try_next().await? {
                 let Some(name) = object.location.filename().and_then(ObjectName::parse) else { continue };
@@ -128,7 +131,7 @@ impl LogReader {
             }
 
             let has_enough_objects = later.len() > LOG_PAGE_OBJECTS;
-            let has_enough_hours = listed >= LOG_PAGE_HOURS && !later.is_empty();
+            let has_enough_hours = listed_hours >= LOG_PAGE_HOURS && !later.is_empty();
             if has_enough_objects || has_enough_hours {
                 end = later.pop_last().map(|unread| LogPosition::at(unread.first_ms));
                 break;
@@ -138,7 +141,8 @@ impl LogReader {
         Ok((spanning.into_iter().chain(later).collect(), end))
     }
 
-    /// `None` if retention has deleted the object since the listing. One that is too large is read as empty, which is damage.
+    /// Reads an object. `None` if retention has deleted it since the listing. An object that is too large is returned as
+    /// empty, so that the caller reports it as damaged.
     async fn read(&self, name: &str) -> object_store::Result<Option<Vec<u8>>> {
         match self.bucket.store.get(&self.bucket.path(name)).await {
             Ok(object) if object.meta.size > MAX_OBJECT_BYTES => Ok(Some(Vec::new())),
@@ -164,11 +168,10 @@ impl PageEntries {
         }
         self.entries.insert(position, (entry, bytes));
         self.bytes += bytes;
-        while self.bytes > LOG_PAGE_BYTES
-            && self.entries.len() > 1
-            && let Some((newest, (_, bytes))) = self.entries.pop_last()
-        {
-            self.bytes -= bytes;
+
+        while self.bytes > LOG_PAGE_BYTES && self.entries.len() > 1 {
+            let Some((newest, (_, dropped_bytes))) = self.entries.pop_last() else { break };
+            self.bytes -= dropped_bytes;
             self.end = Some(newest);
         }
     }
@@ -185,7 +188,7 @@ impl EntryFilter<'_> {
         query.until_ms.is_none_or(|until_ms| entry.time_ms < until_ms)
             && query.broker.is_none_or(|broker| entry.broker == Some(broker))
             && query.host.as_ref().is_none_or(|host| *host == entry.host)
-            // The dropped entries might have matched.
+// A notice of dropped entries is always shown, because those entries might have matched.
             && (entry.target == DROPPED_TARGET || self.matches_content(entry))
     }
 

@@ -124,7 +124,7 @@ impl LogUploader {
         self.context.is_stopping.store(true, Ordering::SeqCst);
         self.context.stop.notify_one();
 
-        // The sender is only ever dropped.
+        // No message ever arrives: the thread drops the sender when it ends.
         let _ = self.ended.recv_timeout(LOG_STOP_TIMEOUT);
         let bytes = self.context.buffer.observe().pending_bytes;
         if bytes > 0 {
@@ -149,13 +149,14 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
 
     async fn run(mut self) {
         let context = self.context.clone();
-        let mut pause = Duration::ZERO;
+        let mut early_upload_delay = Duration::ZERO;
         loop {
+            // A panic asks for an early upload. After such an upload, the next one has to wait for the delay.
             let early = async {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(early_upload_delay).await;
                 context.upload_early.notified().await;
             };
-            pause = tokio::select! {
+            early_upload_delay = tokio::select! {
                 () = tokio::time::sleep(LOG_UPLOAD_INTERVAL) => Duration::ZERO,
                 () = context.stop.notified() => Duration::ZERO,
                 () = early => EARLY_UPLOAD_PAUSE,
@@ -171,7 +172,8 @@ impl<O: AsyncFn() -> Result<Bucket, UrlError>> UploadTask<O> {
 
     /// Uploads everything, up to the first failure. In a series of failures, only the start and the end are logged.
     pub(crate) async fn upload(&mut self) {
-        // After a failure new entries stay in the buffer, where they fill few objects.
+        // The batches of a failed attempt are retried first. Until that works, new entries stay in the buffer, where they
+        // fill a few large objects instead of one small object for each attempt.
         let mut result = self.upload_queue().await;
         if result.is_ok() {
             if self.is_failing {

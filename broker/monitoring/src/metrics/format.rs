@@ -10,11 +10,22 @@ pub enum MetricsFormat {
     Prometheus,
 }
 
+/// How exactly a media range names a format, from the least to the most exact.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Exactness {
+    /// `*/*`
+    #[default]
+    AnyType,
+    /// Such as `text/*`.
+    AnySubtype,
+    Exact,
+}
+
 /// How well a format matches an `Accept` header. The exactness of the media range decides between equal qualities.
 #[derive(Default, PartialEq, PartialOrd)]
 struct MatchQuality {
     quality: u16,
-    exactness: u8,
+    exactness: Exactness,
 }
 
 impl MetricsFormat {
@@ -81,24 +92,24 @@ impl<'a> MediaRange<'a> {
     }
 
     /// How exactly this range names the format. `None` if it does not include the format.
-    fn exactness(&self, format: MetricsFormat) -> Option<u8> {
-        let is = |media: &str| self.media.eq_ignore_ascii_case(media);
+    fn exactness(&self, format: MetricsFormat) -> Option<Exactness> {
         let (media, family) = match format {
-            // 0.0.1 is the draft. Scrapers that support it also support 1.0.0.
-            MetricsFormat::OpenMetrics if self.version.is_none_or(|version| ["0.0.1", "1.0.0"].contains(&version)) => {
-                ("application/openmetrics-text", "application/*")
-            }
-            MetricsFormat::OpenMetrics => ("", "application/*"),
-            // Later versions are supersets.
+            MetricsFormat::OpenMetrics => ("application/openmetrics-text", "application/*"),
             MetricsFormat::Prometheus => ("text/plain", "text/*"),
         };
+        let accepts_version = match format {
+            // 0.0.1 is the draft. Scrapers that support it also support 1.0.0.
+            MetricsFormat::OpenMetrics => self.version.is_none_or(|version| ["0.0.1", "1.0.0"].contains(&version)),
+            // Later versions are supersets.
+            MetricsFormat::Prometheus => true,
+        };
 
-        if is(media) {
-            Some(2)
-        } else if is(family) {
-            Some(1)
-        } else if is("*/*") {
-            Some(0)
+        if accepts_version && self.media.eq_ignore_ascii_case(media) {
+            Some(Exactness::Exact)
+        } else if self.media.eq_ignore_ascii_case(family) {
+            Some(Exactness::AnySubtype)
+        } else if self.media == "*/*" {
+            Some(Exactness::AnyType)
         } else {
             None
         }

@@ -1,4 +1,4 @@
-//! How far groups are behind, and what the alerts need to know to tell a fault from a healthy day.
+//! The lag of consumer groups, and the further series by which alerts tell a fault from a harmless lag.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ pub struct ObservedGroup {
     pub rebalances: i32,
     /// Sorted by topic.
     pub lags: Vec<PartitionLag>,
-    /// The group is beyond the limit, so its series have no label `partition`.
+    /// The limit of series is reached, so this group's series are by topic and have no label `partition`.
     pub has_only_sums: bool,
-    /// The greatest lag that its owner accepts.
+    /// The group's config `alert.max.lag.ms`, in seconds.
     pub max_lag_seconds: Option<u64>,
     pub exemption: Option<Exemption>,
 }

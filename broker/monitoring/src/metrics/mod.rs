@@ -144,7 +144,7 @@ pub struct Metrics {
     forwarded: Family<ListenerLabels, Counter>,
     /// Why this broker cannot forward to others, by listener.
     forwarding_problems: Mutex<BTreeMap<String, Vec<String>>>,
-    /// Connections at one address that were used for a certain broker without naming it.
+    /// Connections to an address that all brokers share, whose TLS server name did not name the broker that they were for.
     pub wrong_server_names: Counter,
     received: Family<ListenerLabels, Counter>,
     sent: Family<ListenerLabels, Counter>,
@@ -161,7 +161,7 @@ pub struct Metrics {
     pub flush_seconds: Histogram,
     /// Connections closed because their session expired.
     pub expired_sessions: Counter,
-    /// Each one stays in the memory of its partitions for a day.
+    /// Producer ids given to new producers. Each one stays in the memory of its partitions for a day.
     pub producer_ids: Counter,
     /// Lines of the log that standard error has refused, or had no room for.
     pub unwritten_log_lines: Counter,
@@ -414,17 +414,14 @@ impl Metrics {
     /// Removes the counters of deleted topics. Otherwise clients could create any number of series.
     fn remove_deleted_topics(&self, observed: &ObservedState) {
         let existing: HashSet<&str> = observed.topic_bytes.iter().map(|(topic, _)| topic.as_str()).collect();
-        self.topics.lock().retain(|topic| {
-            let exists = existing.contains(topic.as_str());
-            if !exists {
-                let labels = TopicLabels { topic: topic.clone() };
-                self.produced.remove(&labels);
-                self.fetched.remove(&labels);
-                self.refused_batches.remove(&labels);
-                self.expired_records.remove(&labels);
-            }
-            exists
-        });
+        let mut counted_topics = self.topics.lock();
+        for topic in counted_topics.extract_if(|topic| !existing.contains(topic.as_str())) {
+            let labels = TopicLabels { topic };
+            self.produced.remove(&labels);
+            self.fetched.remove(&labels);
+            self.refused_batches.remove(&labels);
+            self.expired_records.remove(&labels);
+        }
     }
 }
 

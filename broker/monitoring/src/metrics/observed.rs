@@ -42,6 +42,7 @@ pub struct ObservedState {
     /// Number of groups by state.
     pub groups: Vec<(String, usize)>,
     pub group_members: usize,
+    /// The groups that get series of their own.
     pub single_groups: Vec<ObservedGroup>,
     /// Series of groups that are omitted because there are too many.
     pub group_series_omitted: usize,
@@ -89,15 +90,16 @@ pub struct ObservedState {
 
 impl ObservedState {
     pub(super) fn write(&self, scrape: &mut Scrape) {
+        let (subject_count, version_count) = self.schemas;
         scrape.single(
             "lockgate_schema_registry_subjects",
             "Subjects in the schema registry, with soft-deleted ones",
-            self.schemas.0,
+            subject_count,
         );
         scrape.single(
             "lockgate_schema_registry_versions",
             "Versions of all subjects in the schema registry, with soft-deleted ones",
-            self.schemas.1,
+            version_count,
         );
         scrape.single("lockgate_catalog_version", "Version of the catalog that this broker has", self.catalog_version);
 
@@ -144,13 +146,14 @@ impl ObservedState {
             self.damaged_segments,
         );
 
-        scrape.single("lockgate_volume_free_bytes", "Free space of the data volume", gauge(self.volume.0));
+        let (free_bytes, volume_bytes) = self.volume;
+        scrape.single("lockgate_volume_free_bytes", "Free space of the data volume", gauge(free_bytes));
         scrape.single(
             "lockgate_volume_reserve_bytes",
             "Free space of the data volume below which client records are refused",
             self.volume_reserve,
         );
-        scrape.single("lockgate_volume_size_bytes", "Size of the data volume", gauge(self.volume.1));
+        scrape.single("lockgate_volume_size_bytes", "Size of the data volume", gauge(volume_bytes));
     }
 
     fn write_security(&self, scrape: &mut Scrape) {
@@ -162,15 +165,17 @@ impl ObservedState {
             "listener",
             certificates,
         );
+
+        let (authority_start, authority_expiry) = self.authority_validity;
         scrape.single(
             "lockgate_authority_expiry_timestamp_seconds",
             "Earliest expiry of the CA of the broker's own certificates and its issuers, seconds since 1970",
-            self.authority_validity.1,
+            authority_expiry,
         );
         scrape.single(
             "lockgate_authority_valid_from_timestamp_seconds",
             "Start of validity of that CA and its issuers, seconds since 1970",
-            self.authority_validity.0,
+            authority_start,
         );
 
         let requests = self.throttled.iter().map(|it| (it.quota, it.requests));

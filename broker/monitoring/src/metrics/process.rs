@@ -29,7 +29,8 @@ impl ProcessUsage {
     }
 }
 
-/// Fields 14 and 15 of `stat`, counted from the end of the command's name, which may contain spaces.
+/// The sum of fields 14 and 15 of `stat`. Field 2 is the command's name in parentheses, which may contain spaces, so
+/// counting starts after it, at field 3.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut ticks = fields.split_whitespace().skip(11).map(str::parse::<u64>);

@@ -44,7 +44,7 @@ pub struct ObservedShare {
     pub since_discard: Option<Duration>,
 }
 
-/// Passes group, topic and open records of each partition in use to its argument.
+/// Calls the given callback for each partition in use, with its group, its topic and its open records.
 type SharesSource = Box<dyn Fn(&mut dyn FnMut(&str, &str, OpenRecords)) + Send + Sync>;
 
 struct Entry {
@@ -136,21 +136,24 @@ impl Shares {
         });
         drop(pairs);
 
+        // Adding nothing creates the entry of a new pair, and marks an existing one as used.
         for pair in live.keys() {
             self.add(pair.clone(), ShareCounts::default(), now);
         }
 
         let pairs = self.pairs.lock();
-        let shares = pairs
-            .iter()
-            .map(|(pair, entry)| ObservedShare {
-                group: pair.0.clone(),
-                topic: pair.1.clone(),
+        let mut shares = Vec::with_capacity(pairs.len());
+        for (pair, entry) in pairs.iter() {
+            let (group, topic) = pair.clone();
+            shares.push(ObservedShare {
+                group,
+                topic,
                 open: live.get(pair).copied().unwrap_or_default(),
                 totals: entry.totals,
                 since_discard: entry.discarded_at.map(|at| now.saturating_duration_since(at)),
-            })
-            .collect();
+            });
+        }
+
         let omitted_pairs = live.keys().filter(|pair| !pairs.contains_key(*pair)).count();
         (shares, omitted_pairs)
     }
