@@ -45,7 +45,8 @@ pub(crate) async fn run(
 ) -> Result<CommandOutput, CommandProblem> {
     let (messages, channel) = channel.split();
     let channel = CloseOnDrop::new(channel);
-    channel.channel().exec(true, command).await.map_err(|_| CommandProblem::Disconnected)?;
+    let want_reply = true;
+    channel.channel().exec(want_reply, command).await.map_err(|_| CommandProblem::Disconnected)?;
 
     let mut output = pin!(receive(messages));
     {

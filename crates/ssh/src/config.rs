@@ -85,10 +85,10 @@ impl HostConfig {
     /// Reads the config that applies to an address, which must have been checked.
     pub(crate) async fn read(address: &SshAddress, settings: &SshSettings) -> Result<Self, SshError> {
         let file = settings.config_file.as_deref();
-        let set = Self::set(address, settings);
-        let lines = match openssh(address, &set, file).await? {
+        let overrides = Self::set(address, settings);
+        let lines = match openssh(address, &overrides, file).await? {
             Some(lines) => lines,
-            None => set + &config_file::lines_for(&address.host, file)?,
+            None => overrides + &config_file::lines_for(&address.host, file)?,
         };
         Lines { text: &lines, address }.config()
     }
@@ -98,7 +98,7 @@ impl HostConfig {
         self.proxy_command.is_none() && settings.jump_hosts.as_ref().unwrap_or(&self.jump_hosts).is_empty()
     }
 
-    /// Lines that win over those of the config.
+    /// Writes what the address and the settings specify as config lines. These lines override the config file.
     fn set(address: &SshAddress, settings: &SshSettings) -> String {
         let mut lines = String::new();
         if let Some(user) = &address.user {
@@ -108,7 +108,7 @@ impl HostConfig {
             lines += &format!("port {port}\n");
         }
         if settings.jump_hosts.is_some() {
-            // For OpenSSH, each of them also excludes the other.
+            // The jump hosts of the settings replace both kinds of proxy in the config.
             lines += "proxyjump none\nproxycommand none\n";
         }
         lines
@@ -116,14 +116,14 @@ impl HostConfig {
 }
 
 /// Runs `ssh -G` and returns its output, or `None` if there is no such program.
-async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result<Option<String>, SshError> {
+async fn openssh(address: &SshAddress, overrides: &str, file: Option<&Path>) -> Result<Option<String>, SshError> {
     let mut command = Command::new("ssh");
     command.args(["-G", "-T", "-o", TOKEN_QUERY]).stdin(Stdio::null()).kill_on_drop(true);
     if let Some(file) = file {
         command.arg("-F").arg(file);
     }
-    for line in set.lines() {
-        // A backslash in a user's name would be an escape in a line.
+    for line in overrides.lines() {
+        // With `-o`, OpenSSH would read a backslash in the user's name as an escape.
         match line.strip_prefix("user ") {
             Some(user) => command.args(["-l", user]),
             None => command.args(["-o", line]),
@@ -148,7 +148,7 @@ async fn openssh(address: &SshAddress, set: &str, file: Option<&Path>) -> Result
     Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
-/// Lines of keyword and value. The first one with a keyword counts.
+/// Config lines of the form `keyword value`. If a keyword that takes one value is repeated, its first line applies.
 struct Lines<'a> {
     text: &'a str,
     address: &'a SshAddress,
@@ -160,6 +160,7 @@ impl<'a> Lines<'a> {
         pairs.filter(move |(found, _)| *found == keyword).map(|(_, value)| value.trim())
     }
 
+    /// The first value of a keyword. An empty value and `none` count as not set.
     fn first(&self, keyword: &'a str) -> Option<&'a str> {
         self.all(keyword).next().filter(|value| !value.is_empty() && *value != "none")
     }
@@ -231,15 +232,17 @@ impl<'a> Lines<'a> {
         })
     }
 
+    /// Picks one value from OpenSSH's answer to [`TOKEN_QUERY`].
     fn queried(&self, value: Queried) -> Option<&'a str> {
         let values = self.first("controlpath")?;
-        // Old releases print the tokens themselves.
+        // Old releases of OpenSSH print the tokens without expanding them.
         if values.starts_with('%') {
             return None;
         }
         values.splitn(3, ':').nth(value as usize)
     }
 
+    /// The values of `%h`, `%p` and the other tokens that `man ssh_config` lists under TOKENS.
     fn tokens(&self, host_name: &str, port: u16, user: &str) -> Tokens {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let local_user = self.queried(Queried::LocalUser).map(str::to_owned).or_else(config_file::local_user);
@@ -265,12 +268,12 @@ impl<'a> Lines<'a> {
     /// Expands the names of key files, both with `HOME` and with the account's home folder. OpenSSH uses the latter, and
     /// the two often differ in containers and under `sudo`.
     fn key_files<'b>(&self, names: impl Iterator<Item = &'b str>, tokens: &Tokens) -> Vec<PathBuf> {
-        let of_account = self.queried(Queried::HomeFolder).map(|home| tokens.clone().with('d', home));
+        let account_tokens = self.queried(Queried::HomeFolder).map(|home| tokens.clone().with('d', home));
         let mut files = Vec::new();
         for name in names {
             files.push(path(name, tokens));
-            if let Some(of_account) = &of_account {
-                files.push(path(name, of_account));
+            if let Some(account_tokens) = &account_tokens {
+                files.push(path(name, account_tokens));
             }
         }
         files.dedup();
@@ -307,15 +310,19 @@ impl<'a> Lines<'a> {
     }
 
     fn known_hosts_files(&self, tokens: &Tokens) -> Vec<PathBuf> {
-        let files = |keyword, default: &'static str| {
-            // `none` stands for no file, and no line for the default.
-            let files = self.all(keyword).next().unwrap_or(default);
-            file_names(files).iter().filter(|file| *file != "none").map(|file| path(file, tokens)).collect::<Vec<_>>()
-        };
+        let mut files = self.file_list("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2", tokens);
+        files.extend(self.file_list(
+            "globalknownhostsfile",
+            "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2",
+            tokens,
+        ));
+        files
+    }
 
-        let mut all = files("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2");
-        all.extend(files("globalknownhostsfile", "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2"));
-        all
+    /// The files that a keyword lists, or those in `default` if the keyword is absent. The value `none` lists no file.
+    fn file_list(&self, keyword: &'a str, default: &'a str, tokens: &Tokens) -> Vec<PathBuf> {
+        let list = self.all(keyword).next().unwrap_or(default);
+        file_names(list).iter().filter(|file| *file != "none").map(|file| path(file, tokens)).collect()
     }
 
     fn agent_socket(&self, tokens: &Tokens) -> Option<PathBuf> {
@@ -339,8 +346,8 @@ fn path(name: &str, tokens: &Tokens) -> PathBuf {
     }
 }
 
-/// Splits a list of files, which `ssh -G` prints without quotes. After an absolute path, a word that is neither another one nor an
-/// existing file continues a name with spaces.
+/// Splits a list of files at spaces. `ssh -G` prints the list without quotes, so a space may also be part of a name:
+/// a word is appended to the absolute path before it, unless the word is itself an absolute path or an existing file.
 fn file_names(list: &str) -> Vec<String> {
     let is_absolute = |name: &str| name.starts_with(['/', '~', '%', '$']);
     let mut names: Vec<String> = Vec::new();

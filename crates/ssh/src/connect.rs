@@ -29,7 +29,7 @@ use crate::transport::{Transport, WRITE_TIMEOUT, WatchedTransport};
 /// The limit for each step, if neither the settings nor the config say another time.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// After this time without a message from the host, it is asked for one. Firewalls forget silent connections after some minutes.
+/// Idle time after which a keep-alive message is sent. Firewalls drop idle connections after some minutes.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Unanswered keep-alive messages after which the connection counts as lost.
@@ -43,6 +43,7 @@ pub(crate) struct Connection {
     /// The address as it was given, for messages.
     pub(crate) host: String,
     check: HostKeyCheck,
+    /// The host's key, or why it was refused. Set during the handshake.
     host_key: OnceLock<Result<PublicKey, SshError>>,
     /// Why the connection has ended.
     end: Mutex<Option<String>>,
@@ -86,9 +87,10 @@ impl client::Handler for Events {
     type Error = russh::Error;
 
     async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
-        let checked = self.0.check.verify(presented).await;
+        let Self(connection) = self;
+        let checked = connection.check.verify(presented).await;
         let accepted = checked.is_ok();
-        let _ = self.0.host_key.set(checked);
+        let _ = connection.host_key.set(checked);
         Ok(accepted)
     }
 
@@ -97,7 +99,8 @@ impl client::Handler for Events {
             DisconnectReason::ReceivedDisconnect(info) => (info.message, Ok(())),
             DisconnectReason::Error(error) => (reason(&error), Err(error)),
         };
-        *self.0.end.lock() = if message.is_empty() { None } else { Some(message) };
+        let Self(connection) = self;
+        *connection.end.lock() = if message.is_empty() { None } else { Some(message) };
         result
     }
 }
@@ -112,7 +115,7 @@ fn reason(error: &russh::Error) -> String {
     }
 }
 
-/// Connects and logs in. `behind` are the jump hosts that need this connection.
+/// Connects and logs in. `behind` lists the jump hosts whose connections are being opened, and is empty for the final host.
 pub(crate) async fn connect(
     address: &SshAddress,
     settings: &SshSettings,
@@ -141,9 +144,10 @@ pub(crate) async fn link(
 
     let host = address.to_string();
     let check = HostKeyCheck::read(&host, &config, host_key_policy(settings, &config))?;
-    let keys = read_keys(settings, &config, !behind.is_empty()).await?;
+    let is_jump_host = !behind.is_empty();
+    let keys = read_keys(settings, &config, is_jump_host).await?;
     let step_timeout = settings.connect_timeout.or(config.connect_timeout).unwrap_or(STEP_TIMEOUT);
-    let library = Arc::new(library_config(&config, &check.with_command_keys(None).await?));
+    let russh_config = Arc::new(library_config(&config, &check.with_command_keys(None).await?));
 
     let jump_host = jump_host(settings, &config, behind).await?;
     let (stream, proxy) = open_transport(&host, &config, jump_host.as_deref(), step_timeout).await?;
@@ -152,10 +156,10 @@ pub(crate) async fn link(
     let is_logged_in = Arc::new(AtomicBool::new(false));
     let handshake_and_login_time = step_timeout * 2 + DISCONNECT_TIMEOUT;
     let stream = WatchedTransport::new(stream, WRITE_TIMEOUT, handshake_and_login_time, is_logged_in.clone());
-    let handshake = client::connect_stream(library, stream, Events(connection.clone()));
+    let handshake = client::connect_stream(russh_config, stream, Events(connection.clone()));
     let handshake = tokio::time::timeout(step_timeout, handshake).await;
 
-    // A refused host key has ended the handshake, and explains it best.
+    // If the host key was refused, report that rather than the handshake error that it caused.
     let host_key = match connection.host_key.get() {
         Some(Err(error)) => return Err(error.clone()),
         Some(Ok(key)) => host_key_text(key),
@@ -219,11 +223,11 @@ fn host_key_policy<'a>(settings: &'a SshSettings, config: &HostConfig) -> &'a Ho
 }
 
 /// Reads the keys on a blocking thread, since decrypting them is slow by design.
-async fn read_keys(settings: &SshSettings, config: &HostConfig, own_too: bool) -> Result<Keys, SshError> {
+async fn read_keys(settings: &SshSettings, config: &HostConfig, is_jump_host: bool) -> Result<Keys, SshError> {
     let mut settings = settings.clone();
     settings.private_key_file = settings.private_key_file.map(|file| with_home(&file));
     let config = config.clone();
-    let reading = tokio::task::spawn_blocking(move || Keys::read(&settings, &config, own_too));
+    let reading = tokio::task::spawn_blocking(move || Keys::read(&settings, &config, is_jump_host));
     reading.await.expect("reading keys does not panic")
 }
 
@@ -263,13 +267,13 @@ async fn jump_host(
     config: &HostConfig,
     behind: &[SshAddress],
 ) -> Result<Option<Arc<JumpHost>>, SshError> {
-    let way = settings.jump_hosts.as_ref().unwrap_or(&config.jump_hosts);
-    let Some((last, earlier)) = way.split_last() else { return Ok(None) };
+    let jump_hosts = settings.jump_hosts.as_ref().unwrap_or(&config.jump_hosts);
+    let Some((last, earlier)) = jump_hosts.split_last() else { return Ok(None) };
 
     let settings = SshSettings {
         // The config has its own users for the jump hosts that it names.
         user: if settings.jump_hosts.is_some() { settings.user.clone() } else { None },
-        // The first one may have a jump host in the config.
+        // `None` lets the config name a further jump host in front of the first one.
         jump_hosts: if earlier.is_empty() { None } else { Some(earlier.to_vec()) },
         host_key: HostKeyPolicy::KnownHosts,
         ..settings.clone()
@@ -307,7 +311,7 @@ async fn log_in(handle: &mut Handle<Events>, user: &str, keys: &Keys, connection
         Attempt::Accepted => Ok(()),
         Attempt::Refused => Err(SshError::Login(format!("{host} refuses the login{whose}. {explanation}"))),
         Attempt::Disconnected => {
-            // The reason is there when the connection's task has ended.
+            // Wait for the connection's task to finish: it stores the reason in `connection.end`.
             let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, handle).await;
             let reason = connection.end.lock().clone().unwrap_or_else(|| "closed by the host".to_owned());
             Err(SshError::Login(format!(

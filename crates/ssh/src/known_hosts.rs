@@ -152,7 +152,8 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
                 in_pattern += 1;
                 in_name += 1;
             }
-            // The last `*` takes one more byte. Earlier ones need not change, so this takes pattern × name steps at most.
+            // On a mismatch, backtrack: let the last `*` match one more byte. Earlier stars never need to match more, so
+            // the loop takes at most pattern length × name length steps.
             _ => {
                 let Some((pattern_after_star, name_after_star)) = after_star else { return false };
                 in_pattern = pattern_after_star;

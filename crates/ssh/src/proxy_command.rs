@@ -28,8 +28,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for the rest of the standard error of a program that has ended. Its children may keep the pipe open.
 const STDERR_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A script that ends the program when its own input ends: with SIGHUP as OpenSSH does, and SIGKILL a second later. As a
-/// separate process it works even if ours is killed. Some programs, such as `nc`, do not end with their input.
+/// A script that waits until its own input is closed, and then stops the proxy program, whose process id is `$1`: with
+/// SIGHUP as OpenSSH does, and with SIGKILL a second later. It is a separate process, so that it works even if ours is
+/// killed. Closing the proxy's input is not enough, because some programs, such as `nc`, keep running.
 const WATCHDOG: &str = r#"read -r line; kill -s HUP "$1"
 for n in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; kill -s 0 "$1" || exit; done; kill -s KILL "$1""#;
 
@@ -83,6 +84,8 @@ impl ProxyCommand {
         Ok((ProxyStream { inner, _in_use: in_use }, report))
     }
 
+    /// Starts the program. With `ProxyUseFdpass`, also returns the Unix socket over which it will pass its connection.
+    ///
     /// The program stays in our process group, so that it may ask for a password on the terminal.
     fn spawn(&self, shell: &str) -> io::Result<(Child, Option<UnixStream>)> {
         let mut command = Command::new(shell);
@@ -120,11 +123,12 @@ fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)>
     tokio::spawn(async move {
         let status = tokio::select! {
             status = child.wait() => {
-                // Another process may get the id of the one that has ended.
+                // Stop the watchdog, or it might signal another process that reuses the id.
                 let _ = watchdog.start_kill();
                 status
             }
             _ = unused => {
+                // Closing its input makes the watchdog stop the program.
                 drop(watchdog.stdin.take());
                 child.wait().await
             }
@@ -169,7 +173,7 @@ async fn receive_socket(from: &UnixStream) -> io::Result<UnixStream> {
     let socket = from.async_io(Interest::READABLE, || receive_descriptor(from)).await?;
 
     rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
-    // It may be of any family; reading and writing are the same for all.
+    // The socket may be TCP or of any other family. `UnixStream` can read and write all of them.
     let _ = rustix::net::sockopt::set_tcp_nodelay(&socket, true);
     asynchronous(socket.into())
 }

@@ -24,13 +24,14 @@ use crate::stream::SshStream;
 /// How many commands run at once on one host; others wait. It is the default of `MaxSessions` in OpenSSH's server.
 const PARALLEL_COMMANDS: usize = 10;
 
-/// How long a command waits for another one to end if the host allows no further one. Some never end.
+/// How long a command waits for another one to end, if the server refuses a further channel. Some commands never end.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How long a command waits if a connection has no command: the server may not have noticed yet that the last one has ended.
+/// How long a refused command is retried if a connection is idle: the server may not have freed the last channel yet.
 const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A refused command is tried again after this time, or at once when another one ends. If it is still refused, it gets a connection.
+/// A refused command is retried after this time, or at once when another one ends. If it is still refused after this
+/// time, the session opens a further connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The future of a call. It is boxed, because the body of an `async fn` is compiled again in each crate that awaits it,
@@ -44,10 +45,11 @@ pub struct SshSession {
     first: Arc<Link>,
     /// All connections, including the first one.
     links: Mutex<Vec<Arc<Link>>>,
-    /// Held while a further connection is made. Has the error of one that has failed, after which none is tried.
+    /// Held while a further connection is opened. If that fails, this keeps the error, and no more connections are tried.
     adding: tokio::sync::Mutex<Option<SshError>>,
     address: SshAddress,
     settings: SshSettings,
+    /// One permit for each command that may run.
     slots: Semaphore,
     command_ended: Notify,
 }
@@ -104,6 +106,7 @@ impl SshSession {
 
     pub(crate) fn new(first: Link, address: &SshAddress, settings: &SshSettings) -> Self {
         let mut settings = settings.clone();
+        // Further connections must reach the same machine as the first one.
         if settings.host_key == HostKeyPolicy::First {
             settings.host_key = HostKeyPolicy::Exactly(first.host_key.clone());
         }
@@ -151,25 +154,31 @@ impl SshSession {
                 }
 
                 links.sort_by_cached_key(|link| link.commands.load(Ordering::Acquire));
-                let handle = links[0].handle.clone();
-                let reason = match links[0].open(async move { handle.channel_open_session().await }).await? {
+                let least_busy = &links[0];
+                let handle = least_busy.handle.clone();
+                let reason = match least_busy.open(async move { handle.channel_open_session().await }).await? {
                     Ok(channel) => {
-                        links[0].commands.fetch_add(1, Ordering::AcqRel);
-                        return Ok((channel, RunningCommand { link: links[0].clone(), ended: &self.command_ended }));
+                        least_busy.commands.fetch_add(1, Ordering::AcqRel);
+                        return Ok((channel, RunningCommand { link: least_busy.clone(), ended: &self.command_ended }));
                     }
                     Err(reason) => reason,
                 };
 
                 let waited = first_refusal.get_or_insert_with(Instant::now).elapsed();
-                let is_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
-                let limit = if is_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT };
-                if is_busy && waited >= RETRY_INTERVAL && self.add_link(links.len()).await {
-                    first_refusal = None;
-                } else if waited < limit {
-                    let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
-                } else {
+                let all_are_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
+                if all_are_busy && waited >= RETRY_INTERVAL {
+                    let has_new_link = self.add_link(links.len()).await;
+                    if has_new_link {
+                        first_refusal = None;
+                        continue;
+                    }
+                }
+
+                let limit = if all_are_busy { SLOT_TIMEOUT } else { IDLE_SLOT_TIMEOUT };
+                if waited >= limit {
                     return Err(self.refusal_error(reason).await);
                 }
+                let _ = tokio::time::timeout(RETRY_INTERVAL, self.command_ended.notified()).await;
             }
         })
     }
@@ -184,17 +193,19 @@ impl SshSession {
         ))
     }
 
-    /// Opens a further connection, unless another command has just done so. Returns whether there are more than `known`.
-    async fn add_link(&self, known: usize) -> bool {
+    /// Opens a further connection, unless another command has just done so. Returns whether there are now more connections
+    /// than the `known_count` that the caller has seen.
+    async fn add_link(&self, known_count: usize) -> bool {
         let mut failure = self.adding.lock().await;
-        if self.links.lock().len() == known && known < CONNECTIONS_PER_HOST && failure.is_none() {
+        let is_still_needed = self.links.lock().len() == known_count;
+        if is_still_needed && known_count < CONNECTIONS_PER_HOST && failure.is_none() {
             match connect::link(&self.address, &self.settings, &[]).await {
                 Ok(link) if link.host_key == self.first.host_key => self.links.lock().push(Arc::new(link)),
                 Ok(_) => *failure = Some(SshError::HostKey("it reached a machine with another host key".to_owned())),
                 Err(error) => *failure = Some(error),
             }
         }
-        self.links.lock().len() > known
+        self.links.lock().len() > known_count
     }
 
     /// Connects to `host:port` from there, where the name is also resolved.
@@ -248,15 +259,19 @@ impl Link {
         })
     }
 
-    /// Opens a channel in a task, so that one that opens after its caller has given up is closed again.
+    /// Opens a channel. The inner error is the server's refusal, and the outer one a lost connection.
+    ///
+    /// The opening runs in a task, which closes the channel again if the caller has given up in the meantime.
     async fn open<F>(&self, opening: F) -> Result<Result<Channel<Msg>, ChannelOpenFailure>, SshError>
     where
         F: Future<Output = Result<Channel<Msg>, russh::Error>> + Send + 'static,
     {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {
-            if let Err(Ok(unwanted)) = sender.send(opening.await) {
-                let _ = unwanted.close().await;
+            let opened = opening.await;
+            let Err(undelivered) = sender.send(opened) else { return };
+            if let Ok(channel) = undelivered {
+                let _ = channel.close().await;
             }
         });
 

@@ -23,7 +23,7 @@ pub struct SshStream {
     rest: Option<Data>,
     end: Option<End>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
-    /// Becomes ready when the other side accepts no more data. The library does not tell that to a waiting writer.
+    /// Becomes ready when the channel has ended, and is `None` once that was seen. russh does not wake a waiting writer then.
     closed: Option<oneshot::Receiver<()>>,
 }
 
@@ -78,7 +78,7 @@ impl SshStream {
 /// Passes everything on until the channel ends or the stream is dropped.
 async fn receive(mut channel: ChannelReadHalf, stream: &UnboundedSender<Incoming>) {
     let space = Arc::new(Semaphore::new(BUFFERED_BYTES));
-    let mut complete = false;
+    let mut has_seen_eof = false;
     loop {
         let message = tokio::select! {
             message = channel.wait() => message,
@@ -88,14 +88,14 @@ async fn receive(mut channel: ChannelReadHalf, stream: &UnboundedSender<Incoming
         match message {
             Some(ChannelMsg::Data { data: bytes }) => {
                 let size = u32::try_from(bytes.len()).expect("packets are small");
-                let space = tokio::select! {
-                    space = space.clone().acquire_many_owned(size) => space.expect("never closed"),
+                let permit = tokio::select! {
+                    permit = space.clone().acquire_many_owned(size) => permit.expect("never closed"),
                     () = stream.closed() => return,
                 };
-                let _ = stream.send(Incoming::Data(Data { bytes, _space: space }));
+                let _ = stream.send(Incoming::Data(Data { bytes, _space: permit }));
             }
             Some(ChannelMsg::Eof) => {
-                complete = true;
+                has_seen_eof = true;
                 let _ = stream.send(Incoming::End(End::Complete));
             }
             Some(ChannelMsg::Close) => {
@@ -104,7 +104,7 @@ async fn receive(mut channel: ChannelReadHalf, stream: &UnboundedSender<Incoming
             }
             Some(_) => {}
             None => {
-                if !complete {
+                if !has_seen_eof {
                     let _ = stream.send(Incoming::End(End::Lost));
                 }
                 return;

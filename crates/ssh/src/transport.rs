@@ -22,7 +22,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
 pub(crate) struct WatchedTransport<S> {
     inner: S,
     stall_time: Duration,
+    /// The timer of a write that is stalled. `None` while writing makes progress.
     writing: Option<Pin<Box<Sleep>>>,
+    /// `None` once the login's deadline has passed.
     login: Option<LoginWatch>,
 }
 

@@ -1,4 +1,4 @@
-//! Which key a host may have, and whether it has that one.
+//! Verifies the key or certificate that a host presents, against the settings and `known_hosts`.
 
 mod programs;
 
@@ -52,14 +52,20 @@ pub(crate) struct HostKeyCheck {
     hash_names: bool,
 }
 
+/// Which keys are accepted: [`HostKeyPolicy`] with parsed keys.
 #[derive(Clone)]
 enum Rule {
+    /// Those in `known_hosts`.
     Known,
+    /// Those in `known_hosts`, and this one.
     KnownOr(Box<PublicKey>),
+    /// Only this one.
     Exactly(Box<PublicKey>),
+    /// Any key that is not revoked.
     Any,
 }
 
+/// A key from `known_hosts`, with the file that lists it.
 #[derive(Clone)]
 struct FileKey {
     /// `None` for the output of `KnownHostsCommand`.
@@ -112,6 +118,7 @@ impl HostKeyCheck {
         Ok(check)
     }
 
+    /// Adds the keys that a text in the format of `known_hosts` lists for the host. `file` is `None` for a command's output.
     fn add(&mut self, text: &str, file: Option<&Path>) {
         let found = keys_of(text, &self.name);
         self.unusable.extend(found.unusable.iter().map(|line| place(file, *line)));
@@ -122,7 +129,8 @@ impl HostKeyCheck {
         }
     }
 
-    /// A copy of this check with the keys that `KnownHostsCommand` prints, before the host has shown its key or after.
+    /// A copy of this check with the keys that `KnownHostsCommand` prints. `key` is the key that the host has presented,
+    /// or `None` before the handshake.
     pub(crate) async fn with_command_keys(&self, key: Option<&PublicKey>) -> Result<Self, SshError> {
         let mut check = self.clone();
         let Some(command) = &self.command else { return Ok(check) };
@@ -162,7 +170,7 @@ impl HostKeyCheck {
             return Vec::new();
         }
 
-        // They are also asked for if a key is set, because some servers show theirs in a certificate only.
+        // Ask for certificates even if the settings name a key, because some servers present their key only in a certificate.
         match &self.rule {
             Rule::Exactly(key) => {
                 ALGORITHMS.into_iter().filter(|algorithm| same_kind(&key.algorithm(), algorithm)).collect()
@@ -206,7 +214,7 @@ impl HostKeyCheck {
         match &self.rule {
             Rule::Any => return Ok(key),
             Rule::KnownOr(other) if other.key_data() == key.key_data() => return Ok(key),
-            _ => {}
+            Rule::Known | Rule::KnownOr(_) | Rule::Exactly(_) => {}
         }
 
         if let Some(certificate) = presented.certificate()
@@ -217,17 +225,15 @@ impl HostKeyCheck {
         self.check_listed(key)
     }
 
+    /// Checks a plain key against `known_hosts`. With `accept-new`, the key of an unknown host is added to the file.
     fn check_listed(&self, key: PublicKey) -> Result<PublicKey, SshError> {
-        let of_host = |listed: &&FileKey| listed.known.role == KeyRole::Host;
-        let is_listed = |keys: &[FileKey]| keys.iter().filter(of_host).any(|listed| listed.known.key == key);
-
-        if is_listed(&self.known) {
+        if lists_host_key(&self.known, &key) {
             return Ok(key);
         }
-        if let Some(other) = self.known.iter().find(of_host) {
+        if let Some(other) = self.known.iter().find(|listed| listed.known.role == KeyRole::Host) {
             return Err(self.changed(other, &key));
         }
-        if is_listed(&self.known_without_port) {
+        if lists_host_key(&self.known_without_port, &key) {
             return Ok(key);
         }
 
@@ -247,19 +253,21 @@ impl HostKeyCheck {
     fn check_certificate(&self, certificate: &Certificate) -> Result<(), SshError> {
         let authority = PublicKey::new(certificate.signature_key().clone(), "");
         let trusted = [authority.fingerprint(HashAlg::Sha256)];
-        let listed = certificate.valid_principals();
-        let names_host = listed.is_empty() || listed.iter().any(|name| known_hosts::matches(name, &self.principal));
+        let principals = certificate.valid_principals();
+        let names_host =
+            principals.is_empty() || principals.iter().any(|name| known_hosts::matches(name, &self.principal));
         // OpenSSH refuses signatures with SHA-1, too.
-        let sha1 = certificate.signature().algorithm() == Algorithm::Rsa { hash: None };
+        let uses_sha1 = certificate.signature().algorithm() == Algorithm::Rsa { hash: None };
 
         let reason = if !certificate.cert_type().is_host() {
             "it is for users, not for hosts".to_owned()
-        } else if sha1 || certificate.validate_at(certificate.valid_after(), &trusted).is_err() {
+        } else if uses_sha1 || certificate.validate_at(certificate.valid_after(), &trusted).is_err() {
+            // Validating at the start of its validity tells a bad signature from an expired certificate.
             "its signature is invalid".to_owned()
         } else if certificate.validate(&trusted).is_err() {
             "it has expired or is not valid yet; check the clocks of both machines".to_owned()
         } else if !names_host {
-            format!("it is for {}, not for {}", listed.join(", "), self.principal)
+            format!("it is for {}, not for {}", principals.join(", "), self.principal)
         } else if !certificate.critical_options().is_empty() {
             "it has options that are not supported".to_owned()
         } else {
@@ -310,7 +318,8 @@ impl HostKeyCheck {
     fn unknown(&self, key: &PublicKey) -> SshError {
         let host = &self.host;
         let actual = fingerprint(key);
-        let line = line_for(&self.name, key, false);
+        let hash_name = false;
+        let line = line_for(&self.name, key, hash_name);
         let file = match self.files.first().filter(|file| *file != Path::new("/dev/null")) {
             Some(file) => file.display().to_string(),
             None => "a file, and name that as UserKnownHostsFile in the SSH config".to_owned(),
@@ -334,6 +343,10 @@ impl HostKeyCheck {
         }
         SshError::HostKey(message)
     }
+}
+
+fn lists_host_key(keys: &[FileKey], key: &PublicKey) -> bool {
+    keys.iter().any(|listed| listed.known.role == KeyRole::Host && listed.known.key == *key)
 }
 
 fn rule(host: &str, policy: &HostKeyPolicy) -> Result<Rule, SshError> {

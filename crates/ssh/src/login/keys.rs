@@ -43,22 +43,24 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Reads the key files; decrypting them takes a moment. Jump hosts of the SSH config may need other keys than the one that is set, so
-    /// `own_too` adds those.
-    pub(crate) fn read(settings: &SshSettings, config: &HostConfig, own_too: bool) -> Result<Self, SshError> {
-        let set = KeyFile::from_settings(settings, config)?;
-        let with_own = set.is_none() || own_too;
-        let own = if with_own { KeyFile::all_of(config, settings.passphrase.as_ref()) } else { Vec::new() };
+    /// Reads and decrypts the key files, which takes a moment.
+    ///
+    /// If the settings name a key, the user's own keys are left out. A jump host gets them anyway, because it may need
+    /// another key than the final host.
+    pub(crate) fn read(settings: &SshSettings, config: &HostConfig, is_jump_host: bool) -> Result<Self, SshError> {
+        let settings_key = KeyFile::from_settings(settings, config)?;
+        let uses_own_keys = settings_key.is_none() || is_jump_host;
+        let own = if uses_own_keys { KeyFile::all_of(config, settings.passphrase.as_ref()) } else { Vec::new() };
 
-        // A key that is set may be one that only the agent can use.
-        let needs_agent = with_own || set.as_ref().is_some_and(|set| set.key.is_err());
+        // The key in the settings may be one that only the agent can use, such as an encrypted one.
+        let needs_agent = uses_own_keys || settings_key.as_ref().is_some_and(|file| file.key.is_err());
         let agent_socket = if needs_agent { config.agent_socket.clone() } else { None };
 
         let mut certificate_files = config.certificate_files.clone();
         if let Some(file) = &settings.private_key_file {
             certificate_files.push(certificate_file_of(file));
         }
-        if with_own {
+        if uses_own_keys {
             certificate_files.extend(config.identity_files.iter().map(|file| certificate_file_of(file)));
         }
 
@@ -71,16 +73,16 @@ impl Keys {
                 None => {}
             }
         }
-        if with_own && let Some(library) = &config.smart_card_library {
+        if uses_own_keys && let Some(library) = &config.smart_card_library {
             unusable.push(format!("keys of PKCS11Provider, unless `ssh-add -s {library}` adds them to the SSH agent"));
         }
 
-        let only_listed = config.identities_only || !with_own;
-        Ok(Self { set, own, certificates, unusable, agent_socket, only_listed })
+        let only_listed = config.identities_only || !uses_own_keys;
+        Ok(Self { set: settings_key, own, certificates, unusable, agent_socket, only_listed })
     }
 
-    /// The position of a key among those that the settings and the config name. If no key is set, one that only a
-    /// certificate names comes last.
+    /// The position of a key among the key files, or `None` if nothing names it. If the settings name no key, a key for
+    /// which there is only a certificate counts too, and comes last.
     pub(super) fn place(&self, key: &PublicKey) -> Option<usize> {
         if let Some(position) = self.all().position(|file| file.has_public_key(key)) {
             return Some(position);

@@ -1,4 +1,4 @@
-//! Logging in with keys: the one that is set, else those of the agent and of `~/.ssh`.
+//! Logs in with keys. The key that the settings name is tried first, then those of the agent, then the files in `~/.ssh`.
 
 mod keys;
 
@@ -28,10 +28,11 @@ pub(crate) struct Login<'a, H: Handler> {
     /// Nothing is tried twice: files and the agent may have the same keys and certificates, and servers allow few attempts.
     tried_keys: Vec<String>,
     tried_certificates: Vec<Certificate>,
+    /// Why other keys could not be tried, for the message.
     unusable: Vec<String>,
-    /// What the server accepts.
+    /// The authentication methods that the server accepts.
     methods: MethodSet,
-    /// A key was accepted, but the server wants more.
+    /// A key was accepted, but the server requires a second method.
     more_wanted: bool,
     rsa_hash: Option<HashAlg>,
 }
@@ -79,9 +80,9 @@ impl<'a, H: Handler> Login<'a, H> {
             state = self.try_agent(keys).await;
         }
         for file in &keys.own {
-            // A file without a private key only chooses one of the agent's.
-            let chooses = matches!(file.key, Err(KeyProblem::PublicKey | KeyProblem::Missing));
-            if state == Attempt::Refused && !chooses {
+            // A file without a private key only selects one of the agent's keys, which have been tried above.
+            let is_public_only = matches!(file.key, Err(KeyProblem::PublicKey | KeyProblem::Missing));
+            if state == Attempt::Refused && !is_public_only {
                 state = self.try_file(file, keys).await;
             }
         }
@@ -95,6 +96,7 @@ impl<'a, H: Handler> Login<'a, H> {
         state
     }
 
+    /// Interprets the server's answer to an attempt, and stores which methods it still accepts.
     fn outcome<E>(&mut self, result: Result<AuthResult, E>) -> Attempt {
         match result {
             Ok(AuthResult::Success) => Attempt::Accepted,
@@ -130,6 +132,7 @@ impl<'a, H: Handler> Login<'a, H> {
         if !self.is_new_key(&fingerprint) {
             return Attempt::Refused;
         }
+        self.tried_keys.push(fingerprint.clone());
         self.tried.push(format!("{} ({fingerprint})", file.name));
         let result = self.handle.authenticate_publickey(self.user, PrivateKeyWithHashAlg::new(key.clone(), hash)).await;
         self.outcome(result)
@@ -140,9 +143,10 @@ impl<'a, H: Handler> Login<'a, H> {
         let binding = self.handle.agent_session_binding().cloned();
         let listing = async {
             let mut agent = AgentClient::connect_uds(socket).await?;
-            // Only agents of OpenSSH know this; it allows keys that are restricted to certain hosts.
+            // Binding the session unlocks keys that are restricted to certain hosts. Only OpenSSH's agent supports it.
             if let Some(binding) = &binding {
-                let _ = agent.bind_session(binding, false).await;
+                let is_forwarding = false;
+                let _ = agent.bind_session(binding, is_forwarding).await;
             }
             let identities = agent.request_identities().await?;
             Ok::<_, russh::keys::Error>((agent, identities))
@@ -190,6 +194,7 @@ impl<'a, H: Handler> Login<'a, H> {
                 if !self.is_new_key(&fingerprint) {
                     return Attempt::Refused;
                 }
+                self.tried_keys.push(fingerprint.clone());
                 self.tried.push(format!("key {comment:?} of the agent ({fingerprint})"));
                 self.handle.authenticate_publickey_with(self.user, key, hash, &mut signer).await
             }
@@ -225,18 +230,16 @@ impl<'a, H: Handler> Login<'a, H> {
         Some(file.certificate.clone())
     }
 
-    /// Whether a key was not tried yet. It counts as tried from here on.
-    fn is_new_key(&mut self, fingerprint: &str) -> bool {
-        let is_new = !self.tried_keys.iter().any(|tried| tried == fingerprint);
-        self.tried_keys.push(fingerprint.to_owned());
-        is_new
+    /// Whether a key was not tried yet.
+    fn is_new_key(&self, fingerprint: &str) -> bool {
+        !self.tried_keys.iter().any(|tried| tried == fingerprint)
     }
 
     /// RSA keys sign with a hash that the server has to support.
     async fn rsa_hash(&mut self, algorithm: &Algorithm) -> Option<HashAlg> {
         if matches!(algorithm, Algorithm::Rsa { .. }) && self.rsa_hash.is_none() {
             let supported = self.handle.best_supported_rsa_hash().await.ok().flatten().flatten();
-            // SHA-1 is broken, and OpenSSH does not use it any more either.
+            // If the server names no hash or only the broken SHA-1, try SHA-256.
             self.rsa_hash = Some(supported.unwrap_or(HashAlg::Sha256));
         }
         self.rsa_hash
@@ -257,7 +260,7 @@ impl<'a, H: Handler> Login<'a, H> {
         } else if !accepts_keys {
             text += " Only keys are supported here: `PubkeyAuthentication` must be enabled in its sshd_config.";
         } else if self.tried.len() > 2 {
-            // Most servers allow six attempts.
+            // Most servers allow six attempts, so with several keys the right one may not get its turn.
             text +=
                 " If the right key is not among them, set it, or name it in the SSH config with `IdentitiesOnly yes`.";
         } else if !self.tried.is_empty() {
