@@ -1,7 +1,8 @@
 //! The allocator with glibc: mimalloc for small blocks, where it is faster, and glibc's for large ones.
 //!
-//! mimalloc rounds a large block up by as much as a quarter, and keeps free memory apart for each size, so that the peaks of
-//! batches, their copies and merges add up. glibc joins free blocks and reuses them for any size.
+//! mimalloc rounds a large block up by as much as a quarter, and reuses free memory only for blocks of the same size.
+//! Batches, their copies and merges have different sizes, so each would keep its own peak of memory. glibc joins free
+//! blocks and reuses them for any size.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::OnceLock;
@@ -18,10 +19,12 @@ const MMAP_THRESHOLD_BYTES: i32 = 32 << 20;
 const TRIM_THRESHOLD_BYTES: i32 = 256 << 20;
 /// Each of glibc's arenas has its own lock, but also keeps its own free memory.
 const CORES_PER_ARENA: usize = 4;
+/// The time between the freeing of a large block and the check whether memory can go back to the system.
 const TRIM_DELAY: Duration = Duration::from_secs(10);
 
 /// The thread sleeps until a large block is freed, so that it does not wake an idle broker.
 static TRIM_THREAD: OnceLock<Thread> = OnceLock::new();
+/// Whether a large block was freed since the last check. It saves waking the thread for each block.
 static HAS_FREED: AtomicBool = AtomicBool::new(false);
 
 pub(crate) struct Allocator;
@@ -58,8 +61,9 @@ unsafe impl GlobalAlloc for Allocator {
         match (is_small(layout.size()), is_small(new_size)) {
             (true, true) => unsafe { MiMalloc.realloc(block, layout, new_size) },
             (false, false) => unsafe { System.realloc(block, layout, new_size) },
+            // The block moves to the other allocator.
             // SAFETY: the caller guarantees that the new size is valid with this alignment.
-            _ => unsafe {
+            (true, false) | (false, true) => unsafe {
                 let moved = self.alloc(Layout::from_size_align_unchecked(new_size, layout.align()));
                 if !moved.is_null() {
                     moved.copy_from_nonoverlapping(block, new_size.min(layout.size()));
@@ -99,7 +103,7 @@ fn trim_after_frees() {
 fn trim_if_mostly_free() {
     // SAFETY: both functions take glibc's locks, and touch no block that is in use.
     unsafe {
-        // mallinfo2 needs glibc 2.33. Above 4 GiB these wrap, which only causes or delays a trim.
+        // `mallinfo2` would need glibc 2.33. The counters of `mallinfo` wrap above 4 GiB, which only causes or delays a trim.
         let heap = libc::mallinfo();
         let free_bytes = heap.fordblks as u32;
         let used_bytes = heap.uordblks as u32;

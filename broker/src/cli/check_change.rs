@@ -1,5 +1,5 @@
-//! `lockgate check-change`: what the Ansible role and `lockgate fleet` ask before they change a host. Their script `check.sh` runs it
-//! there, from the program and with the environment that the host is about to get.
+//! `lockgate check-change`: the checks that the Ansible role and `lockgate fleet` make before they change a host. Their
+//! script `check.sh` runs this command on the host, with the program and the environment that are about to be installed.
 
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::panic::{self, AssertUnwindSafe};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,14 +51,9 @@ impl ServeArgs {
 /// Runs the broker until it gets a signal.
 pub(super) fn run(args: ServeArgs) -> ExitCode {
     let config_file = args.config.clone();
-    let refuse_settings = |reason: String| {
-        eprintln!("{reason}");
-        start_failure::report(config_file.as_deref(), &reason, true);
-        ExitCode::from(EXIT_BAD_CONFIG)
-    };
     let config = match args.load() {
         Ok(config) => config,
-        Err(error) => return refuse_settings(error.to_string()),
+        Err(error) => return refuse_settings(config_file.as_deref(), &error.to_string()),
     };
 
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -67,13 +62,14 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
     let buffer = config.log.bucket.then(|| LogBuffer::new(config.log.bucket_bytes_per_minute, Arc::new(SystemClock)));
     let (level, log_output) = match logging::start(&config.log, buffer.clone()) {
         Ok(started) => started,
-        Err(error) => return refuse_settings(error.to_string()),
+        Err(error) => return refuse_settings(config_file.as_deref(), &error.to_string()),
     };
     log_output.print_panics();
 
     let settings = ReloadableSettings { args, running: config.clone(), level };
     let mut uploader = None;
     let is_starting = Cell::new(true);
+    // A panic is caught only to report it and to upload the end of the log. It is resumed below.
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
         if let Some(buffer) = buffer {
             uploader = Some(start_uploader(&config, buffer)?);
@@ -93,7 +89,8 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
     if let Some(reason) = failure
         && is_starting.get()
     {
-        start_failure::report(config_file.as_deref(), &reason, false);
+        let is_bad_setting = false;
+        start_failure::report(config_file.as_deref(), &reason, is_bad_setting);
     }
 
     if let Some(uploader) = uploader {
@@ -104,6 +101,14 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
         Ok(Err(_)) => ExitCode::FAILURE,
         Err(payload) => panic::resume_unwind(payload),
     }
+}
+
+/// Reports invalid settings, on standard error and in the bucket.
+fn refuse_settings(config_file: Option<&Path>, reason: &str) -> ExitCode {
+    eprintln!("{reason}");
+    let is_bad_setting = true;
+    start_failure::report(config_file, reason, is_bad_setting);
+    ExitCode::from(EXIT_BAD_CONFIG)
 }
 
 fn start_runtime(config: &Config) -> anyhow::Result<tokio::runtime::Runtime> {
@@ -209,6 +214,14 @@ fn files_needed(partitions: u64, connections: u64) -> u64 {
     partitions * lockgate_log::limits::FILES_PER_PARTITION + connections
 }
 
+/// Why a running broker stops in an orderly way.
+enum StopCause {
+    Signal,
+    /// The cluster has refused this broker, for this reason.
+    Refused(Arc<str>),
+}
+
+/// Starts the server, and runs it until it has to stop. Clears `is_starting` when a failure is no longer one of the start.
 async fn serve(
     mut config: Config,
     settings: ReloadableSettings,
@@ -246,15 +259,7 @@ async fn serve(
     check_file_limit(&server, file_limit);
 
     // These three futures run beside the wait for signals, and never end.
-    let mut started = Box::pin(async {
-        server.started().await;
-        is_starting.set(false);
-        log_start(&server);
-        systemd::notify_ready();
-        #[cfg(target_os = "linux")]
-        super::program_pages::release();
-        std::future::pending::<Infallible>().await
-    });
+    let mut started = Box::pin(announce_start(&server, is_starting));
     let mut lifecycle = Box::pin(async {
         match &instance {
             Some(instance) => {
@@ -265,10 +270,10 @@ async fn serve(
     });
     let mut status = Box::pin(systemd::report_status(|| server.not_ready()));
 
-    let refused = loop {
+    let stop_cause = loop {
         tokio::select! {
-            _ = terminate.recv() => break None,
-            _ = interrupt.recv() => break None,
+            _ = terminate.recv() => break StopCause::Signal,
+            _ = interrupt.recv() => break StopCause::Signal,
             never = &mut lifecycle => match never {},
             never = &mut started => match never {},
             never = &mut status => match never {},
@@ -278,7 +283,7 @@ async fn serve(
                 server.reload();
                 systemd::notify_ready();
             }
-            sentence = server.refused() => break Some(sentence),
+            sentence = server.refused() => break StopCause::Refused(sentence),
             Some(error) = panics.recv() => {
                 // The store is not closed, so that the next start checks it as after a crash.
                 server.hand_over(panics::HANDOVER_TIMEOUT).await;
@@ -288,7 +293,7 @@ async fn serve(
     };
     drop((lifecycle, started, status));
 
-    if let Some(sentence) = refused {
+    if let StopCause::Refused(sentence) = stop_cause {
         server.stop().await?;
         anyhow::bail!("{sentence}");
     }
@@ -302,6 +307,17 @@ async fn serve(
     }
     tracing::info!("broker stopped");
     Ok(())
+}
+
+/// Waits until the server has started, and tells the log and systemd. Never returns.
+async fn announce_start(server: &Server, is_starting: &Cell<bool>) -> Infallible {
+    server.started().await;
+    is_starting.set(false);
+    log_start(server);
+    systemd::notify_ready();
+    #[cfg(target_os = "linux")]
+    super::program_pages::release();
+    std::future::pending().await
 }
 
 fn log_start(server: &Server) {

@@ -93,7 +93,8 @@ impl Ec2Instance {
         Ok(())
     }
 
-    /// Returns whether the group waited for the hook.
+    /// Returns `false` if the group is not waiting for the hook, so that another attempt is needed. Without a group there is
+    /// nothing to complete.
     async fn try_complete_hook(&self, hook: &str) -> anyhow::Result<bool> {
         let Some(group) = &self.group else { return Ok(true) };
 
@@ -122,9 +123,11 @@ impl Ec2Instance {
         let response = client.get(url).headers(request.headers().clone()).send().await?;
         let status = response.status();
         let text = response.text().await?;
-        let waits = !text.contains("No active Lifecycle Action");
-        ensure!(status.is_success() || !waits, "EC2 Auto Scaling returned {status}: {text}");
-        Ok(waits)
+        if text.contains("No active Lifecycle Action") {
+            return Ok(false);
+        }
+        ensure!(status.is_success(), "EC2 Auto Scaling returned {status}: {text}");
+        Ok(true)
     }
 
     /// The credential of the instance's role.

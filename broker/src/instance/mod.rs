@@ -76,21 +76,32 @@ pub async fn resolve_auto_settings(config: &mut Config) -> anyhow::Result<Option
 /// The instance of the cloud that has the cluster's bucket.
 fn instance_of(cluster: &ClusterSettings) -> anyhow::Result<Arc<dyn CloudInstance>> {
     let http = http::metadata_client().map_err(anyhow::Error::msg)?;
-    let at = |variable: &str| match std::env::var(variable) {
-        Ok(place) if !place.is_empty() => endpoint(&place),
-        _ => endpoint(METADATA_HOST),
-    };
 
     Ok(match cluster.url.as_deref().and_then(|url| url.split_once("://")) {
         Some(("s3", _)) => {
             let scaling = std::env::var("AWS_ENDPOINT_URL_AUTO_SCALING").ok();
             let group = cluster.auto_scaling_group.clone();
-            Arc::new(aws::Ec2Instance { http, service: at("AWS_EC2_METADATA_SERVICE_ENDPOINT"), group, scaling })
+            Arc::new(aws::Ec2Instance {
+                http,
+                service: metadata_url("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
+                group,
+                scaling,
+            })
         }
-        Some(("az", _)) => Arc::new(azure::AzureInstance { http, service: at("AZURE_POD_IDENTITY_AUTHORITY_HOST") }),
-        Some(("gs", _)) => Arc::new(google::GoogleInstance { http, service: at("GCE_METADATA_HOST") }),
+        Some(("az", _)) => {
+            Arc::new(azure::AzureInstance { http, service: metadata_url("AZURE_POD_IDENTITY_AUTHORITY_HOST") })
+        }
+        Some(("gs", _)) => Arc::new(google::GoogleInstance { http, service: metadata_url("GCE_METADATA_HOST") }),
         _ => bail!("the cluster URL does not name a cloud bucket, so the cloud is unknown"),
     })
+}
+
+/// The URL of the metadata service, which the environment variable with this name may override.
+fn metadata_url(variable: &str) -> String {
+    match std::env::var(variable) {
+        Ok(place) if !place.is_empty() => endpoint(&place),
+        _ => endpoint(METADATA_HOST),
+    }
 }
 
 /// The endpoint's URL. Some clouds' variables contain only a host.
@@ -114,9 +125,9 @@ fn own_address(bind: SocketAddr) -> io::Result<IpAddr> {
     }
 
     // Connecting a UDP socket sends nothing. The kernel only selects the route and its source address.
-    let source_address_to = |(any, far): (&str, &str)| {
-        let socket = UdpSocket::bind(any)?;
-        socket.connect(far)?;
+    let source_address_to = |(local, remote): (&str, &str)| {
+        let socket = UdpSocket::bind(local)?;
+        socket.connect(remote)?;
         Ok(socket.local_addr()?.ip())
     };
     let [ipv4, ipv6] = ROUTE_PROBES;

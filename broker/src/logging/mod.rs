@@ -100,7 +100,7 @@ fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
     if ["debug", "trace"].iter().any(|name| level.to_lowercase().contains(name)) {
         directives.insert(0, "lockgate::span=debug".to_owned());
     } else if !level.contains("object_store") {
-        // It logs each retry of each request. The message "bucket requests failed" sums them up.
+        // `object_store` logs each retry of each request. Our message "bucket requests failed" sums them up.
         directives.push("object_store::client::retry=off".to_owned());
     }
 

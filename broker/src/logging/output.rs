@@ -100,7 +100,8 @@ impl LogOutput {
     }
 }
 
-/// The subscriber writes each line with one call. No error is returned, because it would report that with `eprintln!`, which panics.
+/// The subscriber writes each line with one call. Writes never fail, because the subscriber would report the error with
+/// `eprintln!`, which panics if standard error is closed.
 impl Write for &LogOutput {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.add(line);

@@ -38,14 +38,14 @@ pub(super) async fn for_damaged_points(
 
     let mut lines = Vec::new();
     let mut mended = BTreeSet::new();
-    let mut others = Vec::new();
+    let mut without_original = Vec::new();
     for point in damaged.iter().rev() {
-        // A corrupt record has no origin.
+        // If a point's own description is corrupt, its origin is unknown, so the id alone has to match.
         let has_original = originals
             .iter()
             .any(|original| original.id == point.id && (original.origin == point.origin || point.origin.is_empty()));
         if !has_original {
-            others.push(point);
+            without_original.push(point);
             continue;
         }
 
@@ -56,8 +56,8 @@ pub(super) async fn for_damaged_points(
         mended.extend(point.damaged_objects.iter().map(|object| &object.name));
     }
 
-    // Points share their objects, so one that the cluster no longer has can be mended with another.
-    for point in others {
+    // Points share their objects, so mending one point may also mend a point that the cluster no longer has.
+    for point in without_original {
         if point.damaged_objects.iter().all(|object| mended.contains(&object.name)) {
             lines.push(format!("That also mends the named objects of {}.", point.id));
         } else {
@@ -68,7 +68,9 @@ pub(super) async fn for_damaged_points(
 }
 
 async fn intact_points(url: &str) -> CliResult<Vec<RestorePointStatus>> {
-    let mut points = open_points(url).await?.verify(None, None).await.map_err(failed)?;
+    let only_id = None;
+    let checksum_transfers = None;
+    let mut points = open_points(url).await?.verify(only_id, checksum_transfers).await.map_err(failed)?;
     points.retain(|point| !point.is_damaged());
     Ok(points)
 }

@@ -48,10 +48,11 @@ fn failed(error: impl Into<BackupError>) -> CliError {
     CliError::Text(error.into().to_string())
 }
 
-/// Runs a copy or a restore, and says at once if the store refuses to copy, because that can add days.
+/// Runs a copy or a restore. Warns as soon as the store refuses a server-side copy, because passing all bytes through
+/// this machine can add days.
 async fn warn_of_refusal<T>(transfers: &Transfers, mut work: impl Future<Output = T> + Unpin) -> T {
     let mut refusal = transfers.copy_refusal();
-    let result = tokio::select! {
+    let early_result = tokio::select! {
         result = &mut work => Some(result),
         _ = refusal.wait_for(Option::is_some) => None,
     };
@@ -61,7 +62,7 @@ async fn warn_of_refusal<T>(transfers: &Transfers, mut work: impl Future<Output 
             "lockgate: warning: the store does not copy by itself, so all bytes pass through this machine: {reason}"
         );
     }
-    match result {
+    match early_result {
         Some(result) => result,
         None => work.await,
     }
@@ -110,7 +111,8 @@ impl BucketAccess for DirectAccess {
     fn verify_points<'a>(&self, transfer: &'a Transfer, checksums: bool) -> CliFuture<'a, Vec<RestorePointStatus>> {
         Box::pin(async move {
             let points = open_points(&transfer.from).await?;
-            let transfers = checksums.then(|| Transfers::new(transfer.memory_mib, None, transfer.progress.clone()));
+            let copier = None;
+            let transfers = checksums.then(|| Transfers::new(transfer.memory_mib, copier, transfer.progress.clone()));
             points.verify(transfer.id.as_deref(), transfers.as_ref()).await.map_err(failed)
         })
     }

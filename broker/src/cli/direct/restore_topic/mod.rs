@@ -1,7 +1,8 @@
 //! `lockgate backup restore-topic`: reads a topic from a restore point, and produces it into a new one.
 //!
 //! Invariant: the n-th committed record of a partition gets the offset n and the sequence number n, and all runs share
-//! one producer id. So the new topic's end says where to continue, and brokers refuse what another run has sent already.
+//! one producer id. So the new topic's end offsets say where to continue, and brokers refuse what another run has sent
+//! already. The *marker* is a note in the new topic's configs, by which a later run finds the point and the producer id.
 
 mod partition;
 mod target;
@@ -106,19 +107,21 @@ async fn choose_point(restore: &TopicRestore, from: &PointStore, marker: Option<
     let id = restore.transfer.id.as_deref();
     let Some(marker) = marker else { return from.choose(id).await.map_err(failed) };
 
+    // The points are sorted from the oldest to the newest.
     let mut points = from.read_valid().await.map_err(failed)?.into_iter();
-    while let Some(point) = points.next() {
-        if marker.is_of(&point, &restore.topic) && id.is_none_or(|id| id == point.id) {
-            if id.is_none()
-                && let Some(newest) = points.next_back()
-            {
-                eprintln!(
-                    "warning: {} was begun from the point {}. To restore the newer {}, choose a new name with --as.",
-                    restore.new_topic, point.id, newest.id
-                );
-            }
-            return Ok(point);
+    let begun_from = points.find(|point| marker.is_of(point, &restore.topic) && id.is_none_or(|id| id == point.id));
+    let newest_after_it = points.next_back();
+
+    if let Some(point) = begun_from {
+        if id.is_none()
+            && let Some(newest) = newest_after_it
+        {
+            eprintln!(
+                "warning: {} was begun from the point {}. To restore the newer {}, choose a new name with --as.",
+                restore.new_topic, point.id, newest.id
+            );
         }
+        return Ok(point);
     }
 
     Err(CliError::Text(format!(

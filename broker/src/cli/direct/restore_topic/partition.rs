@@ -25,7 +25,8 @@ pub(super) struct PartitionRestore<'a> {
     report: &'a mut RestoredPartition,
     partition: TopicPartition,
     leader: PartitionLeader,
-    /// The committed records so far, including those in `batch`.
+    /// The number of committed records that were read so far, including those in `batch`. It is also the offset that the
+    /// next record gets in the new topic.
     count: i64,
     batch: BatchBuilder,
 }
@@ -46,6 +47,7 @@ impl<'a> PartitionRestore<'a> {
         self.check_log_start().await?;
         self.report.restored_before = self.offset(OffsetSpec::Latest).await?;
 
+        // The next batches are read while the current ones are sent.
         let mut reader = topic.read(self.source);
         let mut next = reader.next_batches().await;
         while let Ok(Some(batches)) = next {
@@ -53,7 +55,8 @@ impl<'a> PartitionRestore<'a> {
             added?;
             next = read;
         }
-        // The records before a damaged object are saved, too.
+
+        // The last batch is sent even after a failed read, to save the records before a damaged object.
         self.send().await?;
         if let Err(error) = next {
             return Err(CliError::Text(format!("stopped after {} records: {}", self.count, failed(error))));
@@ -82,15 +85,17 @@ impl<'a> PartitionRestore<'a> {
 
     async fn add_records(&mut self, header: &BatchHeader, batch: &[u8]) -> CliResult {
         let log_start = self.source.stored.log_start;
-        let restored = self.report.restored_before;
-        let count = i64::from(header.count);
+        let restored_before = self.report.restored_before;
+        let batch_records = i64::from(header.count);
         if self.source.uncommitted.contains(header) {
-            self.report.uncommitted += count;
+            self.report.uncommitted += batch_records;
             return Ok(());
         }
-        // What an earlier run has restored is only counted.
-        if header.base_offset >= log_start && self.count + count < restored {
-            self.count += count;
+
+        // A batch that an earlier run has restored is only counted. The batch with the last restored record is still
+        // read, so that this record can be compared.
+        if header.base_offset >= log_start && self.count + batch_records < restored_before {
+            self.count += batch_records;
             return Ok(());
         }
 
@@ -102,11 +107,12 @@ impl<'a> PartitionRestore<'a> {
                 continue;
             }
 
-            if self.count >= restored {
+            if self.count >= restored_before {
+                // If the record does not fit, the full batch is sent and a new one begins.
                 while !self.batch.try_add(header, &record, self.target.batch_bytes) {
                     self.send().await?;
                 }
-            } else if self.count + 1 == restored {
+            } else if self.count + 1 == restored_before {
                 self.compare_last(header, &record).await?;
             }
             self.count += 1;

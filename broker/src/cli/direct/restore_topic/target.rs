@@ -15,7 +15,7 @@ use super::{only, retry};
 /// of all releases accept them.
 const SOURCE_CONFIG: &str = "flush.messages";
 const PRODUCER_CONFIG: &str = "flush.ms";
-/// Their values are in this range, where they also mean "never" to Kafka.
+/// Each value is stored as `MARKER_BASE` plus a number below `MARKER_VALUES`. To Kafka, such a large value means "never flush".
 const MARKER_BASE: i64 = 8_000_000_000_000_000_000;
 const MARKER_VALUES: i64 = 1_000_000_000_000_000_000;
 
@@ -122,7 +122,8 @@ impl<'a> TargetTopic<'a> {
             resource: ConfigResource::Topic(self.restore.new_topic.clone()),
             changes: vec![(MAX_BYTES_CONFIG.to_owned(), ConfigChange::Set(bytes.to_string()))],
         }];
-        let altered = retry(async || only(self.restore.admin.alter_configs(&alterations, false).await?)).await;
+        let validate_only = false;
+        let altered = retry(async || only(self.restore.admin.alter_configs(&alterations, validate_only).await?)).await;
         altered.map_err(|error| CliError::Text(format!("a record needs {MAX_BYTES_CONFIG}={bytes}: {error}")))?;
         *limit = bytes;
         Ok(())
