@@ -107,7 +107,8 @@ impl Archive {
     fn add(&mut self, path: &str, mode: u32, content: &[u8]) -> io::Result<()> {
         let folders: Vec<_> = Path::new(path).ancestors().skip(1).map(|folder| folder.display().to_string()).collect();
         for folder in folders.into_iter().rev().filter(|folder| folder != "/") {
-            if self.folders.insert(folder.clone()) {
+            let is_new = self.folders.insert(folder.clone());
+            if is_new {
                 self.append(&format!(".{folder}/"), EntryType::Directory, 0o755, &[])?;
             }
         }

@@ -15,7 +15,7 @@ pub(crate) fn read_definition(
     definition: &FleetDefinition,
     inspections: &BTreeMap<&str, Inspection>,
 ) -> Result<FleetDefinition, FleetError> {
-    let mut read = definition.clone();
+    let mut imported = definition.clone();
     let mut is_first = true;
     let mut problems = Vec::new();
     for (name, found) in inspections {
@@ -31,8 +31,8 @@ pub(crate) fn read_definition(
             }
         };
 
-        let mut host_config = HostConfig(config);
-        let host = read.hosts.get_mut(*name).expect("only hosts of the definition are inspected");
+        let mut host_config = HostConfig { settings: config };
+        let host = imported.hosts.get_mut(*name).expect("only hosts of the definition are inspected");
         if let Some(advertised) = host_config.take_advertised() {
             let is_address = host.ssh_address(name).is_ok_and(|address| address.host == advertised);
             host.advertised = if is_address { None } else { Some(advertised) };
@@ -40,24 +40,27 @@ pub(crate) fn read_definition(
         host.zone = host_config.take_text("cluster", "zone").filter(|zone| !zone.is_empty());
 
         if is_first {
-            host_config.move_to(&mut read);
+            host_config.move_to(&mut imported);
             is_first = false;
         }
     }
 
-    if problems.is_empty() { Ok(read) } else { Err(FleetError::Refused(problems)) }
+    if problems.is_empty() { Ok(imported) } else { Err(FleetError::Refused(problems)) }
 }
 
 fn problem(host: &str, message: String) -> HostProblem {
     HostProblem { host: host.to_owned(), message, log: Vec::new() }
 }
 
-/// A broker's configuration, from which known settings are taken out.
-struct HostConfig(Table);
+/// A broker's configuration. Settings that have their own key in a definition are taken out, and the rest becomes the
+/// definition's `config`.
+struct HostConfig {
+    settings: Table,
+}
 
 impl HostConfig {
     fn take(&mut self, section: &str, name: &str) -> Option<Value> {
-        self.0.get_mut(section)?.as_table_mut()?.remove(name)
+        self.settings.get_mut(section)?.as_table_mut()?.remove(name)
     }
 
     fn take_text(&mut self, section: &str, name: &str) -> Option<String> {
@@ -70,7 +73,7 @@ impl HostConfig {
 
     /// The listener that every broker has.
     fn clients(&mut self) -> Option<&mut Table> {
-        let listeners = self.0.get_mut("listeners")?.as_array_mut()?;
+        let listeners = self.settings.get_mut("listeners")?.as_array_mut()?;
         listeners.iter_mut().filter_map(Value::as_table_mut).find(|listener| files::is_clients(listener))
     }
 
@@ -87,11 +90,13 @@ impl HostConfig {
         self.take("cluster", "advertised");
 
         definition.http_port = self.take_port("http", "bind").filter(|port| *port != DEFAULT_HTTP_PORT);
-        if self.take("http", "token_file").is_some_and(|file| file.as_str() == Some(files::METRICS_TOKEN)) {
+        let token_file = self.take_text("http", "token_file");
+        if token_file.as_deref() == Some(files::METRICS_TOKEN) {
+            // The fleet enables TLS together with its own token.
             self.take("http", "tls");
         }
 
-        definition.data = match self.0.remove("data") {
+        definition.data = match self.settings.remove("data") {
             Some(Value::String(data)) if data != DEFAULT_DATA && definition.cluster.is_none() => Some(data.into()),
             _ => None,
         };
@@ -103,22 +108,26 @@ impl HostConfig {
             }
         }
 
-        self.0.retain(|_, value| !is_empty(value));
-        definition.config = self.0;
+        for (_, value) in &mut self.settings {
+            if let Value::Array(items) = value {
+                items.retain(|item| !is_default_listener(item));
+            }
+        }
+        self.settings.retain(|_, value| !is_empty(value));
+        definition.config = self.settings;
     }
 }
 
-/// Whether a section or list has nothing left. A list first loses the listener that every broker has, if only its name
-/// remains.
-fn is_empty(value: &mut Value) -> bool {
+/// Whether this is the listener that every broker has, with nothing left but its name.
+fn is_default_listener(item: &Value) -> bool {
+    item.as_table().is_some_and(|listener| listener.len() == 1 && files::is_clients(listener))
+}
+
+/// Whether the value is an empty section or list.
+fn is_empty(value: &Value) -> bool {
     match value {
         Value::Table(section) => section.is_empty(),
-        Value::Array(items) => {
-            items.retain(|item| {
-                !item.as_table().is_some_and(|listener| listener.len() == 1 && files::is_clients(listener))
-            });
-            items.is_empty()
-        }
+        Value::Array(items) => items.is_empty(),
         _ => false,
     }
 }

@@ -1,4 +1,7 @@
 //! Name, version, architecture and program of a `.deb` or `.rpm`, read without the tools of a distribution.
+//!
+//! A `.deb` is an `ar` archive, whose members `control.tar` and `data.tar` hold the description and the files. An `.rpm`
+//! has headers, each with an index of numbered tags that point to values.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -12,6 +15,7 @@ const RPM_INDEX_ENTRY_BYTES: usize = 16;
 const SHA256_HEX_DIGITS: usize = 64;
 /// The size limit of a package's description (bytes), far above any real one.
 const MAX_CONTROL_BYTES: u64 = 16 << 20;
+const DAMAGED: &str = "the package is damaged or incomplete";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PackageFormat {
@@ -29,14 +33,15 @@ pub(crate) struct PackageDescription {
 }
 
 pub(crate) fn read(content: &[u8]) -> Result<PackageDescription, String> {
-    let described = if let Some(members) = content.strip_prefix(DEB_MAGIC) {
-        deb_control(members).map_err(|error| format!("the package cannot be read: {error}"))?
+    if let Some(members) = content.strip_prefix(DEB_MAGIC) {
+        let control = deb_control(members).map_err(|error| format!("the package cannot be read: {error}"))?;
+        let control = control.ok_or(DAMAGED)?;
+        deb_description(&String::from_utf8_lossy(&control))
     } else if content.starts_with(RPM_MAGIC) {
         rpm_description(content)
     } else {
-        return Err("is neither a .deb nor an .rpm".to_owned());
-    };
-    described.unwrap_or_else(|| Err("the package is damaged or incomplete".to_owned()))
+        Err("is neither a .deb nor an .rpm".to_owned())
+    }
 }
 
 /// The SHA-256 checksum of `/usr/bin/lockgate` in the package, if that can be read.
@@ -58,10 +63,10 @@ fn architecture(name: &str) -> Result<Option<&'static str>, String> {
 
 type Described = Result<PackageDescription, String>;
 
-fn deb_control(members: &[u8]) -> io::Result<Option<Described>> {
+/// Reads the file `control`, which describes the package. `None` if it is missing.
+fn deb_control(members: &[u8]) -> io::Result<Option<Vec<u8>>> {
     let Some(archive) = deb_archive(members, "control.tar")? else { return Ok(None) };
-    let control = read_file(archive.take(MAX_CONTROL_BYTES), "control")?;
-    Ok(control.map(|text| deb_description(&String::from_utf8_lossy(&text))))
+    read_file(archive.take(MAX_CONTROL_BYTES), "control")
 }
 
 /// Finds a tar archive among the members of an `ar` archive, and decompresses it.
@@ -146,21 +151,16 @@ fn rpm_program_sha256(content: &[u8]) -> Option<String> {
     None
 }
 
-fn rpm_description(content: &[u8]) -> Option<Described> {
+fn rpm_description(content: &[u8]) -> Described {
     const NAME: u32 = 1000;
     const VERSION: u32 = 1001;
     const ARCHITECTURE: u32 = 1022;
 
-    let header = rpm_header(content)?;
-    let name = header.text(NAME)?;
-    let version = header.text(VERSION)?;
-    let machine = header.text(ARCHITECTURE)?;
-    Some(architecture(&machine).map(|architecture| PackageDescription {
-        format: PackageFormat::Rpm,
-        name,
-        version,
-        architecture,
-    }))
+    let header = rpm_header(content).ok_or(DAMAGED)?;
+    let name = header.text(NAME).ok_or(DAMAGED)?;
+    let version = header.text(VERSION).ok_or(DAMAGED)?;
+    let machine = header.text(ARCHITECTURE).ok_or(DAMAGED)?;
+    Ok(PackageDescription { format: PackageFormat::Rpm, name, version, architecture: architecture(&machine)? })
 }
 
 struct RpmHeader<'a> {
@@ -174,11 +174,14 @@ impl<'a> RpmHeader<'a> {
     fn read(content: &'a [u8]) -> Option<Self> {
         // The fixed part has four numbers: the magic, a reserved one, the count of entries and the size of the values.
         const FIXED: usize = 16;
+        const ENTRY_COUNT_AT: usize = 8;
+        const VALUES_SIZE_AT: usize = 12;
+
         if !content.starts_with(RPM_HEADER_MAGIC) {
             return None;
         }
-        let entry_count = usize::try_from(number(content, 8)?).ok()?;
-        let values_size = usize::try_from(number(content, 12)?).ok()?;
+        let entry_count = usize::try_from(number(content, ENTRY_COUNT_AT)?).ok()?;
+        let values_size = usize::try_from(number(content, VALUES_SIZE_AT)?).ok()?;
 
         let index_size = entry_count.checked_mul(RPM_INDEX_ENTRY_BYTES)?;
         let size = index_size.checked_add(values_size)?.checked_add(FIXED)?;
@@ -188,9 +191,14 @@ impl<'a> RpmHeader<'a> {
 
     /// The bytes from the first value of a tag on, and the number of its values.
     fn list(&self, tag: u32) -> Option<(&'a [u8], usize)> {
-        let entry = self.index.chunks_exact(RPM_INDEX_ENTRY_BYTES).find(|entry| number(entry, 0) == Some(tag))?;
-        let offset = usize::try_from(number(entry, 8)?).ok()?;
-        let count = usize::try_from(number(entry, 12)?).ok()?;
+        // Positions in an entry of the index.
+        const TAG_AT: usize = 0;
+        const OFFSET_AT: usize = 8;
+        const COUNT_AT: usize = 12;
+
+        let entry = self.index.chunks_exact(RPM_INDEX_ENTRY_BYTES).find(|entry| number(entry, TAG_AT) == Some(tag))?;
+        let offset = usize::try_from(number(entry, OFFSET_AT)?).ok()?;
+        let count = usize::try_from(number(entry, COUNT_AT)?).ok()?;
         Some((self.values.get(offset..)?, count))
     }
 

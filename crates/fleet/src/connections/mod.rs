@@ -42,35 +42,37 @@ type Peers<'a> = BTreeMap<&'a str, Peer>;
 /// The names of the host that connects and of the host that it connects to.
 type Pair<'a> = (&'a str, &'a str);
 
-/// The result of a test.
+/// The result of testing the connections between all hosts.
 #[derive(Default)]
 pub(crate) struct Connections {
     pub problems: Vec<HostProblem>,
-    /// One sentence for each host that could not try.
+    /// One sentence for each host that lacks the tools to probe.
     pub warnings: Vec<String>,
 }
 
 impl Peer {
     /// Reads the address from a config. Returns `None` without a cluster, and if the broker chooses its address itself.
-    fn new(config: &Table, found: &Inspection) -> Option<Self> {
+    fn new(config: &Table, inspection: &Inspection) -> Option<Self> {
         let (host, port) = split_port(files::setting(config, "cluster", "advertised")?)?;
         let bind = files::setting(config, "cluster", "bind")?;
 
-        // After an interrupted run, the file may not be the one that the broker has read.
-        let is_bound = split_port(bind).is_some_and(|(_, port)| found.listening.contains(&port))
-            && !found.is_unread(files::CONFIG);
-        let listener =
-            if is_bound && running_bind(found).as_deref() == Some(bind) { Listener::Broker } else { Listener::Missing };
+        let is_port_open = split_port(bind).is_some_and(|(_, port)| inspection.listening.contains(&port));
+        // After an interrupted run, the config on disk may be newer than the one that the broker has read.
+        let has_read_config = !inspection.is_unread(files::CONFIG);
+        let broker_listens = is_port_open && has_read_config && running_bind(inspection).as_deref() == Some(bind);
+        let listener = if broker_listens { Listener::Broker } else { Listener::Missing };
         Some(Self { host: host.to_owned(), port, bind: bind.to_owned(), listener })
     }
 
     /// Whether a temporary listener can use the port without taking it from a broker.
-    fn is_free(&self, found: &Inspection) -> bool {
-        let port = |bind: &str| split_port(bind).map(|(_, port)| port);
-        running_bind(found).is_none_or(|running| port(&running) != port(&self.bind))
+    fn is_free(&self, inspection: &Inspection) -> bool {
+        let Some(broker_bind) = running_bind(inspection) else { return true };
+        let broker_port = split_port(&broker_bind).map(|(_, port)| port);
+        let wanted_port = split_port(&self.bind).map(|(_, port)| port);
+        broker_port != wanted_port
     }
 
-    /// Explains why the result of a probe is not the expected one, if it is not.
+    /// Explains why a probe of this peer, the host `name`, has failed. `None` if the result is the expected one.
     fn failure(&self, name: &str, result: ProbeResult) -> Option<String> {
         match (result, self.listener) {
             (ProbeResult::Connected { greeting }, Listener::Temporary) if greeting != name => {
@@ -83,11 +85,12 @@ impl Peer {
     }
 }
 
-fn running_bind(found: &Inspection) -> Option<String> {
-    if !found.service.has_process {
+/// The setting `cluster.bind` on a host, if its broker is running.
+fn running_bind(inspection: &Inspection) -> Option<String> {
+    if !inspection.service.has_process {
         return None;
     }
-    let config = found.parsed_config()?;
+    let config = inspection.parsed_config()?;
     files::setting(&config, "cluster", "bind").map(str::to_owned)
 }
 
@@ -121,17 +124,21 @@ impl<'a> Run<'a> {
         }
 
         // Where no broker has the port yet, a temporary listener answers the probes.
-        let mut free = Vec::new();
+        let mut hosts_with_free_port = Vec::new();
         for (name, peer) in &peers {
             if peer.is_free(&inspections[name]) {
-                free.push(&self.members[*name]);
+                hosts_with_free_port.push(&self.members[*name]);
             }
         }
-        let known = &peers;
-        let listening =
-            self.call_each(free, |member| member.host.listen(&known[member.name.as_str()].bind, &member.name)).await;
+        let shared_peers = &peers;
+        let listening = self
+            .call_each(hosts_with_free_port, |member| {
+                member.host.listen(&shared_peers[member.name.as_str()].bind, &member.name)
+            })
+            .await;
         for (name, peer) in &mut peers {
-            if listening.results.get(name) == Some(&true) {
+            let has_listener = listening.results.get(name) == Some(&true);
+            if has_listener {
                 peer.listener = Listener::Temporary;
             }
         }
@@ -175,7 +182,7 @@ impl<'a> Run<'a> {
 
     /// Probes from each host to each other one, and retries the pairs that fail for up to `limit`.
     async fn test_peers(&self, peers: &Peers<'a>, limit: Duration) -> Connections {
-        let end = Instant::now() + limit;
+        let deadline = Instant::now() + limit;
         let pairs = peers.keys().flat_map(|from| peers.keys().map(move |to| (*from, *to)));
         let mut pending: BTreeSet<Pair<'a>> = pairs.filter(|(from, to)| from != to).collect();
 
@@ -183,7 +190,7 @@ impl<'a> Run<'a> {
         loop {
             let failures = self.probe(peers, &pending, &mut tested).await;
             let problems = self.connection_problems(peers, &failures);
-            if problems.is_empty() || Instant::now() + RETRY_INTERVAL >= end {
+            if problems.is_empty() || Instant::now() + RETRY_INTERVAL >= deadline {
                 tested.problems.extend(problems);
                 return tested;
             }
@@ -196,7 +203,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Tries each pair once, and returns why it has failed. Hosts that cannot try are added to `tested`.
+    /// Probes each pair once, and returns the failed pairs with their reasons. A host that cannot probe at all gets a
+    /// problem or a warning in `tested`.
     async fn probe(
         &self,
         peers: &Peers<'a>,

@@ -85,7 +85,8 @@ impl HostFile {
     pub(crate) fn line(&self) -> String {
         let mut permissions = self.permissions.split(' ');
         let mode = permissions.next().unwrap_or_default();
-        let group = permissions.nth(1).unwrap_or_default();
+        let _owner = permissions.next();
+        let group = permissions.next().unwrap_or_default();
         match self.bytes() {
             Some(content) => file_line(&self.path, mode, group, &content),
             None => format!("{} - - -\n", self.path),
@@ -95,8 +96,8 @@ impl HostFile {
     /// The line that writes it to another folder, which only root may read. `None` if there is nothing to write.
     pub(crate) fn line_in(&self, folder: &str) -> Option<String> {
         let name = self.path.rsplit('/').next().unwrap_or_default();
-        let below = if self.path.starts_with(FILES) { "files/" } else { "" };
-        Some(file_line(&format!("{folder}/{below}{name}"), "600", "root", &self.bytes()?))
+        let subfolder = if self.path.starts_with(FILES) { "files/" } else { "" };
+        Some(file_line(&format!("{folder}/{subfolder}{name}"), "600", "root", &self.bytes()?))
     }
 }
 
@@ -145,8 +146,9 @@ impl HostFiles {
         }
         files.extend(schedule::files(definition, name, &common.backup_environment));
 
-        // A keytab that only `config` names was put there in another way, and stays.
-        if keytab.is_some() || setting(&definition.config, "kerberos", "keytab") != Some(KEYTAB) {
+        // If `config` names the keytab but the fleet has none, the operator has installed it: do not remove it.
+        let is_external_keytab = keytab.is_none() && setting(&definition.config, "kerberos", "keytab") == Some(KEYTAB);
+        if !is_external_keytab {
             files.push(HostFile::secret(KEYTAB, keytab));
         }
         for (name, content) in &common.files {
@@ -178,9 +180,9 @@ fn environment_text(variables: &BTreeMap<String, Secret>) -> Option<Secret> {
 type Settings = Vec<(String, Value)>;
 
 /// Writes `lockgate.toml` for a host. The definition's `config` replaces the settings that the fleet would choose.
-fn config_text(definition: &FleetDefinition, name: &str, has_token: bool, has_keytab: bool) -> String {
-    let mut settings = fleet_settings(definition, name, has_token, has_keytab);
-    let mut clients = clients_listener(definition, name, has_keytab);
+fn config_text(definition: &FleetDefinition, host_name: &str, has_metrics_token: bool, has_keytab: bool) -> String {
+    let mut settings = fleet_settings(definition, host_name, has_metrics_token, has_keytab);
+    let mut clients = clients_listener(definition, host_name, has_keytab);
     let mut listeners = Vec::new();
     for (name, value) in flatten(&definition.config) {
         match value {
@@ -222,7 +224,7 @@ fn all_addresses(advertised: &str) -> &'static str {
 }
 
 /// The settings that follow from the definition, apart from listeners and `config`.
-fn fleet_settings(definition: &FleetDefinition, name: &str, has_token: bool, has_keytab: bool) -> Settings {
+fn fleet_settings(definition: &FleetDefinition, name: &str, has_metrics_token: bool, has_keytab: bool) -> Settings {
     let host = &definition.hosts[name];
     let advertised = host.advertised_host(name);
     let all_addresses = all_addresses(&advertised);
@@ -232,7 +234,7 @@ fn fleet_settings(definition: &FleetDefinition, name: &str, has_token: bool, has
     if definition.cluster.is_none() {
         set("data", definition.data().to_string_lossy().into_owned().into());
     }
-    if has_token {
+    if has_metrics_token {
         set("http.bind", with_port(all_addresses, definition.http_port()).into());
         set("http.tls", true.into());
         set("http.token_file", METRICS_TOKEN.into());
@@ -269,14 +271,14 @@ fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) 
     ];
 
     // If `config` names OAUTHBEARER itself, its issuers may be meant for another listener, or for the registry.
-    let has_tokens =
+    let enables_oauth =
         definition.config.contains_key("issuers") && !definition.config.to_string().contains("OAUTHBEARER");
-    if has_keytab || has_tokens {
+    if has_keytab || enables_oauth {
         let mut mechanisms = PASSWORD_MECHANISMS.to_vec();
         if has_keytab {
             mechanisms.push("GSSAPI");
         }
-        if has_tokens {
+        if enables_oauth {
             mechanisms.push("OAUTHBEARER");
         }
         clients.push(("mechanisms".to_owned(), mechanisms.into()));
@@ -287,8 +289,10 @@ fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) 
 /// Explains why the settings of a definition cannot be written together, such as a section that is also a number.
 pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
     let name = definition.hosts.keys().next()?;
-    // With a token and a keytab, there are more of the settings that others can be in conflict with.
-    let error = config_text(definition, name, true, true).parse::<Table>().err()?;
+    // Assume both secrets, so that the settings which they add are checked for conflicts too.
+    let has_metrics_token = true;
+    let has_keytab = true;
+    let error = config_text(definition, name, has_metrics_token, has_keytab).parse::<Table>().err()?;
     Some(error.message().replace('\n', ", "))
 }
 

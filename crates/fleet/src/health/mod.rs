@@ -22,6 +22,7 @@ enum Health {
     Good,
     /// The shards are not balanced, although the host has already waited for that.
     Unbalanced(HostProblem),
+    /// Brokers are not ready or not in the cluster, or the cluster's status is unknown.
     Bad(Vec<HostProblem>),
     /// Hosts cannot be asked. A lost connection has ended the lock, so there is no point in waiting.
     Unknown(Vec<HostProblem>),
@@ -70,32 +71,33 @@ impl<'a> Run<'a> {
         running: &[&'a Member],
         inspections: &Inspections<'a>,
     ) -> Result<(), FleetError> {
-        let end = Instant::now() + self.ready_limit;
-        let mut awaited = BTreeMap::new();
+        let deadline = Instant::now() + self.ready_limit;
+        let mut reported_as_waiting = BTreeMap::new();
         loop {
-            let left = end.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
-            let (problems, pause) = match self.health(running, inspections, left).await {
+            let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
+            let (problems, pause) = match self.health(running, inspections, wait_time).await {
                 Health::Good => break,
                 Health::Unknown(problems) => return Err(FleetError::Failed(problems)),
+                // The check itself has waited, so no pause is needed.
                 Health::Unbalanced(problem) => (vec![problem], None),
                 Health::Bad(problems) => (problems, Some(POLL_INTERVAL)),
             };
 
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 return Err(self.timeout_error(problems).await);
             }
 
             for HostProblem { host, message, .. } in problems {
                 let member = &self.members[&host];
                 self.report(member, Step::WaitingUntilBalanced { reason: message });
-                awaited.insert(host, member);
+                reported_as_waiting.insert(host, member);
             }
             if let Some(pause) = pause {
                 sleep(pause).await;
             }
         }
 
-        for member in awaited.into_values() {
+        for member in reported_as_waiting.into_values() {
             self.report(member, Step::Done);
         }
         Ok(())
@@ -149,8 +151,8 @@ impl<'a> Run<'a> {
         if status.balanced {
             return Health::Good;
         }
-        let taking = status.brokers.iter().filter(|broker| !broker.draining).count();
-        match member.host.balanced(taking, at_most).await {
+        let brokers_taking_shards = status.brokers.iter().filter(|broker| !broker.draining).count();
+        match member.host.balanced(brokers_taking_shards, at_most).await {
             Ok(None) => Health::Good,
             Ok(Some(reason)) => Health::Unbalanced(member.problem(format!("the shards are not balanced: {reason}"))),
             Err(error) => Health::Unknown(vec![member.problem(error)]),

@@ -1,4 +1,5 @@
-//! Compares a host with what it has to be.
+//! Plans the work on one host: compares what its inspection has `found` with the `wanted` files, and with the payload,
+//! which is the program or package to install.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,7 +93,8 @@ pub(crate) fn plan_host(
 
     if scope == Scope::Everything {
         add_files(&mut work, wanted, payload, found);
-        if state == HostState::New || !found.service.has_process || !found.service.is_enabled {
+        let runs_and_is_enabled = found.service.has_process && found.service.is_enabled;
+        if !runs_and_is_enabled {
             work.start = !found.service.has_process;
             work.plan.changes.push(Change::Start);
         }
@@ -100,9 +102,12 @@ pub(crate) fn plan_host(
         problems.extend(sandbox::problems(&wanted.config, found));
     }
 
-    let rereads = work.files.iter().any(|file| READ_AT_START.contains(&&*file.path) || is_unit(&file.path));
+    let changes_startup_files =
+        work.files.iter().any(|file| READ_AT_START.contains(&&*file.path) || is_unit(&file.path));
+    // An earlier run may have replaced the program or files without restarting the broker.
     let is_outdated = found.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(found));
-    work.plan.restart = found.service.has_process && (work.install || rereads || is_outdated);
+    work.plan.restart = found.service.has_process && (work.install || changes_startup_files || is_outdated);
+
     if problems.is_empty() { Ok(work) } else { Err(problems) }
 }
 
@@ -281,8 +286,9 @@ fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, found: 
 fn file_changes(file: &HostFile, config: &Table, found: &Inspection) -> Vec<Change> {
     let is_current = if file.path == CONFIG {
         match setting_changes(config, found.config.as_deref()) {
-            Some(settings) if settings.is_empty() => true,
-            Some(settings) => return settings,
+            Some(changes) if changes.is_empty() => true,
+            // The plan lists the changed settings instead of the file.
+            Some(changes) => return changes,
             None => false,
         }
     } else {
@@ -397,16 +403,16 @@ fn bound_port(section: &Value) -> Option<u16> {
 
 /// Reports the wanted ports that another program uses. A running broker uses those of its present configuration.
 fn port_problems(wanted: &Table, found: &Inspection) -> Vec<String> {
-    let mut own = BTreeSet::new();
+    let mut broker_ports = BTreeSet::new();
     if found.service.has_process
         && let Some(config) = found.parsed_config()
     {
-        own.extend(ports(&config).into_iter().map(|(_, port)| port));
+        broker_ports.extend(ports(&config).into_iter().map(|(_, port)| port));
     }
 
     let mut problems = Vec::new();
     for (setting, port) in ports(wanted) {
-        if found.listening.contains(&port) && !own.contains(&port) {
+        if found.listening.contains(&port) && !broker_ports.contains(&port) {
             problems.push(format!(
                 "port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}"
             ));
@@ -421,7 +427,7 @@ pub(crate) fn inspected_files() -> Vec<&'static str> {
     service.chain(READ_AT_START).chain(schedule::PATHS).chain([METRICS_TOKEN, KEYTAB, PROGRAM]).collect()
 }
 
-/// Whether an interrupted run has drained the broker and does not need it to be restarted any more.
+/// Whether an interrupted run has drained the broker, and this run will not restart it. The broker then has to be resumed.
 pub(crate) fn is_left_drained(work: &HostWork, found: &Inspection) -> bool {
     found.marks.contains(&Mark::Drain) && found.service.has_process && !work.plan.restart
 }

@@ -1,5 +1,5 @@
-//! Brings the hosts to what they have to be. Brokers that serve clients are restarted one after the other; everything else happens on
-//! many hosts at once.
+//! Applies a plan to the hosts. Brokers that serve clients are restarted one after the other; everything else happens on
+//! many hosts at once. A run leaves [`Mark`]s on the hosts, so that the next run can continue after an interruption.
 
 mod rolling_restart;
 
@@ -48,7 +48,7 @@ impl<'a> Run<'a> {
         Ok(self.fleet_plan(&work, &state))
     }
 
-    /// Restarts all brokers, or those that an interrupted run has left.
+    /// Restarts all brokers. After an interrupted run, it restarts only those that still need it.
     pub(crate) async fn restart(&self) -> Result<(), FleetError> {
         let locks = self.lock().await;
         let found = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
@@ -66,11 +66,12 @@ impl<'a> Run<'a> {
         let status = self.cluster_status(&found.results).await.ok();
         let state = FleetState { status, inspections: found.results, warnings: Vec::new() };
 
-        let is_continued = self.mark_restarts(&state).await?;
+        let continues_earlier_run = self.mark_restarts(&state).await?;
         let mut work = Work::new();
-        for (name, found) in &state.inspections {
-            if !is_continued || found.marks.contains(&Mark::Restart) || planning::has_unread_files(found) {
-                work.insert(name, HostWork::restart(found));
+        for (name, inspection) in &state.inspections {
+            let is_pending = inspection.marks.contains(&Mark::Restart) || planning::has_unread_files(inspection);
+            if is_pending || !continues_earlier_run {
+                work.insert(name, HostWork::restart(inspection));
             }
         }
         self.carry_out(None, &work, &state).await
@@ -85,10 +86,18 @@ impl<'a> Run<'a> {
 
         // Each step ends on all hosts before the next one starts, so `Roll` on any host shows that all are marked. The
         // playbook `rolling_restart` does the same.
-        for (mark, value) in [(Mark::Roll, false), (Mark::Restart, true), (Mark::Roll, true)] {
-            self.call_each(self.members.values(), |member| member.host.set_mark(mark, value)).await.or_failed()?;
-        }
+        self.clear_mark_on_all(Mark::Roll).await?;
+        self.set_mark_on_all(Mark::Restart).await?;
+        self.set_mark_on_all(Mark::Roll).await?;
         Ok(false)
+    }
+
+    async fn set_mark_on_all(&self, mark: Mark) -> Result<(), FleetError> {
+        self.call_each(self.members.values(), |member| member.host.set_mark(mark, true)).await.or_failed()
+    }
+
+    async fn clear_mark_on_all(&self, mark: Mark) -> Result<(), FleetError> {
+        self.call_each(self.members.values(), |member| member.host.set_mark(mark, false)).await.or_failed()
     }
 
     /// Plans the work. Reports all problems of all hosts at once, with those that were found before.
@@ -104,9 +113,9 @@ impl<'a> Run<'a> {
 
         let mut warnings = Vec::new();
         if scope == Scope::Everything {
-            let (unusable, doubtful) = self.check_names(&inspections).await;
-            warnings.extend(doubtful);
-            problems.extend(unusable);
+            let (name_problems, name_warnings) = self.check_names(&inspections).await;
+            warnings.extend(name_warnings);
+            problems.extend(name_problems);
             problems
                 .extend(inspections.iter().filter_map(|(name, found)| self.moved_home(&self.members[*name], found)));
         } else {
@@ -141,13 +150,15 @@ impl<'a> Run<'a> {
 
     /// Uploads what is to be installed, and tries the new configurations. Nothing that a broker uses changes. Returns warnings.
     async fn prepare(&self, payload: &Payload, work: &Work<'a>, scope: Scope) -> Result<Vec<String>, FleetError> {
-        let installed = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
-        let uploaded = self.on_each(installed, PARALLEL_INSTALLATIONS, |member| self.upload(member, payload)).await;
+        let to_install = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
+        let uploaded = self.on_each(to_install, PARALLEL_INSTALLATIONS, |member| self.upload(member, payload)).await;
 
         let mut to_check = Vec::new();
-        for (name, work) in work {
-            let is_checked = if work.install { uploaded.results.contains_key(name) } else { !work.files.is_empty() };
-            if is_checked {
+        for (name, host_work) in work {
+            // A new program checks the config itself, which it cannot do after a failed upload.
+            let needs_check =
+                if host_work.install { uploaded.results.contains_key(name) } else { !host_work.files.is_empty() };
+            if needs_check {
                 to_check.push(&self.members[*name]);
             }
         }
@@ -197,6 +208,7 @@ impl<'a> Run<'a> {
         Some(state.status.as_ref()?.find(&addresses)?.id)
     }
 
+    /// Does the work that interrupts no client, then the rolling restart, and waits until the fleet is healthy.
     async fn carry_out(
         &self,
         payload: Option<&Payload>,
@@ -235,7 +247,8 @@ impl<'a> Run<'a> {
         let is_restarted = &|name: &str| work.get(name).is_some_and(|work| work.start || work.plan.restart);
         let is_awaited = &|name: &str| {
             let service = &state.inspections[name].service;
-            is_restarted(name) || (service.has_process && !service.is_active)
+            let is_still_starting = service.has_process && !service.is_active;
+            is_restarted(name) || is_still_starting
         };
 
         let members = work.keys().map(|name| &self.members[*name]);
@@ -252,8 +265,8 @@ impl<'a> Run<'a> {
         // All brokers are awaited at once, because a broker may need the others to become ready.
         let awaited: Vec<_> =
             state.inspections.keys().filter(|name| is_awaited(name)).map(|name| &self.members[*name]).collect();
-        let count = awaited.len().max(1);
-        self.on_each(awaited, count, |member| self.finish_start(member, is_restarted(&member.name), state))
+        let at_once = awaited.len().max(1);
+        self.on_each(awaited, at_once, |member| self.finish_start(member, is_restarted(&member.name), state))
             .await
             .or_failed()
     }
@@ -315,18 +328,17 @@ impl<'a> Run<'a> {
     }
 
     async fn wait_until_ready(&self, member: &Member) -> MemberResult {
-        let end = Instant::now() + self.ready_limit;
+        let deadline = Instant::now() + self.ready_limit;
         loop {
-            let left = end.saturating_duration_since(Instant::now());
-            let state =
-                member.host.readiness(left.min(REPORT_INTERVAL)).await.map_err(|error| member.problem(error))?;
-            let reason = match state {
+            let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
+            let readiness = member.host.readiness(wait_time).await.map_err(|error| member.problem(error))?;
+            let reason = match readiness {
                 Readiness::Ready => return Ok(()),
                 Readiness::Failed(reason) => return Err(member.problem_with_log(reason).await),
                 Readiness::Waiting(reason) => reason,
             };
 
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 let waited = self.ready_limit.as_secs();
                 let message = format!("the broker is not ready after {waited} s: {reason}");
                 return Err(member.problem_with_log(message).await);

@@ -1,4 +1,6 @@
 //! Restarts the brokers that serve clients one after the other, and waits for balanced shards in between.
+//!
+//! A broker is *away* if it takes no shards: it is draining, or its cluster does not know it.
 
 use tokio::time::Instant;
 
@@ -20,7 +22,7 @@ struct Restart<'a, 'w> {
     broker: Option<BrokerStatus>,
 }
 
-/// The order of restarts.
+/// The order of restarts, from first to last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Turn {
     Away,
@@ -52,13 +54,13 @@ fn failed(problem: HostProblem) -> FleetError {
 }
 
 impl<'a> Run<'a> {
-    /// Restarts brokers that serve clients, one after the other. `running` is the number of the fleet's running brokers.
+    /// Restarts brokers that serve clients, one after the other. `running_count` is the number of the fleet's running brokers.
     pub(super) async fn replace(
         &self,
         payload: Option<&Payload>,
         work: &SelectedWork<'a, '_>,
         state: &FleetState<'a>,
-        running: usize,
+        running_count: usize,
     ) -> Result<(), FleetError> {
         if work.is_empty() {
             return Ok(());
@@ -73,19 +75,19 @@ impl<'a> Run<'a> {
         }
         restarts.sort_by_key(|restart| restart.turn(&status));
 
-        let mut expected = self.brokers_taking_shards(&status, state, running, &restarts);
+        let has_other_brokers = status.brokers.len() > 1;
+        let mut expected_brokers = self.brokers_taking_shards(&status, state, running_count, &restarts);
         let mut is_balanced = false;
         for restart in &restarts {
-            if !is_balanced && !restart.is_away() {
-                self.wait_until_balanced(restart.member, expected).await.map_err(failed)?;
-            }
-            // A broker that was away takes shards again after its restart.
             if restart.is_away() {
-                expected += 1;
+                // This broker takes shards again after its restart.
+                expected_brokers += 1;
+            } else if !is_balanced {
+                // Only the first restart has to wait here: each one ends with balanced shards.
+                self.wait_until_balanced(restart.member, expected_brokers).await.map_err(failed)?;
             }
 
-            let others = status.brokers.len() > 1;
-            self.renew(payload, restart, others, expected).await.map_err(|problem| {
+            self.renew(payload, restart, has_other_brokers, expected_brokers).await.map_err(|problem| {
                 self.report(restart.member, Step::Failed { message: problem.message.clone() });
                 failed(problem)
             })?;
@@ -99,41 +101,41 @@ impl<'a> Run<'a> {
         &self,
         status: &ClusterStatus,
         state: &FleetState<'a>,
-        running: usize,
+        running_count: usize,
         restarts: &[Restart<'a, '_>],
     ) -> usize {
         let addresses = self.listed_addresses(state);
-        let mut unlisted = 0;
-        let mut drained = 0;
+        let mut serving_outside_fleet = 0;
+        let mut staying_drained = 0;
         for broker in &status.brokers {
             let is_listed = broker.address.as_ref().is_some_and(|address| addresses.contains(address));
             let is_restarted =
                 restarts.iter().any(|restart| restart.broker.as_ref().is_some_and(|own| own.id == broker.id));
             if !is_listed && !broker.draining {
-                unlisted += 1;
+                serving_outside_fleet += 1;
             } else if is_listed && broker.draining && !is_restarted {
-                drained += 1;
+                staying_drained += 1;
             }
         }
 
-        let away = restarts.iter().filter(|restart| restart.is_away()).count();
-        (running + unlisted).saturating_sub(drained + away)
+        let away_until_restart = restarts.iter().filter(|restart| restart.is_away()).count();
+        (running_count + serving_outside_fleet).saturating_sub(staying_drained + away_until_restart)
     }
 
-    /// Changes one host, drains its broker if there are `others`, restarts it, and waits until `expected` brokers share the
-    /// shards.
+    /// Changes one host, drains its broker if other brokers can take its shards, restarts it, and waits until the shards
+    /// are balanced over `expected_brokers`.
     async fn renew(
         &self,
         payload: Option<&Payload>,
         restart: &Restart<'a, '_>,
-        others: bool,
-        expected: usize,
+        has_other_brokers: bool,
+        expected_brokers: usize,
     ) -> MemberResult {
         let Restart { member, work, broker } = restart;
         let failed = |error: HostError| member.problem(error);
         self.put_in_place(member, payload, work).await?;
 
-        if others && let Some(broker) = broker {
+        if has_other_brokers && let Some(broker) = broker {
             self.report(member, Step::Draining);
             member.host.set_mark(Mark::Drain, true).await.map_err(failed)?;
             member.host.drain(broker.id, self.ready_limit).await.map_err(failed)?;
@@ -145,20 +147,25 @@ impl<'a> Run<'a> {
 
         member.host.set_mark(Mark::Drain, false).await.map_err(failed)?;
         if self.is_cluster {
-            self.wait_until_balanced(member, expected).await?;
+            self.wait_until_balanced(member, expected_brokers).await?;
         }
         member.host.set_mark(Mark::Restart, false).await.map_err(failed)?;
         self.report(member, Step::Done);
         Ok(())
     }
 
-    async fn wait_until_balanced(&self, member: &Member, brokers: usize) -> MemberResult {
-        let end = Instant::now() + self.ready_limit;
+    async fn wait_until_balanced(&self, member: &Member, expected_brokers: usize) -> MemberResult {
+        let deadline = Instant::now() + self.ready_limit;
         loop {
-            let left = end.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
-            let missing = member.host.balanced(brokers.max(1), left).await.map_err(|error| member.problem(error))?;
-            let Some(reason) = missing else { return Ok(()) };
-            if Instant::now() >= end {
+            let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
+            let imbalance = member
+                .host
+                .balanced(expected_brokers.max(1), wait_time)
+                .await
+                .map_err(|error| member.problem(error))?;
+            let Some(reason) = imbalance else { return Ok(()) };
+
+            if Instant::now() >= deadline {
                 let waited = self.ready_limit.as_secs();
                 return Err(member.problem(format!("the cluster's shards are not balanced after {waited} s: {reason}")));
             }

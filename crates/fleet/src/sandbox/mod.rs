@@ -27,13 +27,13 @@ pub(crate) fn problems(wanted: &Table, found: &Inspection) -> Vec<String> {
         return Vec::new();
     }
 
-    let working = if found.service.is_active { found.parsed_config().unwrap_or_default() } else { Table::new() };
-    let working = single_settings(&working);
-    let mut settings = single_settings(wanted);
-    settings.retain(|name, value| working.get(name) != Some(&*value));
+    let running_config = if found.service.is_active { found.parsed_config().unwrap_or_default() } else { Table::new() };
+    let running_settings = single_settings(&running_config);
+    let mut changed_settings = single_settings(wanted);
+    changed_settings.retain(|name, value| running_settings.get(name) != Some(&*value));
 
     let mut problems = Vec::new();
-    for (name, value) in &settings {
+    for (name, value) in &changed_settings {
         if let Some(text) = value.as_str()
             && let Some(problem) = path_problem(name, text, found)
         {
@@ -44,7 +44,7 @@ pub(crate) fn problems(wanted: &Table, found: &Inspection) -> Vec<String> {
     let first = found.sandbox.first_unprivileged_port;
     for (name, port) in ports(wanted) {
         let is_allowed = port == 0 || port >= first || found.sandbox.overrides_any(&["AmbientCapabilities", "User"]);
-        if is_allowed || !settings.contains_key(&name) {
+        if is_allowed || !changed_settings.contains_key(&name) {
             continue;
         }
         problems.push(format!(

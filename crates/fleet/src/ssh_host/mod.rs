@@ -12,9 +12,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use lockgate_ssh::{CommandOutput, SshAddress, SshError, SshSession, SshSettings};
-use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf, empty};
+use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf, empty};
 use tokio::net::lookup_host;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::{sleep, timeout};
 
 use self::output::{
@@ -128,7 +128,8 @@ impl SshHost {
         }
     }
 
-    /// The connection, opened again if it has ended. A lock ends with its connection, and its run must not continue.
+    /// The connection, opened again if it has ended. That fails while the host is locked: the lock has ended with the
+    /// connection, so the run must not continue.
     async fn connection(&self) -> HostResult<Arc<Connection>> {
         let mut connection = self.connection.lock().await;
         if let Some(present) = connection.as_ref() {
@@ -215,6 +216,7 @@ impl SshHost {
         HostError::Failed(format!("is in use by {other}; wait until that run has finished"))
     }
 
+    /// Stops and removes the systemd units of the scheduled backup copy.
     async fn remove_copy(&self) -> HostResult {
         let script = Script::new(include_str!("../../../../ansible/roles/broker/files/remove_copy.sh"));
         self.run(script, empty(), STOP).await.map(drop)
@@ -252,9 +254,10 @@ pub(crate) fn now() -> i64 {
     now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs().cast_signed())
 }
 
-/// How far the host's clock is ahead at least, given that it was read at some time between `asked` and `answered`.
-fn clock_ahead(host: i64, asked: i64, answered: i64) -> i64 {
-    host - host.clamp(asked, answered)
+/// By how many seconds the host's clock is certainly ahead; negative if it is behind. The host has read its clock at
+/// some moment between `asked_at` and `answered_at`, so any time in that range gives 0.
+fn clock_ahead(host_time: i64, asked_at: i64, answered_at: i64) -> i64 {
+    host_time - host_time.clamp(asked_at, answered_at)
 }
 
 /// Where an upload is stored.
@@ -283,38 +286,34 @@ impl Host for SshHost {
         Ok(Inspection { clock_ahead: clock_ahead(found.time, asked, now()), ..found })
     }
 
+    /// Starts `lock.sh`, which holds the lock as long as heartbeats arrive on its input. Since that script does not return
+    /// on success, `locked.sh` confirms that the lock carries this run's token.
     async fn lock(&self, holder: &str) -> HostResult<HostLock> {
         let connection = self.connection().await?;
         let token = format!("{:016x}", rand::random::<u64>());
         let script = Script::new(include_str!("../scripts/lock.sh")).set("holder", holder).set("token", &token);
         let setup = self.setup.clone();
-        let (mut signs, input) = tokio::io::duplex(1);
-        let mut holding = tokio::spawn(async move { connection.run(&script, &setup, input).await });
+        let (heartbeats, input) = tokio::io::duplex(1);
+        let mut lock_script = tokio::spawn(async move { connection.run(&script, &setup, input).await });
 
-        // The host releases the lock when this task ends.
-        let (started, has_started) = tokio::sync::oneshot::channel();
-        let lock = LockHeartbeat(tokio::spawn(async move {
-            // The second byte fits only when the script has its session, which a host with `MaxSessions 1` gives to the first that asks.
-            let _ = signs.write_all(b"..").await;
-            let _ = started.send(());
-            while signs.write_all(b".").await.is_ok() {
-                sleep(LOCK_INTERVAL).await;
-            }
-        }));
+        let (started_sender, started) = oneshot::channel();
+        let heartbeat = LockHeartbeat(tokio::spawn(send_heartbeats(heartbeats, started_sender)));
 
         let confirm = Script::new(include_str!("../scripts/locked.sh")).set("token", &token);
+        let confirmation = async {
+            // With `MaxSessions 1`, the first script gets the connection's only session. That has to be `lock.sh`.
+            let _ = started.await;
+            self.run(confirm, empty(), SHORT).await
+        };
         tokio::select! {
-            ended = &mut holding => {
+            ended = &mut lock_script => {
                 let output = ended.map_err(|error| HostError::Failed(error.to_string()))?.map_err(unreachable)?;
                 Err(self.lock_failure(&output))
             }
-            confirmed = async {
-                let _ = has_started.await;
-                self.run(confirm, empty(), SHORT).await
-            } => {
+            confirmed = confirmation => {
                 confirmed?;
                 self.is_locked.store(true, Ordering::Relaxed);
-                Ok(Box::new(SshLock { _heartbeat: lock, is_locked: self.is_locked.clone() }))
+                Ok(Box::new(SshLock { _heartbeat: heartbeat, is_locked: self.is_locked.clone() }))
             }
         }
     }
@@ -409,7 +408,8 @@ impl Host for SshHost {
 
     async fn write_files(&self, files: &[HostFile]) -> HostResult {
         let data = if self.data == DEFAULT_DATA { "" } else { &self.data };
-        // These units have to be stopped first, and their removal is no reason to restart the broker.
+        // The units of the scheduled copy are removed separately: they have to be stopped first, and their removal must not
+        // cause a restart of the broker.
         let ends_copy = |file: &HostFile| file.content.is_none() && schedule::PATHS.contains(&&*file.path);
         if files.iter().any(ends_copy) {
             self.remove_copy().await?;
@@ -493,6 +493,18 @@ impl Host for SshHost {
 
     fn host_key(&self) -> Option<String> {
         self.host_key.get().cloned()
+    }
+}
+
+/// Writes heartbeats to the input of `lock.sh`, and signals `started` once that script has its SSH session. The host
+/// releases the lock when the heartbeats end.
+async fn send_heartbeats(mut pipe: DuplexStream, started: oneshot::Sender<()>) {
+    // The pipe holds one byte, so writing two completes only when the session reads from it.
+    let _ = pipe.write_all(b"..").await;
+    let _ = started.send(());
+
+    while pipe.write_all(b".").await.is_ok() {
+        sleep(LOCK_INTERVAL).await;
     }
 }
 

@@ -20,9 +20,10 @@ const TIMED_OUT: &str = "124";
 
 /// The output without what the user's shell and sudo have printed. If the script has started, sudo's messages were only warnings.
 pub(super) fn script_output(output: CommandOutput) -> CommandOutput {
-    let printed = output.stdout.len();
+    let total_bytes = output.stdout.len();
     let stdout = own_output(output.stdout);
-    let has_started = stdout.len() < printed;
+    // `own_output` removes something only if it finds the marker that a script prints at its start.
+    let has_started = stdout.len() < total_bytes;
 
     let mut stderr = Vec::new();
     for line in output.stderr.split_inclusive(|byte| *byte == b'\n') {
