@@ -33,7 +33,7 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 const SMALL_REQUEST: usize = 512 << 10;
 /// How long the first attempts at a small request wait for the response to begin, beyond twice the usual time.
 const FIRST_ATTEMPT_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
-/// Slower responses count as this slow, so that an outage does not delay the repetitions after it (ms).
+/// The cap on a response time that enters the moving average (ms), so that an outage does not inflate later timeouts.
 const MAX_USUAL_MS: u64 = 5_000;
 /// A response of which nothing more arrives for so long has failed; object_store then requests the rest.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);
@@ -67,7 +67,7 @@ impl HttpConnector for StoreHttpConnector {
     }
 }
 
-/// object_store marks the clients that ask the metadata service with this one setting.
+/// Whether object_store wants a client for the metadata service. Its connect timeout of one second is the only sign of that.
 fn is_metadata(options: &ClientOptions) -> bool {
     options.get_config_value(&ClientConfigKey::ConnectTimeout).as_deref() == Some("1s")
 }
@@ -102,7 +102,7 @@ fn native_roots() -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
-/// A client for the metadata service of this machine, without TLS and without a proxy, which would send its own metadata.
+/// A client for the metadata service of this machine. It uses no TLS, and no proxy, which would return the proxy machine's metadata.
 pub fn metadata_client() -> Result<Client> {
     build_client(
         Client::builder().timeout(METADATA_TIMEOUT).connect_timeout(METADATA_TIMEOUT).no_proxy(),
@@ -133,7 +133,7 @@ struct StoreHttpService {
     /// Opens a new connection for every request, since a connection on which no response comes may lead to a broken server. The
     /// metadata service needs none.
     unpooled: Option<Client>,
-    /// Moving average of the time until a small request has its response. On a slow store, repetitions would only double it.
+    /// Moving average of the response time of small requests. It extends their timeouts, so that a slow store gets no needless retries.
     usual_ms: AtomicU64,
 }
 
@@ -160,12 +160,15 @@ impl StoreHttpService {
         if request.extensions().get::<BackgroundRequest>().is_some() { &self.background } else { &self.client }
     }
 
-    /// Repeats a small request that gets no response. A write may have been done already; the store then refuses its repetition if
-    /// it has a condition, as when object_store repeats one after an error. So after a refused condition callers read what is there.
+    /// Sends a small request, and retries it on a new connection if the response is late.
+    ///
+    /// The first attempt of a conditional write may have succeeded, in which case the store refuses the retry. The same happens with
+    /// object_store's own retries, so callers read the object after a failed condition.
     async fn send_small(&self, unpooled: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut client = self.pooled(&request);
-        for wait in FIRST_ATTEMPT_TIMEOUTS {
-            let wait = wait + 2 * Duration::from_millis(self.usual_ms.load(Ordering::Relaxed));
+        for base_timeout in FIRST_ATTEMPT_TIMEOUTS {
+            let usual_time = Duration::from_millis(self.usual_ms.load(Ordering::Relaxed));
+            let wait = base_timeout + 2 * usual_time;
             if let Ok(response) = timeout(wait, self.send_timed(client, request.clone())).await {
                 return response;
             }
@@ -185,7 +188,10 @@ impl StoreHttpService {
         let began = Instant::now();
         let response = send(client, request).await?;
         let took_ms = (began.elapsed().as_millis() as u64).min(MAX_USUAL_MS);
-        self.usual_ms.store((3 * self.usual_ms.load(Ordering::Relaxed) + took_ms) / 4, Ordering::Relaxed);
+
+        // The new sample makes up a quarter of the moving average.
+        let average_ms = (3 * self.usual_ms.load(Ordering::Relaxed) + took_ms) / 4;
+        self.usual_ms.store(average_ms, Ordering::Relaxed);
         Ok(response)
     }
 }

@@ -1,4 +1,5 @@
-//! Reads small texts. Its errors tell a missing object, which may still come, from a refusal.
+//! Reads small text objects, and turns a store's errors into short reasons without secrets. Callers can tell a missing object,
+//! which may still appear, from denied access.
 
 use std::error::Error as StdError;
 use std::fmt::Display;
@@ -40,7 +41,7 @@ impl Bucket {
         }
 
         let bytes = got.bytes().await.map_err(|error| ReadError::Failed(reason(&error)))?;
-        // People edit some of them, such as the CA bundle.
+        // People edit some of these objects, such as the CA bundle, and their editors may change the encoding.
         io::read_to_string(Utf8Reader::new(&*bytes)).map_err(|_| ReadError::Unusable("it is not UTF-8 text"))
     }
 
@@ -48,11 +49,11 @@ impl Bucket {
         match error {
             Error::NotFound { .. } => ReadError::Missing,
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                // A store also refuses a missing object to users that may not list the whole bucket. They may list the folders that they may
-                // read, which tells the two apart.
+                // For a missing object, a store also answers "denied" unless the user may list the whole bucket. Users may list
+                // the folders that they may read, so a listing of the folder tells whether the object is only missing.
                 match self.is_listed(name).await {
                     Some(false) => ReadError::Missing,
-                    _ => ReadError::Denied(reason(error)),
+                    Some(true) | None => ReadError::Denied(reason(error)),
                 }
             }
             _ if is_permission_error(error) => ReadError::Denied(reason(error)),
@@ -60,7 +61,7 @@ impl Bucket {
         }
     }
 
-    /// Whether the object's folder has it; `None` when the folder cannot be listed.
+    /// Whether the object appears in the listing of its folder; `None` if the folder cannot be listed.
     async fn is_listed(&self, name: &str) -> Option<bool> {
         let (folder, _) = name.rsplit_once('/')?;
         let path = self.path(name);
@@ -84,8 +85,8 @@ fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (
     std::iter::successors(Some(error), |&error| error.source())
 }
 
-/// The innermost cause, since the outer ones only name the request. Of a store's response only the message is shown: the rest may
-/// repeat the request, and with it a token.
+/// Describes an error by its innermost cause, since the outer ones only name the request. If the cause is a store's response,
+/// only its message is shown: the rest may repeat the request, including a token.
 pub(super) fn reason(error: &(dyn StdError + 'static)) -> String {
     let text = causes(error).last().map(redacted_text).unwrap_or_default();
     match text.split_once("status code: ") {
@@ -136,10 +137,11 @@ fn redacted_text(error: &(dyn StdError + 'static)) -> String {
 /// Finds the message in an error response: `<Code>` and `<Message>` in the XML of S3, Azure and Google, or
 /// `error_description` in the JSON of a token service.
 fn store_message(body: &str) -> Option<String> {
-    match (xml_element(body, "Code"), xml_element(body, "Message")) {
-        (Some(code), Some(message)) => return Some(format!("{code}: {message}")),
-        (Some(code), None) => return Some(code.to_owned()),
-        _ => {}
+    if let Some(code) = xml_element(body, "Code") {
+        return Some(match xml_element(body, "Message") {
+            Some(message) => format!("{code}: {message}"),
+            None => code.to_owned(),
+        });
     }
 
     let json: serde_json::Value = serde_json::from_str(body).ok()?;

@@ -27,10 +27,12 @@ enum PayloadMode {
     Signed,
 }
 
+/// The modes in the order in which they are tried. Below, a `mode` is an index into this list.
 const MODES: [PayloadMode; 3] = [PayloadMode::UnsignedWithChecksum, PayloadMode::Unsigned, PayloadMode::Signed];
+/// The index of [`PayloadMode::Signed`], the last resort.
 const SIGNED: usize = MODES.len() - 1;
 
-/// Whether payloads may be unsigned: the store is reached over TLS, and the environment does not decide.
+/// Whether payloads may be unsigned: the store is reached over TLS, and no environment variable configures payload signing.
 pub(super) fn may_be_unsigned(builder: &AmazonS3Builder, variables: &Variables) -> bool {
     let endpoint = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
     let endpoint = endpoint.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
@@ -45,13 +47,14 @@ pub(super) struct UnsignedPayloadStore {
     mode: AtomicUsize,
     /// A write has worked.
     is_confirmed: AtomicBool,
+    /// The mode that the test upload has found for multipart uploads.
     multipart_mode: OnceCell<usize>,
     /// Folder for the test object of multipart uploads.
     probes: Path,
 }
 
 impl UnsignedPayloadStore {
-    /// A checksum that `builder` has is kept in all modes.
+    /// Builds a client for each mode. If `builder` has a checksum algorithm configured, all clients use that one.
     pub(super) fn open(builder: AmazonS3Builder, prefix: &Path) -> Result<Arc<dyn ObjectStore>> {
         let unsigned = builder.clone().with_unsigned_payload(true);
         let with_checksum = match builder.get_config_value(&AmazonS3ConfigKey::Checksum) {
@@ -72,8 +75,10 @@ impl UnsignedPayloadStore {
         &self.clients[SIGNED]
     }
 
-    /// The mode to try after an error. Once a mode has worked, only a new policy is a reason to leave it: a checksum that does not
-    /// match is a "bad request", too.
+    /// The mode to try after an error, or `None` if the error is final.
+    ///
+    /// Once a write has worked, only "permission denied" changes the mode: a new bucket policy may demand signed payloads.
+    /// "Bad request" no longer does, because it is also the answer to a payload that was damaged on its way.
     fn next_mode(&self, mode: usize, error: &Error) -> Option<usize> {
         if mode == SIGNED {
             None
@@ -84,8 +89,10 @@ impl UnsignedPayloadStore {
         }
     }
 
+    /// Notes that a write has worked in `mode`, so that later writes skip the modes before it.
     fn confirm(&self, mode: usize) {
-        if self.mode.fetch_max(mode, Ordering::AcqRel) < mode {
+        let previous_mode = self.mode.fetch_max(mode, Ordering::AcqRel);
+        if previous_mode < mode {
             tracing::info!(mode = ?MODES[mode], "bucket needs another payload mode");
         }
         self.is_confirmed.store(true, Ordering::Release);
@@ -97,7 +104,9 @@ impl UnsignedPayloadStore {
         let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
         let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
 
-        for (mode, client) in self.clients.iter().enumerate().take(SIGNED).skip(self.mode.load(Ordering::Acquire)) {
+        let first_mode = self.mode.load(Ordering::Acquire);
+        let unsigned_clients = &self.clients[..SIGNED];
+        for (mode, client) in unsigned_clients.iter().enumerate().skip(first_mode) {
             match upload_one_part(client, &location).await {
                 Ok(()) => {
                     // A controller deletes what is left in this folder.
@@ -160,7 +169,10 @@ impl ObjectStore for UnsignedPayloadStore {
                     self.confirm(mode);
                     return Ok(put);
                 }
-                Err(error) => mode = self.next_mode(mode, &error).ok_or(error)?,
+                Err(error) => match self.next_mode(mode, &error) {
+                    Some(next_mode) => mode = next_mode,
+                    None => return Err(error),
+                },
             }
         }
     }
@@ -170,8 +182,10 @@ impl ObjectStore for UnsignedPayloadStore {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let probed = *self.multipart_mode.get_or_try_init(|| self.probe_multipart()).await?;
-        self.clients[probed.max(self.mode.load(Ordering::Acquire))].put_multipart_opts(location, options).await
+        let probed_mode = *self.multipart_mode.get_or_try_init(|| self.probe_multipart()).await?;
+        // Since the probe, the store may have refused that mode for a plain write.
+        let mode = probed_mode.max(self.mode.load(Ordering::Acquire));
+        self.clients[mode].put_multipart_opts(location, options).await
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {

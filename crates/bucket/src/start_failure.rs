@@ -48,14 +48,18 @@ impl StartFailure {
         self.version == other.version && self.revision == other.revision
     }
 
-    /// Whether `stored` is recent and tells the same. Reasons of other failures than bad settings may differ in each
-    /// attempt, by an address or the id of a request.
+    /// Whether this failure need not be written, because `stored` is recent and reports the same.
     fn is_covered_by(&self, stored: &Self) -> bool {
-        self.has_release_of(stored)
-            && self.time_ms.abs_diff(stored.time_ms) < START_FAILURE_INTERVAL_MS
-            && (stored.is_repeated || stored.host != self.host)
-            && self.is_bad_setting == stored.is_bad_setting
-            && (!self.is_bad_setting || self.reason == stored.reason)
+        let is_recent = self.time_ms.abs_diff(stored.time_ms) < START_FAILURE_INTERVAL_MS;
+        // A host's second failure is written, so that it is marked as repeated.
+        let is_first_repetition = stored.host == self.host && !stored.is_repeated;
+        let has_same_cause = if self.is_bad_setting {
+            stored.is_bad_setting && self.reason == stored.reason
+        } else {
+            // These reasons are not compared: they may differ in each attempt, by an address or the id of a request.
+            !stored.is_bad_setting
+        };
+        self.has_release_of(stored) && is_recent && has_same_cause && !is_first_repetition
     }
 }
 

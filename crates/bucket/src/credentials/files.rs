@@ -26,10 +26,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
 type OpenStore<B> = Box<dyn Fn(B) -> Result<Arc<dyn ObjectStore>> + Send + Sync>;
 
-/// The files that credentials were read from, each with its version from just before that.
+/// The files that credentials were read from. Their versions are taken before the read, so that no change is missed.
 #[derive(Default, PartialEq)]
 pub(crate) struct CredentialFiles {
     paths: Vec<PathBuf>,
+    /// One for each path. `None` if the file is missing or not a regular file.
     versions: Vec<Option<FileVersion>>,
 }
 
@@ -91,7 +92,8 @@ store_builder!(aws, AmazonS3Builder, AwsCredential);
 store_builder!(azure, MicrosoftAzureBuilder, AzureCredential);
 store_builder!(google, GoogleCloudStorageBuilder, GcpCredential);
 
-/// Adds the standard credentials. If they come from files, a task follows those for as long as the store is in use.
+/// Adds the cloud's standard credentials to `builder`. If they come from files, a task reloads them whenever the files change,
+/// for as long as the store is in use.
 ///
 /// `open` has to build the same kind of store as the caller does: other kinds send requests that need other rights.
 pub(crate) async fn with_current_credentials<B: StoreBuilder>(
@@ -113,6 +115,7 @@ pub(crate) async fn with_current_credentials<B: StoreBuilder>(
     Ok(first.with_provider(current))
 }
 
+/// Delegates to a provider that the [`Reloader`] can replace.
 struct CurrentProvider<C>(RwLock<Provider<C>>);
 
 impl<C> fmt::Debug for CurrentProvider<C> {
@@ -173,6 +176,7 @@ impl<B: StoreBuilder> Reloader<B> {
         }
     }
 
+    /// Reads the credentials again, and returns their provider if they pass the [`RightsCheck`].
     async fn reload(&mut self, current: Provider<B::Credential>) -> Result<Provider<B::Credential>> {
         let mut files = CredentialFiles::default();
         let builder = self.builder.clone().find_credentials(&self.variables, &mut files).await?;
@@ -180,11 +184,11 @@ impl<B: StoreBuilder> Reloader<B> {
             return Err("the files are missing or have no credentials".into());
         }
 
-        // Only the store can tell a whole key from a part of one, and new keys may take a while to become valid.
+        // Test the new credentials against the store: a file may be half written, and a new key may not be valid yet.
         let provider = builder.clone().build_provider()?;
-        let new = (self.open)(builder.clone().with_provider(provider.clone()))?;
-        let old = (self.open)(builder.with_provider(current))?;
-        self.check.run(&*new, &*old).await?;
+        let new_store = (self.open)(builder.clone().with_provider(provider.clone()))?;
+        let old_store = (self.open)(builder.with_provider(current))?;
+        self.check.run(&*new_store, &*old_store).await?;
 
         self.files = files;
         Ok(provider)

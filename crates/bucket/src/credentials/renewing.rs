@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::error::Result;
 
-/// A credential is renewed so long before it expires, or after half its lifetime if that is shorter.
+/// A credential is renewed this long before it expires, but not before half of its lifetime has passed.
 const RENEW_BEFORE: Duration = Duration::from_secs(300);
 /// Pause after a failed renewal, while the old credential is still valid.
 const RETRY_PAUSE: Duration = Duration::from_secs(20);
@@ -52,7 +52,7 @@ impl<C> From<NewCredential<C>> for CachedCredential<C> {
 }
 
 impl<C> RenewingProvider<C> {
-    /// Fetches the first credential, so that a mistake shows now.
+    /// Fetches the first credential at once, so that a wrong configuration fails at the start.
     pub(super) async fn start(fetch: Fetch<C>) -> Result<Arc<Self>> {
         let cached = Mutex::new(fetch().await?.into());
         Ok(Arc::new(Self { fetch, cached }))
