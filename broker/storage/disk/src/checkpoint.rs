@@ -1,5 +1,7 @@
 //! Checkpoints, trims and the clean close of a partition.
 //!
+//! The *checkpoint* is the position in the `state` file up to which the log is known to be durable. Recovery scans from there.
+//!
 //! Everything here blocks, and holds the partition's `structure` lock. The lock outlives handles, so an earlier handle cannot
 //! change files while a new one is opened.
 
@@ -87,7 +89,8 @@ impl LocalPartition {
         }
     }
 
-    /// The durable end of the log, in a segment whose name is durable, too.
+    /// The position for a new checkpoint: the synced end of the log. If another segment starts at that offset, the checkpoint
+    /// moves to the start of that segment, after the segment's file name has been made durable.
     fn checkpoint_mark(&self) -> io::Result<LogPosition> {
         let mark = *self.synced.borrow();
         let starts_next_segment = {
@@ -158,8 +161,8 @@ impl LocalPartition {
             let mut view = self.view.write();
             debug_assert!(view.log_start < log_start, "the log start only grows");
             view.log_start = log_start;
-            let keep = view.closed.partition_point(|segment| segment.end <= log_start);
-            view.closed.drain(..keep).collect()
+            let trimmed_count = view.closed.partition_point(|segment| segment.end <= log_start);
+            view.closed.drain(..trimmed_count).collect()
         };
         for segment in removed {
             remove_segment(&*self.shared.fs, self.folder(), segment.base);
@@ -167,23 +170,24 @@ impl LocalPartition {
         Ok(())
     }
 
-    /// Stores index and checkpoint, unless only little is missing. With very many partitions, reading a little of each at the next
-    /// start takes much less time than writing files for all of them now.
+    /// Closes the partition. It stores the index and the checkpoint only if they are far behind the end of the log.
+    /// With very many partitions, reading a little of each at the next start takes much less time than writing files for all
+    /// of them now.
     pub(super) fn close_blocking(&self) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
 
-        let mark = *self.synced.borrow();
+        let synced_end = *self.synced.borrow();
         let stored = *self.stored.lock();
-        let index_is_old = mark.position - stored.indexed(mark.base) > MAX_LEFT_FOR_START;
+        let index_is_old = synced_end.position - stored.indexed(synced_end.base) > MAX_LEFT_FOR_START;
         if index_is_old {
             self.write_active_index().map_err(|error| self.change_error("writing the index", &error))?;
         }
 
-        // Recovery uses an index only before the checkpoint.
-        let is_old =
-            stored.checkpoint.base != mark.base || mark.position - stored.checkpoint.position > MAX_LEFT_FOR_START;
-        if index_is_old || is_old || !stored.durable || self.has_unwritten_index() {
+        let checkpoint_is_old = stored.checkpoint.base != synced_end.base
+            || synced_end.position - stored.checkpoint.position > MAX_LEFT_FOR_START;
+        // A new index needs a new checkpoint, because recovery ignores an index that reaches beyond the checkpoint.
+        if index_is_old || checkpoint_is_old || !stored.durable || self.has_unwritten_index() {
             self.update_state_locked(|_| {})?;
         }
 
@@ -201,9 +205,9 @@ impl LocalPartition {
             let (offsets, times) = view.active.index.encode();
             let base = view.active.base.to_be_bytes();
             let len = view.active.len.to_be_bytes();
-            let count = (offsets.len() as u64).to_be_bytes();
+            let offsets_len = (offsets.len() as u64).to_be_bytes();
             let indexed = IndexedPart { base: view.active.base, bytes: view.active.len };
-            ([&base[..], &len, &count, &offsets, &times].concat(), indexed)
+            ([&base[..], &len, &offsets_len, &offsets, &times].concat(), indexed)
         };
 
         write_checksummed(&*self.shared.fs, &self.folder().join(ACTIVE_INDEX_FILE), &body)?;

@@ -3,9 +3,9 @@
 //! Small appends go to the write-ahead log, with one write for all partitions. For large ones, the partitions' files are
 //! flushed.
 //!
-//! The first request starts a round at once. Appends during a round are flushed by the next one. If flushes are brief,
-//! the requesting thread flushes itself, because the hand-over to the flusher thread and back takes as long as such a
-//! flush. [`super::worker_calls`] keeps other requests going if it stalls.
+//! A *round* flushes all partitions that have changed. The first request starts one at once, and appends during a round
+//! wait for the next. If rounds are brief, the requesting thread runs the round itself (*inline*), because the hand-over to
+//! the flusher thread and back would take as long. [`super::worker_calls`] keeps other requests going if that thread stalls.
 //!
 //! Invariant: a partition's new durable end is determined before its flush starts.
 
@@ -36,7 +36,10 @@ const MIN_PARTITIONS_FOR_VOLUME_SYNC: usize = 17;
 /// this is about the cost of two hand-overs between threads on a busy machine. When a disk becomes slow, the flusher
 /// thread takes over at once.
 const BRIEF_FLUSH: Duration = Duration::from_millis(1);
+/// From this average duration of a round on, the disk counts as slow.
 const SLOW_FLUSH: Duration = Duration::from_millis(5);
+/// The newest round contributes one part in this many to the moving average of durations.
+const AVERAGED_ROUNDS: u64 = 8;
 /// With more changed partitions, the flusher thread flushes.
 const MAX_INLINE_PARTITIONS: usize = 64;
 
@@ -46,7 +49,9 @@ pub(super) enum FlushUrgency {
     None,
     /// A producer is going to wait and to call `flush`.
     Awaited,
+    /// Within [`BACKGROUND_DELAY`].
     Background,
+    /// Within [`SOON_DELAY`].
     Soon,
     /// An operation waits until the partition's own files are flushed.
     Files,
@@ -72,7 +77,7 @@ pub(super) struct FlushWork {
 }
 
 impl FlushWork {
-    /// Whether an earlier round has done everything, because a partition was requested again while that round began.
+    /// Whether there is nothing to flush. That happens if a partition was queued again just before the previous round took its work.
     fn is_done(&self) -> bool {
         self.files.is_empty() && !self.folder && !self.rolled && !self.sync
     }
@@ -89,6 +94,7 @@ struct FlushQueue {
     dirty: Vec<Arc<LocalPartition>>,
     /// Partitions with closed segments that need index files and a new checkpoint.
     checkpoints: Vec<Arc<LocalPartition>>,
+    /// When the next round should start. `None` if none is scheduled.
     due: Option<Instant>,
     batching: FlushBatching,
     /// A round is running.
@@ -119,7 +125,7 @@ pub(super) struct Flusher {
 }
 
 impl Flusher {
-    /// Adds a partition to the next round. `newly_queued` says that it is not in that round yet.
+    /// Requests a flush of a partition. `newly_queued` is false if the partition is already queued, and only the urgency is new.
     pub(super) fn request(&self, partition: &Arc<LocalPartition>, newly_queued: bool, urgency: FlushUrgency) {
         let now = Instant::now();
         let due = match urgency {
@@ -144,8 +150,9 @@ impl Flusher {
         }
     }
 
+    /// Schedules the next round for `due`, unless it is already scheduled for an earlier time.
     fn set_due(&self, queue: &mut FlushQueue, due: Instant) {
-        if queue.due.is_none_or(|earlier| due < earlier) {
+        if queue.due.is_none_or(|scheduled| due < scheduled) {
             queue.due = Some(due);
             if !queue.flushing {
                 self.wake.notify_one();
@@ -156,12 +163,13 @@ impl Flusher {
     /// Makes the next round due now. It may still wait for more producers.
     fn set_due_now(&self, queue: &mut FlushQueue) {
         let now = Instant::now();
-        match queue.due {
-            // The flusher thread may be waiting for exactly this request.
-            Some(due) if due <= now && !queue.flushing && queue.batching.wait_deadline(now).is_none() => {
-                self.wake.notify_one();
-            }
-            _ => self.set_due(queue, now),
+        let is_already_due = queue.due.is_some_and(|due| due <= now);
+        let can_start = !queue.flushing && queue.batching.wait_deadline(now).is_none();
+        if is_already_due && can_start {
+            // The flusher thread may be delaying the round for more producers, of which this was the last.
+            self.wake.notify_one();
+        } else {
+            self.set_due(queue, now);
         }
     }
 
@@ -171,8 +179,10 @@ impl Flusher {
         let mut queue = self.queue.lock();
         queue.batching.add_request();
         // If no partition is queued, another thread is about to add its partition.
-        let few = (1..=MAX_INLINE_PARTITIONS).contains(&queue.dirty.len());
-        if queue.flushing || queue.stopped || !few || !self.can_flush_inline() {
+        let has_few_partitions = (1..=MAX_INLINE_PARTITIONS).contains(&queue.dirty.len());
+        let is_idle = !queue.flushing && !queue.stopped;
+        let runs_inline = is_idle && has_few_partitions && self.can_flush_inline();
+        if !runs_inline {
             return self.set_due_now(&mut queue);
         }
 
@@ -203,8 +213,9 @@ impl Flusher {
         let took = started.elapsed();
 
         // Only one round runs at a time, so no other thread changes the average meanwhile.
-        let average = self.average_round_ns.load(Ordering::Relaxed);
-        self.average_round_ns.store((average * 7 + took.as_nanos() as u64) / 8, Ordering::Relaxed);
+        let old_average_ns = self.average_round_ns.load(Ordering::Relaxed);
+        let new_average_ns = (old_average_ns * (AVERAGED_ROUNDS - 1) + took.as_nanos() as u64) / AVERAGED_ROUNDS;
+        self.average_round_ns.store(new_average_ns, Ordering::Relaxed);
         if let Some(observer) = self.observer.get() {
             observer(took);
         }
@@ -227,14 +238,14 @@ impl Flusher {
     pub(super) fn stop(&self) {
         let mut queue = self.queue.lock();
         queue.stopped = true;
-        let left: Vec<_> = queue.dirty.drain(..).collect();
+        let unflushed: Vec<_> = queue.dirty.drain(..).collect();
         queue.checkpoints.clear();
         self.wake.notify_all();
         self.wake_checkpoints.notify_all();
         drop(queue);
 
         self.workers.stop();
-        for partition in &left {
+        for partition in &unflushed {
             partition.fail("the store is closed");
         }
     }
@@ -266,14 +277,19 @@ impl Flusher {
                 continue;
             }
 
+            let Some(due) = queue.due else {
+                self.wake.wait(&mut queue);
+                continue;
+            };
+
             let now = Instant::now();
-            match queue.due {
-                Some(due) if due <= now => match queue.batching.wait_deadline(now) {
-                    Some(until) => _ = self.wake.wait_until(&mut queue, until),
-                    None => break,
-                },
-                Some(due) => _ = self.wake.wait_until(&mut queue, due),
-                None => self.wake.wait(&mut queue),
+            if now < due {
+                self.wake.wait_until(&mut queue, due);
+            } else if let Some(deadline) = queue.batching.wait_deadline(now) {
+                // The round is due, but more producers are expected to join it.
+                self.wake.wait_until(&mut queue, deadline);
+            } else {
+                break;
             }
         }
 
@@ -342,9 +358,12 @@ impl Flusher {
     pub(super) fn run_checkpoints(&self) {
         while let Some(partition) = self.next_checkpoint() {
             // Deleted and failed partitions need no checkpoint.
-            if partition.check_usable().is_ok()
-                && let Err(error) = partition.update_state(|_| {})
-            {
+            if partition.check_usable().is_err() {
+                continue;
+            }
+
+            // Even an update that changes nothing writes the index files and the checkpoint.
+            if let Err(error) = partition.update_state(|_| {}) {
                 tracing::warn!(folder = %partition.folder().display(), %error, "partition checkpoint failed");
             }
         }

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-/// A round waits for at most this fraction of the average round.
+/// A round of flushes is delayed by at most the average duration of a round divided by this.
 const WAIT_DIVISOR: u32 = 4;
 /// Rounds without a wait, after a wait in which not all expected producers came.
 const ROUNDS_WITHOUT_WAIT: u32 = 16;
@@ -36,10 +36,9 @@ impl FlushBatching {
     }
 
     pub(super) fn begin_round(&mut self) {
-        self.paused = match self.until.take() {
-            Some(_) if self.requested < self.expected => ROUNDS_WITHOUT_WAIT,
-            _ => self.paused.saturating_sub(1),
-        };
+        let waited_in_vain = self.until.is_some() && self.requested < self.expected;
+        self.paused = if waited_in_vain { ROUNDS_WITHOUT_WAIT } else { self.paused.saturating_sub(1) };
+        self.until = None;
         self.served = std::mem::take(&mut self.requested);
     }
 

@@ -32,9 +32,10 @@ impl<T> Default for FlushWorkers<T> {
 impl<T> FlushWorkers<T> {
     /// Runs all tasks, with the help of the worker threads. Returns after the last one.
     pub(super) fn run_all(&self, tasks: Vec<T>, work: impl Fn(T)) {
-        let help = tasks.len().saturating_sub(1).min(FLUSH_WORKERS);
+        // This thread takes one of the tasks itself.
+        let needed_workers = tasks.len().saturating_sub(1).min(FLUSH_WORKERS);
         self.queue.lock().waiting = tasks;
-        for _ in 0..help {
+        for _ in 0..needed_workers {
             self.wake.notify_one();
         }
 

@@ -17,6 +17,8 @@ const OFFSET_ENTRY_LEN: usize = 8;
 const TIME_ENTRY_LEN: usize = 12;
 /// Largest valid index file: more than a 2 GiB segment needs with an entry every [`INTERVAL_BYTES`] bytes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
+/// The largest timestamp of a segment without records.
+const NO_TIMESTAMP: i64 = -1;
 
 /// Position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,8 @@ pub(super) struct TimeEntry {
 }
 
 impl TimeEntry {
+    const NO_RECORDS: Self = Self { timestamp: NO_TIMESTAMP, relative: 0 };
+
     fn encode(&self, output: &mut Vec<u8>) {
         output.extend_from_slice(&self.timestamp.to_be_bytes());
         output.extend_from_slice(&self.relative.to_be_bytes());
@@ -46,13 +50,13 @@ pub(super) struct SegmentIndex {
     base: Offset,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
-    /// Largest timestamp so far, and its batch; -1 without records.
+    /// Largest timestamp so far, and its batch.
     max: TimeEntry,
 }
 
 impl SegmentIndex {
     pub(super) fn new(base: Offset) -> Self {
-        Self { base, offsets: Vec::new(), times: Vec::new(), max: TimeEntry { timestamp: -1, relative: 0 } }
+        Self { base, offsets: Vec::new(), times: Vec::new(), max: TimeEntry::NO_RECORDS }
     }
 
     pub(super) fn base(&self) -> Offset {
@@ -79,7 +83,7 @@ impl SegmentIndex {
 
     /// Whether the largest timestamp is later than the last entry of the time index.
     fn lacks_time_entry(&self) -> bool {
-        self.max.timestamp > self.times.last().map_or(-1, |last| last.timestamp)
+        self.max.timestamp > self.times.last().map_or(NO_TIMESTAMP, |last| last.timestamp)
     }
 
     fn add_time_entry(&mut self) {
@@ -132,9 +136,11 @@ impl SegmentIndex {
         let offsets: Vec<_> = offsets.chunks_exact(OFFSET_ENTRY_LEN).map(offset_entry).collect();
         let times: Vec<_> = times.chunks_exact(TIME_ENTRY_LEN).map(time_entry).collect();
 
-        let ordered =
-            offsets.windows(2).all(|two| two[0].relative < two[1].relative && two[0].position < two[1].position)
-                && times.windows(2).all(|two| two[0].timestamp < two[1].timestamp && two[0].relative < two[1].relative);
+        let offsets_ascend =
+            offsets.is_sorted_by(|entry, next| entry.relative < next.relative && entry.position < next.position);
+        let times_ascend =
+            times.is_sorted_by(|entry, next| entry.timestamp < next.timestamp && entry.relative < next.relative);
+        let ordered = offsets_ascend && times_ascend;
         // A segment that is not empty has an entry for its first batch.
         let complete = match offsets.first() {
             Some(first) => first.position == 0 && u64::from(offsets[offsets.len() - 1].position) < len,
@@ -144,7 +150,7 @@ impl SegmentIndex {
             return None;
         }
 
-        let max = times.last().copied().unwrap_or(TimeEntry { timestamp: -1, relative: 0 });
+        let max = times.last().copied().unwrap_or(TimeEntry::NO_RECORDS);
         Some(Self { base, offsets, times, max })
     }
 }
@@ -195,6 +201,14 @@ impl IndexFiles {
         Ok(offset_entry(&bytes))
     }
 
+    fn time_entry(&self, at: usize) -> io::Result<TimeEntry> {
+        let mut bytes = [0; TIME_ENTRY_LEN];
+        let cached_only = false;
+        read_entry(&*self.times, at * TIME_ENTRY_LEN, &mut bytes, cached_only)?;
+        Ok(time_entry(&bytes))
+    }
+
+    /// Like [`SegmentIndex::floor`]. With `cached`, returns `WouldBlock` instead of waiting for the disk.
     pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool, cached: bool) -> io::Result<Option<OffsetEntry>> {
         let read = |at: usize| self.offset_entry(at, cached);
         let count = partition_point(self.offset_entries, |at| Ok(before(read(at)?)))?;
@@ -202,19 +216,15 @@ impl IndexFiles {
     }
 
     pub(super) fn next_after(&self, position: u64) -> io::Result<Option<OffsetEntry>> {
-        let read = |at: usize| self.offset_entry(at, false);
+        let cached_only = false;
+        let read = |at: usize| self.offset_entry(at, cached_only);
         let count = partition_point(self.offset_entries, |at| Ok(u64::from(read(at)?.position) <= position))?;
         if count < self.offset_entries { read(count).map(Some) } else { Ok(None) }
     }
 
     pub(super) fn time_floor(&self, timestamp: i64) -> io::Result<Offset> {
-        let read = |at: usize| -> io::Result<TimeEntry> {
-            let mut bytes = [0; TIME_ENTRY_LEN];
-            read_entry(&*self.times, at * TIME_ENTRY_LEN, &mut bytes, false)?;
-            Ok(time_entry(&bytes))
-        };
-        let count = partition_point(self.time_entries, |at| Ok(read(at)?.timestamp < timestamp))?;
-        let relative = if count == 0 { 0 } else { read(count - 1)?.relative };
+        let count = partition_point(self.time_entries, |at| Ok(self.time_entry(at)?.timestamp < timestamp))?;
+        let relative = if count == 0 { 0 } else { self.time_entry(count - 1)?.relative };
         Ok(self.base + i64::from(relative))
     }
 }
@@ -226,9 +236,10 @@ pub(super) fn newest_timestamp(times: &dyn DataFile) -> io::Result<i64> {
         return Err(io::ErrorKind::InvalidData.into());
     }
 
-    let Some(last) = len.checked_sub(TIME_ENTRY_LEN as u64) else { return Ok(-1) };
+    let Some(last_position) = len.checked_sub(TIME_ENTRY_LEN as u64) else { return Ok(NO_TIMESTAMP) };
     let mut bytes = [0; TIME_ENTRY_LEN];
-    read_entry(times, last as usize, &mut bytes, false)?;
+    let cached_only = false;
+    read_entry(times, last_position as usize, &mut bytes, cached_only)?;
     Ok(time_entry(&bytes).timestamp)
 }
 

@@ -1,6 +1,9 @@
 //! The handle of an open partition, which the log uses to append and read. Changes of files other than appends are in
 //! [`super::checkpoint`] and [`super::replace`].
 //!
+//! The *durable end* is the offset up to which appends may be acknowledged. The *synced* end is how far the partition's own
+//! files are flushed. It lags behind if the write-ahead log has made appends durable, or if the page cache counts as durable.
+//!
 //! Invariant: bytes below the durable end never change in place.
 
 use std::collections::VecDeque;
@@ -103,12 +106,15 @@ pub(super) struct LogWriter {
     pub(super) len: u64,
     pub(super) end: Offset,
     first_append_ms: Option<i64>,
+    /// The files that were written since the last flush began.
     unsynced: Vec<Arc<dyn DataFile>>,
     /// The active segment's file is in `unsynced`.
     dirty: bool,
+    /// A segment file was created since the last flush began.
     folder_unsynced: bool,
+    /// A segment was closed since the last flush began.
     rolled: bool,
-    /// End of the log at the last flush.
+    /// The end of the log when the last flush took its work.
     taken: LogPosition,
     pub(super) logged: Option<LoggedFile>,
 }
@@ -138,6 +144,7 @@ pub(super) struct ActiveSegment {
     pub(super) file: Arc<dyn DataFile>,
     pub(super) len: u64,
     pub(super) index: SegmentIndex,
+    /// The header and the byte position of each of the newest batches, oldest first.
     recent: VecDeque<(StoredBatchHeader, u64)>,
 }
 
@@ -327,7 +334,8 @@ impl LocalPartition {
         if self.durable.borrow().failed.is_none() {
             // A flush in the background may end later than a newer one, and must not move the position back.
             self.synced.send_if_modified(|synced| {
-                let advances = (synced.offset, synced.base) < (mark.offset, mark.base);
+                // At the same offset, the position in a newly started segment is the later one.
+                let advances = mark.offset > synced.offset || (mark.offset == synced.offset && mark.base > synced.base);
                 if advances {
                     *synced = mark;
                 }
@@ -441,17 +449,19 @@ impl LogWriter {
     }
 
     fn roll(&self, size: u64, last_offset: Offset, now_ms: i64) -> RollDecision {
-        let old = self.first_append_ms.is_some_and(|first| now_ms.saturating_sub(first) >= self.options.segment_ms);
-        let fits = |limit| self.len + size <= limit;
         if self.len == 0 {
-            RollDecision::No
-        } else if !fits(MAX_SEGMENT_BYTES) || last_offset - self.base > i64::from(i32::MAX) {
-            RollDecision::Needed
-        } else if !fits(self.options.segment_bytes) || old {
-            RollDecision::Wanted
-        } else {
-            RollDecision::No
+            return RollDecision::No;
         }
+
+        let new_len = self.len + size;
+        // The index stores offsets relative to the segment's base, in 32 bits.
+        let overflows_index = last_offset - self.base > i64::from(i32::MAX);
+        if new_len > MAX_SEGMENT_BYTES || overflows_index {
+            return RollDecision::Needed;
+        }
+
+        let is_old = self.first_append_ms.is_some_and(|first| now_ms.saturating_sub(first) >= self.options.segment_ms);
+        if new_len > self.options.segment_bytes || is_old { RollDecision::Wanted } else { RollDecision::No }
     }
 }
 
@@ -513,10 +523,12 @@ impl PartitionStore for LocalPartition {
 
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>> {
         // The first attempt uses only the page cache, so that it does not block this async worker.
-        match self.try_read(&read, true) {
+        let cached_only = true;
+        match self.try_read(&read, cached_only) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let partition = self.to_arc();
-                run_blocking(move || partition.try_read(&read, false).map_err(read_error)).boxed()
+                let cached_only = false;
+                run_blocking(move || partition.try_read(&read, cached_only).map_err(read_error)).boxed()
             }
             result => ready(result.map_err(read_error)).boxed(),
         }
@@ -535,14 +547,14 @@ impl PartitionStore for LocalPartition {
         }
 
         let closed = view.closed.iter().rev().take_while(|segment| segment.end > from);
-        let active = if view.active.base >= from {
+        let active_bytes = if view.active.base >= from {
             view.active.len
         } else {
             let base = view.active.base;
             let start = view.active.index.floor(|entry| base + i64::from(entry.relative) <= from);
             view.active.len - start.map_or(0, |entry| u64::from(entry.position))
         };
-        active + closed.map(|segment| segment.len).sum::<u64>()
+        active_bytes + closed.map(|segment| segment.len).sum::<u64>()
     }
 
     fn segments(&self) -> Vec<LogSegment> {

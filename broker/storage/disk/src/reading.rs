@@ -38,6 +38,7 @@ fn is_within_limits(entry: OffsetEntry, read: &ReadRange, base: Offset, start: u
         && base + i64::from(entry.relative) <= read.until
 }
 
+/// Searches the active segment for the batches from the offset `from` on.
 fn search_active(
     view: RwLockReadGuard<'_, LogView>,
     read: &ReadRange,
@@ -114,18 +115,20 @@ impl LocalPartition {
 
     /// The offset at which a search for the first record at or after `timestamp` starts, if there is such a record.
     pub(super) fn seek_blocking(&self, timestamp: i64) -> io::Result<Option<Offset>> {
-        let (log_start, closed, active) = {
+        let (log_start, closed, offset_in_active) = {
             let view = self.view.read();
             let index = &view.active.index;
-            let active = if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
-            (view.log_start, view.closed.clone(), active)
+            let offset_in_active =
+                if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
+            (view.log_start, view.closed.clone(), offset_in_active)
         };
 
         let segment = closed.iter().find(|segment| segment.max_timestamp >= timestamp && segment.end > log_start);
         let offset = match segment {
-            None => active,
+            None => offset_in_active,
             Some(segment) => {
-                let open = segment.open(&*self.shared.fs, &self.shared.segment_cache, false)?;
+                let cached_only = false;
+                let open = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached_only)?;
                 Some(open.time_floor(timestamp)?)
             }
         };

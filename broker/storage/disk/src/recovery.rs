@@ -1,6 +1,9 @@
 //! Recovery of a partition when it is opened: completes an interrupted replacement, checks the log after the
 //! checkpoint, and cuts incomplete batches at its end.
 //!
+//! The *checkpoint* is a stored position up to which the log is known to be durable. A segment is named by its *base*, the
+//! offset at which it starts. Bytes that are cut off the log are kept in `.cut` files for investigation.
+//!
 //! Invariant: the recovered log is durable before it is returned.
 
 use std::io;
@@ -23,7 +26,7 @@ use super::unknown;
 /// After an unclean stop, only this much of the log before the checkpoint is checked (bytes). Damage by a crash is near
 /// the end, and reading everything would delay the start by minutes.
 const VERIFIED_BYTES_BELOW_CHECKPOINT: u64 = 1 << 20;
-/// Cut log ends that are kept per partition.
+/// The number of `.cut` files that are kept per partition.
 const MAX_CUT_FILES: usize = 8;
 /// Largest valid `active-index` file (bytes).
 const MAX_ACTIVE_INDEX: usize = 128 << 20;
@@ -43,6 +46,13 @@ pub(super) enum FileTrust {
     Nothing,
 }
 
+impl FileTrust {
+    /// Whether the files may have changes that are only in the page cache.
+    fn needs_sync(self) -> bool {
+        matches!(self, Self::Unsynced | Self::Nothing)
+    }
+}
+
 /// Recovery of one partition.
 struct PartitionRecovery<'a> {
     fs: &'a dyn FileSystem,
@@ -58,8 +68,9 @@ struct PartitionRecovery<'a> {
 /// The complete batches of one segment.
 struct ScannedSegment {
     index: SegmentIndex,
-    /// End of the complete batches: offset and byte.
+    /// The offset after the last complete batch.
     end: Offset,
+    /// The size of the complete batches (bytes).
     len: u64,
     file: Arc<dyn DataFile>,
 }
@@ -106,30 +117,33 @@ fn complete_swap(fs: &dyn FileSystem, folder: &Path) -> Result<(), StoreError> {
 impl PartitionRecovery<'_> {
     fn run(&mut self) -> io::Result<RecoveredLog> {
         let bases = self.bases()?;
-        let mark = self.state.checkpoint;
-        let Some(from) = bases.iter().position(|base| *base == mark.base) else {
-            return Err(damage_error(format_args!("segment {}, which has the checkpoint, is missing", mark.base)));
+        let checkpoint = self.state.checkpoint;
+        let Some(checkpoint_index) = bases.iter().position(|base| *base == checkpoint.base) else {
+            return Err(damage_error(format_args!(
+                "segment {}, which has the checkpoint, is missing",
+                checkpoint.base
+            )));
         };
 
+        // The segments before the checkpoint's need no scan. Each ends where the next begins.
         let mut closed = Vec::new();
-        for two in bases[..=from].windows(2) {
-            closed.push(Arc::new(LocalSegment::load(self.fs, self.folder, two[0], two[1])?));
+        for pair in bases[..=checkpoint_index].windows(2) {
+            let base = pair[0];
+            let end = pair[1];
+            closed.push(Arc::new(LocalSegment::load(self.fs, self.folder, base, end)?));
         }
 
+        // Later segments are kept for as long as each continues the one before it.
         let mut last = self.scan_from_checkpoint()?;
-        let mut rest = bases[from + 1..].iter();
-        for base in rest.by_ref() {
-            if *base != last.end {
-                // The offsets of this segment do not follow the cut one.
-                self.set_segment_aside(*base)?;
-                break;
-            }
-            let next = self.scan(*base, 0, SegmentIndex::new(*base), 0)?;
+        let mut later_bases = bases[checkpoint_index + 1..].iter().peekable();
+        while let Some(&base) = later_bases.next_if(|base| **base == last.end) {
+            let start = LogPosition { offset: base, base, position: 0 };
+            let next = self.scan(start, SegmentIndex::new(base))?;
             let full = std::mem::replace(&mut last, next);
             closed.push(Arc::new(LocalSegment::closed(self.folder, full.end, full.len, Arc::new(full.index))));
         }
 
-        for base in rest {
+        for base in later_bases {
             self.set_segment_aside(*base)?;
         }
         self.finish(closed, last)
@@ -141,10 +155,14 @@ impl PartitionRecovery<'_> {
         let mut bases: Vec<_> = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).collect();
         bases.sort_unstable();
 
-        let start = self.state.log_start;
-        let trimmed =
-            bases.windows(2).take_while(|two| two[1] <= start && two[0] != self.state.checkpoint.base).count();
-        for base in bases.drain(..trimmed) {
+        // A segment ends at the base of the next one. The segment with the checkpoint always stays.
+        let ends = bases.iter().skip(1);
+        let trimmed_count = bases
+            .iter()
+            .zip(ends)
+            .take_while(|&(&base, &end)| end <= self.state.log_start && base != self.state.checkpoint.base)
+            .count();
+        for base in bases.drain(..trimmed_count) {
             remove_segment(self.fs, self.folder, base);
         }
 
@@ -165,12 +183,13 @@ impl PartitionRecovery<'_> {
         }
     }
 
+    /// Opens a segment. Unless the stop was clean, reads from `position` on then come from the disk, not from the page cache.
     fn open(&self, base: Offset, position: u64) -> io::Result<Arc<dyn DataFile>> {
         let file = self.fs.open(&file_path(self.folder, base, LOG_EXTENSION))?;
+        if self.trust.needs_sync() {
+            file.sync_data()?;
+        }
         if self.trust != FileTrust::Clean {
-            if self.trust != FileTrust::Synced {
-                file.sync_data()?;
-            }
             file.drop_cache(position)?;
         }
         Ok(file)
@@ -179,43 +198,44 @@ impl PartitionRecovery<'_> {
     /// Scans the segment with the checkpoint. Damage before the checkpoint is an error; after it, incomplete batches
     /// are cut.
     fn scan_from_checkpoint(&mut self) -> io::Result<ScannedSegment> {
-        let mark = self.state.checkpoint;
-        let file = self.open(mark.base, mark.position)?;
+        let checkpoint = self.state.checkpoint;
+        let file = self.open(checkpoint.base, checkpoint.position)?;
         let len = file.size()?;
-        if len < mark.position {
+        if len < checkpoint.position {
             return Err(damage_error(format_args!(
                 "segment {} has {len} bytes, though {} were durable",
-                mark.base, mark.position
+                checkpoint.base, checkpoint.position
             )));
         }
 
-        let (mut index, mut position) = match self.active_index(mark.base, mark.position) {
+        let (mut index, mut position) = match self.active_index(checkpoint.base, checkpoint.position) {
             Some((index, covered)) => (index, covered),
-            None => (SegmentIndex::new(mark.base), 0),
+            None => (SegmentIndex::new(checkpoint.base), 0),
         };
-        self.indexed = IndexedPart { base: mark.base, bytes: position };
-        extend_index(&mut index, &*file, &mut position, mark.position)?;
+        self.indexed = IndexedPart { base: checkpoint.base, bytes: position };
+        extend_index(&mut index, &*file, &mut position, checkpoint.position)?;
 
-        if self.trust == FileTrust::Clean && len == mark.position {
-            return Ok(ScannedSegment { index, end: mark.offset, len, file });
+        if self.trust == FileTrust::Clean && len == checkpoint.position {
+            return Ok(ScannedSegment { index, end: checkpoint.offset, len, file });
         }
         if self.trust != FileTrust::Clean {
-            self.check_below(mark, &*file, &index)?;
+            self.check_below(checkpoint, &*file, &index)?;
         }
-        self.scan(mark.base, mark.position, index, mark.offset - mark.base)
+        self.scan(checkpoint, index)
     }
 
-    fn check_below(&self, mark: LogPosition, file: &dyn DataFile, index: &SegmentIndex) -> io::Result<()> {
-        let below = mark.position.saturating_sub(VERIFIED_BYTES_BELOW_CHECKPOINT);
-        let from = index.floor(|entry| u64::from(entry.position) <= below).map_or(0, |entry| entry.position.into());
+    /// Verifies the last batches before the checkpoint, starting at an index entry.
+    fn check_below(&self, checkpoint: LogPosition, file: &dyn DataFile, index: &SegmentIndex) -> io::Result<()> {
+        let wanted_start = checkpoint.position.saturating_sub(VERIFIED_BYTES_BELOW_CHECKPOINT);
+        let start_entry = index.floor(|entry| u64::from(entry.position) <= wanted_start);
 
-        let mut scanner = BatchScanner::new(file, mark.position);
-        let mut position = from;
-        while position < mark.position {
+        let mut scanner = BatchScanner::new(file, checkpoint.position);
+        let mut position = start_entry.map_or(0, |entry| u64::from(entry.position));
+        while position < checkpoint.position {
             let Some((header, _)) = scanner.batch(position)? else {
                 return Err(damage_error(format_args!(
                     "segment {} is damaged at byte {position}, below the checkpoint at {}",
-                    mark.base, mark.position
+                    checkpoint.base, checkpoint.position
                 )));
             };
             position += header.size;
@@ -223,19 +243,14 @@ impl PartitionRecovery<'_> {
         Ok(())
     }
 
-    /// Keeps consecutive complete batches from `position` on, and cuts the rest of the segment.
-    fn scan(
-        &mut self,
-        base: Offset,
-        position: u64,
-        mut index: SegmentIndex,
-        relative: i64,
-    ) -> io::Result<ScannedSegment> {
-        let file = self.open(base, position)?;
+    /// Keeps consecutive complete batches from `start` on, and cuts the rest of the segment. `index` covers the part before `start`.
+    fn scan(&mut self, start: LogPosition, mut index: SegmentIndex) -> io::Result<ScannedSegment> {
+        let base = start.base;
+        let file = self.open(base, start.position)?;
         let len = file.size()?;
 
-        let mut position = position;
-        let mut end = base + relative;
+        let mut position = start.position;
+        let mut end = start.offset;
         let mut scanner = BatchScanner::new(&*file, len);
         while let Some((header, bytes)) = scanner.batch(position)? {
             if header.base_offset != end {
@@ -250,17 +265,18 @@ impl PartitionRecovery<'_> {
             end = header.last_offset + 1;
         }
 
-        if position < len && self.trust == FileTrust::Clean {
+        let has_invalid_tail = position < len;
+        if has_invalid_tail && self.trust == FileTrust::Clean {
             return Err(damage_error(format_args!(
                 "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
             )));
         }
-        if position < len {
+        if has_invalid_tail {
             self.save_cut_tail(&*file, base, end, position, len);
             file.set_len(position)?;
             self.changed = true;
         }
-        if position < len || matches!(self.trust, FileTrust::Unsynced | FileTrust::Nothing) {
+        if has_invalid_tail || self.trust.needs_sync() {
             file.sync_data()?;
         }
         Ok(ScannedSegment { index, end, len: position, file })
@@ -331,7 +347,7 @@ impl PartitionRecovery<'_> {
             self.changed = true;
         }
 
-        if self.changed || matches!(self.trust, FileTrust::Unsynced | FileTrust::Nothing) {
+        if self.changed || self.trust.needs_sync() {
             self.fs.sync_dir(self.folder)?;
         }
 
@@ -343,7 +359,8 @@ impl PartitionRecovery<'_> {
 
 /// Time of the first append to the active segment, estimated by the timestamp of its first batch.
 pub(super) fn first_append_ms(active: &ActiveSegment, now_ms: i64) -> Option<i64> {
-    let header = HeaderScanner::new(&*active.file, active.len, false).header(0).ok()??;
+    let cached_only = false;
+    let header = HeaderScanner::new(&*active.file, active.len, cached_only).header(0).ok()??;
     let is_plausible = (0..=now_ms).contains(&header.max_timestamp);
     Some(if is_plausible { header.max_timestamp } else { now_ms })
 }

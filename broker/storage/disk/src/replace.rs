@@ -46,7 +46,7 @@ impl LocalPartition {
             return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
         }
 
-        // Moves the checkpoint out of the replaced segments.
+        // An update without changes still advances the checkpoint, which must not stay in a replaced segment.
         self.update_state_locked(|_| {})?;
         let fs = &*self.shared.fs;
         let (put, segments) =
@@ -75,7 +75,7 @@ impl LocalPartition {
         finish_swap(fs, self.folder(), swap)
     }
 
-    /// Writes the new segments beside the old ones, durably.
+    /// Writes the new segments beside the old ones, durably. Returns their base offsets and the segments.
     fn write_replacement(
         &self,
         offsets: &Range<Offset>,
@@ -98,8 +98,10 @@ impl LocalPartition {
                 })?;
             next = header.last_offset + 1;
 
-            let far = header.last_offset - current.base > i64::from(i32::MAX);
-            if current.len > 0 && (current.len + header.size > limit || far) {
+            let is_full = current.len + header.size > limit;
+            // The index stores offsets relative to the segment's base, in 32 bits.
+            let overflows_index = header.last_offset - current.base > i64::from(i32::MAX);
+            if current.len > 0 && (is_full || overflows_index) {
                 let following = ReplacementSegment::start(fs, self.folder(), header.base_offset).map_err(io)?;
                 done.push(std::mem::replace(&mut current, following));
             }
@@ -109,6 +111,7 @@ impl LocalPartition {
         }
         done.push(current);
 
+        // Each segment ends at the base of the next, and the last one at the end of the replaced range.
         let ends: Vec<_> = done.iter().skip(1).map(|next| next.base).chain([offsets.end]).collect();
         let mut segments = Vec::new();
         for (replacement, end) in done.iter().zip(ends) {
@@ -152,7 +155,9 @@ impl ReplacementSegment {
 pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap) -> io::Result<()> {
     for base in &swap.remove {
         for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
-            if extension != LOG_EXTENSION || !swap.put.contains(base) {
+            // The rename below replaces such a log file. After a crash it may already be the new one, so it must stay.
+            let is_replaced_by_rename = extension == LOG_EXTENSION && swap.put.contains(base);
+            if !is_replaced_by_rename {
                 remove_if_exists(fs, &file_path(folder, *base, extension))?;
             }
         }
@@ -162,9 +167,10 @@ pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap
         for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
             let path = file_path(folder, *base, extension);
             match fs.rename(&path.with_added_extension(CLEANED_EXTENSION), &path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                Ok(()) => {}
                 // Missing files were renamed by an earlier attempt.
-                _ => {}
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
             }
         }
     }

@@ -48,12 +48,21 @@ enum ScrubResult {
     Unread,
 }
 
+impl ScrubResult {
+    /// Classifies an error at the batch with the offset `from` and the byte `position`.
+    fn from_error(error: &io::Error, from: Offset, position: u64) -> Self {
+        if are_exhausted(error) { Self::Unread } else { Self::Damaged { from, position, reason: error.to_string() } }
+    }
+}
+
 pub(super) struct Scrubber {
     bytes_per_second: NonZeroU64,
     stopped: Mutex<bool>,
     wake: Condvar,
     round: Mutex<ScrubRound>,
+    /// When the progress was last stored.
     stored_at: Mutex<Instant>,
+    /// The bytes that were read since the start of the process.
     read: AtomicU64,
 }
 
@@ -86,10 +95,22 @@ impl Scrubber {
 
     /// Runs the thread. It starts after `pause`, because other reads are more urgent at the start of the broker.
     pub(super) fn run(&self, shared: &StoreContext, table: &PartitionTable, pause: Duration) {
-        if self.wait(pause).is_ok() && self.recheck_damaged_segments(shared, table).is_ok() {
-            while self.run_round(shared, table).is_ok() {}
-        }
+        // The only error is that the store is being closed.
+        let _ = self.scrub_until_stopped(shared, table, pause);
         self.store_progress(shared);
+    }
+
+    fn scrub_until_stopped(
+        &self,
+        shared: &StoreContext,
+        table: &PartitionTable,
+        pause: Duration,
+    ) -> Result<(), ScrubStopped> {
+        self.wait(pause)?;
+        self.recheck_damaged_segments(shared, table)?;
+        loop {
+            self.run_round(shared, table)?;
+        }
     }
 
     /// Checks damaged segments again, which may have been restored from a backup.
@@ -104,12 +125,12 @@ impl Scrubber {
     }
 
     fn run_round(&self, shared: &StoreContext, table: &PartitionTable) -> Result<(), ScrubStopped> {
-        let (first, base) = self.next_segment(shared, table)?;
-        let mut ids: Vec<_> = table.lock().keys().copied().filter(|id| *id >= first).collect();
+        let (first_id, first_base) = self.next_segment(shared, table)?;
+        let mut ids: Vec<_> = table.lock().keys().copied().filter(|id| *id >= first_id).collect();
         ids.sort_unstable();
 
         for id in ids {
-            let from = if id == first { base } else { 0 };
+            let from = if id == first_id { first_base } else { 0 };
             for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= from) {
                 self.scrub_segment(shared, table, id, segment)?;
                 self.round.lock().next = Some((id, segment.end));
@@ -153,7 +174,7 @@ impl Scrubber {
         segment: &LocalSegment,
     ) -> Result<(), ScrubStopped> {
         let found = self.read_segment(shared, segment)?;
-        let known = |damage: &DamagedSegment| damage.id == id && damage.base == segment.base;
+        let is_this_segment = |damage: &DamagedSegment| damage.id == id && damage.base == segment.base;
         let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
 
         match found {
@@ -161,7 +182,7 @@ impl Scrubber {
             ScrubResult::Intact => {
                 let mut round = self.round.lock();
                 let before = round.damaged.len();
-                round.damaged.retain(|damage| !known(damage));
+                round.damaged.retain(|damage| !is_this_segment(damage));
                 if round.damaged.len() < before {
                     tracing::info!(segment = %path.display(), "damaged segment repaired");
                 }
@@ -175,7 +196,7 @@ impl Scrubber {
 
                 let until = self.next_readable_offset(shared, segment, position);
                 let mut round = self.round.lock();
-                if round.damaged.iter().any(known) || round.damaged.len() >= MAX_DAMAGED_SEGMENTS {
+                if round.damaged.iter().any(is_this_segment) || round.damaged.len() >= MAX_DAMAGED_SEGMENTS {
                     return Ok(());
                 }
                 round.damaged.push(damage);
@@ -195,17 +216,10 @@ impl Scrubber {
     fn read_segment(&self, shared: &StoreContext, segment: &LocalSegment) -> Result<ScrubResult, ScrubStopped> {
         let mut position = 0;
         let mut from = segment.base;
-        let failed = |error: io::Error, from, position| {
-            if are_exhausted(&error) {
-                ScrubResult::Unread
-            } else {
-                ScrubResult::Damaged { from, position, reason: error.to_string() }
-            }
-        };
 
         let file = match shared.fs.open_uncached(&file_path(segment.folder(), segment.base, LOG_EXTENSION)) {
             Ok(file) => ThrottledFile { file, scrubber: self },
-            Err(error) => return Ok(failed(error, from, position)),
+            Err(error) => return Ok(ScrubResult::from_error(&error, from, position)),
         };
 
         let mut scanner = BatchScanner::new(&file, segment.len);
@@ -215,9 +229,11 @@ impl Scrubber {
                     position += header.size;
                     from = header.last_offset + 1;
                 }
-                Ok(_) => return Ok(failed(io::Error::other("no valid record batch"), from, position)),
+                Ok(_) => {
+                    return Ok(ScrubResult::from_error(&io::Error::other("no valid record batch"), from, position));
+                }
                 Err(_) if *self.stopped.lock() => return Err(ScrubStopped),
-                Err(error) => return Ok(failed(error, from, position)),
+                Err(error) => return Ok(ScrubResult::from_error(&error, from, position)),
             }
         }
         Ok(ScrubResult::Intact)
@@ -225,7 +241,8 @@ impl Scrubber {
 
     /// First offset after a damaged batch at which the index has an entry, so that reads can continue there.
     fn next_readable_offset(&self, shared: &StoreContext, segment: &LocalSegment, position: u64) -> Offset {
-        let open = segment.open(&*shared.fs, &shared.segment_cache, false);
+        let cached_only = false;
+        let open = segment.open(&*shared.fs, &shared.segment_cache, cached_only);
         match open.and_then(|open| open.next_after(position)) {
             Ok(Some(entry)) => segment.base + i64::from(entry.relative),
             Ok(None) | Err(_) => segment.end,
@@ -236,7 +253,12 @@ impl Scrubber {
     fn wait(&self, time: Duration) -> Result<(), ScrubStopped> {
         let until = Instant::now() + time;
         let mut stopped = self.stopped.lock();
-        while !*stopped && !self.wake.wait_until(&mut stopped, until).timed_out() {}
+        while !*stopped {
+            let waited = self.wake.wait_until(&mut stopped, until);
+            if waited.timed_out() {
+                break;
+            }
+        }
         if *stopped { Err(ScrubStopped) } else { Ok(()) }
     }
 

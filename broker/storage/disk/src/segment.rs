@@ -1,4 +1,6 @@
 //! Closed segments, and the search for batches in a segment.
+//!
+//! A *position* is a byte in a segment's file. With `cached`, a function returns `WouldBlock` instead of waiting for the disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,6 +18,8 @@ use super::index::{IndexFiles, OffsetEntry, SegmentIndex, newest_timestamp};
 /// Closed segments that are kept open for reads, in the whole store. Each needs three file descriptors, so there are
 /// fewer if the process may open few files.
 const MAX_OPEN_SEGMENTS: u64 = 128;
+/// One segment is kept open for every this many file descriptors that the process may have. So they use under 5% of them.
+const DESCRIPTOR_LIMIT_PER_OPEN_SEGMENT: u64 = 64;
 
 /// Maximum size of a segment: index files have signed positions of 32 bits, like Kafka's.
 pub(super) const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
@@ -53,6 +57,7 @@ pub(super) struct LocalSegment {
     folder: PathBuf,
     /// The index, until its files are durable.
     memory: Mutex<Option<Arc<SegmentIndex>>>,
+    /// The open files, for as long as a reader or the [`OpenSegmentCache`] holds them.
     opened: Mutex<Weak<OpenSegment>>,
 }
 
@@ -143,6 +148,7 @@ impl LocalSegment {
         self.memory.lock().clone()
     }
 
+    /// Drops the index from memory, now that its files are durable.
     pub(super) fn index_is_written(&self) {
         self.memory.lock().take();
     }
@@ -153,6 +159,7 @@ impl LocalSegment {
 }
 
 impl OpenSegment {
+    /// The position of the last index entry for which `before` holds, or 0 if there is none.
     pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool, cached: bool) -> io::Result<u64> {
         let entry = match &self.index {
             IndexSource::Memory(index) => index.floor(before),
@@ -199,7 +206,8 @@ pub(super) fn extend_index(
     position: &mut u64,
     len: u64,
 ) -> io::Result<()> {
-    let mut scanner = HeaderScanner::new(file, len, false);
+    let cached_only = false;
+    let mut scanner = HeaderScanner::new(file, len, cached_only);
     while *position < len {
         let Some(header) = scanner.header(*position)? else {
             return Err(damage_error(format_args!("no batch at byte {position} of segment {}", index.base())));
@@ -218,7 +226,8 @@ pub(super) struct OpenSegmentCache {
 
 impl Default for OpenSegmentCache {
     fn default() -> Self {
-        Self { cache: Mutex::default(), limit: MAX_OPEN_SEGMENTS.min(Descriptors::now().limit / 64) as usize }
+        let affordable_segments = Descriptors::now().limit / DESCRIPTOR_LIMIT_PER_OPEN_SEGMENT;
+        Self { cache: Mutex::default(), limit: MAX_OPEN_SEGMENTS.min(affordable_segments) as usize }
     }
 }
 
@@ -240,7 +249,7 @@ pub(super) struct SearchSpan<'a> {
     pub(super) end: Offset,
     /// Start of a batch at or before the requested offset.
     pub(super) start: u64,
-    /// Start of a batch that is within the requested range for certain; 0 if the index has none.
+    /// Start of a batch that the read is certain to reach, so that the headers before it can be skipped; 0 if the index has none.
     pub(super) hint: u64,
 }
 
@@ -258,6 +267,12 @@ pub(super) enum SearchResult {
     Past,
 }
 
+impl SearchResult {
+    fn batches(start_position: u64, end_position: u64, next_offset: Offset) -> Self {
+        Self::Batches { position: start_position, len: (end_position - start_position) as usize, next_offset }
+    }
+}
+
 /// Finds whole batches by their headers. The index limits the number of reads.
 pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cached: bool) -> io::Result<SearchResult> {
     let mut scanner = HeaderScanner::new(span.file, span.len, cached);
@@ -265,6 +280,7 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
     };
 
+    // Skip the batches that end before `from`.
     let mut position = span.start;
     let first = loop {
         if position >= span.len {
@@ -277,32 +293,32 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         position += header.size;
     };
 
-    let limit = position.saturating_add(read.max_bytes as u64);
-    if first.last_offset >= read.until || (position + first.size > limit && !read.at_least_one) {
+    let max_end_position = position.saturating_add(read.max_bytes as u64);
+    let is_too_large = position + first.size > max_end_position && !read.at_least_one;
+    if first.last_offset >= read.until || is_too_large {
         return Ok(SearchResult::Nothing);
     }
 
-    let found =
-        |to: u64, next_offset| Ok(SearchResult::Batches { position, len: (to - position) as usize, next_offset });
     // If the whole rest of the segment fits, no more headers have to be read.
-    if read.until >= span.end && span.len <= limit {
-        return found(span.len, span.end);
+    if read.until >= span.end && span.len <= max_end_position {
+        return Ok(SearchResult::batches(position, span.len, span.end));
     }
 
-    let mut to = (position + first.size).max(span.hint);
+    // Add batches until one exceeds the read's size or range.
+    let mut end_position = (position + first.size).max(span.hint);
     let mut next_offset = first.last_offset + 1;
-    while to < span.len {
-        let header = header_at(to)?;
-        if to + header.size > limit || header.last_offset >= read.until {
-            return found(to, header.base_offset);
+    while end_position < span.len {
+        let header = header_at(end_position)?;
+        if end_position + header.size > max_end_position || header.last_offset >= read.until {
+            return Ok(SearchResult::batches(position, end_position, header.base_offset));
         }
-        to += header.size;
+        end_position += header.size;
         next_offset = header.last_offset + 1;
     }
 
-    // The loop does not run if the hint or the first batch ends at the end of the segment.
-    if to == span.len {
+    // A read that reaches the end of the file continues with the next segment, even if the loop has seen no header.
+    if end_position == span.len {
         next_offset = next_offset.max(span.end);
     }
-    found(to, next_offset)
+    Ok(SearchResult::batches(position, end_position, next_offset))
 }

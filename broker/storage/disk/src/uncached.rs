@@ -51,23 +51,24 @@ impl UncachedFile {
 
     /// Reads the blocks that contain the requested range.
     fn read_direct(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let before = (position % BLOCK_BYTES as u64) as usize;
-        let wanted = (before + buffer.len()).next_multiple_of(BLOCK_BYTES);
+        let offset_in_block = (position % BLOCK_BYTES as u64) as usize;
+        let aligned_len = (offset_in_block + buffer.len()).next_multiple_of(BLOCK_BYTES);
 
         // The buffer has one block to spare, so that an aligned part of it is large enough.
         let mut blocks = self.blocks.lock();
-        let len = blocks.len().max(wanted + BLOCK_BYTES);
+        let len = blocks.len().max(aligned_len + BLOCK_BYTES);
         blocks.resize(len, 0);
-        let from = blocks.as_ptr().align_offset(BLOCK_BYTES);
-        let aligned = &mut blocks[from..from + wanted];
+        let aligned_start = blocks.as_ptr().align_offset(BLOCK_BYTES);
+        let aligned = &mut blocks[aligned_start..aligned_start + aligned_len];
 
-        let read = read_whole_blocks(&self.file, position - before as u64, aligned)?;
-        let found = read.saturating_sub(before).min(buffer.len());
-        buffer[..found].copy_from_slice(&aligned[before..before + found]);
-        Ok(found)
+        let read_len = read_whole_blocks(&self.file, position - offset_in_block as u64, aligned)?;
+        let copied_len = read_len.saturating_sub(offset_in_block).min(buffer.len());
+        buffer[..copied_len].copy_from_slice(&aligned[offset_in_block..offset_in_block + copied_len]);
+        Ok(copied_len)
     }
 
     fn read_through_cache(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        // Probe with one byte. Pages that were cached before may be in use by clients, and are not dropped.
         let was_cached = linux::read_cached(&self.file, &mut [0], position).is_ok();
         let read = self.file.read_at(buffer, position)?;
         if !was_cached && let Some(len) = std::num::NonZeroU64::new(read as u64) {

@@ -5,6 +5,8 @@
 //! read them, and are flushed in the background before their part of the log is used again. After a crash, [`replay()`] writes the
 //! log's bytes to them.
 //!
+//! In this file, a *segment* is one of the write-ahead log's own files, and an *entry* is the appends of one round.
+//!
 //! ```text
 //! <data>/wal/<log id>-<number>.log   a segment of the log
 //! <data>/wal/<number>.free           a preallocated file without content, for the next log
@@ -62,7 +64,8 @@ const MIN_FLUSH_BYTES_PER_PARTITION: u64 = 8 << 10;
 /// Bytes per write while a segment is allocated, and the pause after each. Writes to the log would wait behind larger ones.
 const FILL_BYTES: usize = 512 << 10;
 const FILL_PAUSE: Duration = Duration::from_millis(10);
-/// These bytes count as a flush for [`WalSettings::first_flush`]. On a slow disk, the same load has few and large flushes.
+/// Every this many bytes count as one more flush towards [`WalSettings::first_flush`], because a slow disk handles the same load
+/// with fewer and larger flushes.
 const BYTES_PER_COUNTED_FLUSH: u64 = 8 << 10;
 /// Threads that help to flush partitions in the background if the disk is slow.
 const SLOW_DISK_HELPERS: usize = 15;
@@ -82,9 +85,9 @@ impl WalSettings {
     }
 }
 
-/// A partition whose files lack entries of the log.
+/// A partition with bytes that are durable only in the write-ahead log.
 struct LoggedPartition {
-    /// Sequence numbers of these entries.
+    /// The sequence numbers of the first and the last entry with such bytes.
     first: u64,
     last: u64,
     handle: Weak<LocalPartition>,
@@ -105,11 +108,13 @@ struct Entries {
 #[derive(Default)]
 struct WalState {
     segments: Vec<WalSegment>,
-    /// The segment that is written, and its next position.
+    /// The index of the segment that is being written.
     active: usize,
+    /// Where the next entry starts in the active segment.
     position: u64,
-    /// Bytes since the last flush of partitions in the background was requested, and whether it is still running.
+    /// Bytes that were logged since the last background flush of partitions was requested.
     unflushed_bytes: u64,
+    /// Whether a background flush is requested or running.
     is_flushing: bool,
     next_sequence: u64,
     /// Partitions that need the log after a crash.
@@ -212,9 +217,10 @@ impl WriteAheadLog {
         let (mut small, mut others): (Vec<_>, Vec<_>) =
             flushes.into_iter().partition(|flush| flush.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES));
         let bytes: usize = small.iter().filter_map(PartitionFlush::place).map(|place| place.len).sum();
-        let earlier_flushes = self.flushes.fetch_add(1 + bytes as u64 / BYTES_PER_COUNTED_FLUSH, Ordering::Relaxed);
-        let is_worthwhile =
-            earlier_flushes >= self.settings.first_flush && bytes <= small.len() * MAX_BYTES_PER_PARTITION;
+        let counted_flushes = 1 + bytes as u64 / BYTES_PER_COUNTED_FLUSH;
+        let earlier_flushes = self.flushes.fetch_add(counted_flushes, Ordering::Relaxed);
+        let is_busy_enough = earlier_flushes >= self.settings.first_flush;
+        let is_worthwhile = is_busy_enough && bytes <= small.len() * MAX_BYTES_PER_PARTITION;
 
         let mut writer = self.writer.lock();
         let reservation = if is_worthwhile { self.reserve(&mut small, &mut others) } else { None };
@@ -246,13 +252,18 @@ impl WriteAheadLog {
         others
     }
 
-    /// Reserves space for an entry with the appends of `small`. Moves failed partitions to `others`: they may be opened again soon,
-    /// and must not get older bytes after that.
+    /// Reserves space for an entry with the appends of `small`. Returns `None` if the log cannot take them now.
+    ///
+    /// Failed partitions are moved to `others`. They may be reopened soon, and a replay must not overwrite their new appends.
     fn reserve(&self, small: &mut Vec<PartitionFlush>, others: &mut Vec<PartitionFlush>) -> Option<Reservation> {
         let mut state = self.state.lock();
         others.extend(small.extract_if(.., |flush| flush.partition.check_usable().is_err()));
         let len = entry_len(small.iter().filter_map(PartitionFlush::place).map(|place| place.len));
-        if small.is_empty() || len > MAX_ENTRY_BYTES || !self.find_space(&mut state, len as u64) {
+        if small.is_empty() || len > MAX_ENTRY_BYTES {
+            return None;
+        }
+        let has_space = self.find_space(&mut state, len as u64);
+        if !has_space {
             return None;
         }
 
@@ -277,13 +288,15 @@ impl WriteAheadLog {
         Some(Reservation { file, position, sequence })
     }
 
-    /// Whether the active segment has space for `len` bytes, or the next one after it.
+    /// Makes room for `len` bytes at the write position, if necessary by switching to another segment. Returns false if there is
+    /// no room now. It also requests background flushes and new segments when they are due.
     fn find_space(&self, state: &mut WalState, len: u64) -> bool {
         if state.disabled {
             return false;
         }
-        if state.unflushed_bytes >= FLUSH_BYTES.max(state.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION) {
-            // With so much data that the background is behind, writing it twice would cost more than it saves.
+        let flush_threshold = FLUSH_BYTES.max(state.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
+        if state.unflushed_bytes >= flush_threshold {
+            // If background flushes cannot keep up, writing the data twice would cost more than it saves.
             if state.is_flushing {
                 return false;
             }
@@ -327,10 +340,12 @@ impl WriteAheadLog {
 
     /// Lets the partitions with entries in the active segment be flushed in the background.
     fn request_flush(&self, state: &mut WalState) {
-        let last = state.segments[state.active].entries.map(|entries| entries.last);
+        let last_sequence = state.segments[state.active].entries.map(|entries| entries.last);
+        let was_requested = state.flush_up_to.is_some();
         state.unflushed_bytes = 0;
-        state.is_flushing = last.is_some();
-        if std::mem::replace(&mut state.flush_up_to, last).is_none() {
+        state.is_flushing = last_sequence.is_some();
+        state.flush_up_to = last_sequence;
+        if !was_requested {
             self.wake.notify_one();
         }
     }
@@ -367,7 +382,7 @@ impl WriteAheadLog {
         self.state.lock().logged.remove(&id);
     }
 
-    /// Waits for a running write. Partitions that failed before are not in later ones.
+    /// Waits until a running write has ended. No later write includes a partition that had failed before this call.
     pub(super) fn finish_write(&self) {
         drop(self.writer.lock());
     }
@@ -381,7 +396,8 @@ impl WriteAheadLog {
     pub(super) fn run(&self, shared: &StoreContext) {
         let mut state = self.state.lock();
         while !state.stopped {
-            if std::mem::take(&mut state.wants_segment) && !state.disabled {
+            let wants_segment = std::mem::take(&mut state.wants_segment);
+            if wants_segment && !state.disabled {
                 self.add_segment(shared, &mut state);
             } else if let Some(last) = state.flush_up_to.take() {
                 let old = state.logged.values().filter(|logged| logged.first <= last);
@@ -400,7 +416,9 @@ impl WriteAheadLog {
         match MutexGuard::unlocked(state, || self.allocate(shared, number)) {
             Ok(file) => state.segments.push(WalSegment { file, entries: None }),
             Err(error) => {
-                state.disabled |= number == 0;
+                if number == 0 {
+                    state.disabled = true;
+                }
                 state.allocation_failed = true;
                 tracing::warn!(
                     folder = %self.folder.display(), %error, bytes = self.settings.segment_bytes,
@@ -477,12 +495,13 @@ fn flush_partitions(partitions: &[Arc<LocalPartition>], is_disk_slow: bool) {
 }
 
 impl PartitionFlush {
-    /// Where the new bytes belong, if the log can have them: the partition's other files are durable, and nothing waits for this one.
+    /// Where the new bytes belong in the partition's active file. Returns `None` if there are none, or if the write-ahead log
+    /// cannot replace a flush of the partition's own files.
     fn place(&self) -> Option<ExtentPlace> {
         let work = &self.work;
-        let is_plain = !work.folder && !work.rolled && !work.sync && work.from.base == work.mark.base;
+        let needs_file_flush = work.folder || work.rolled || work.sync || work.from.base != work.mark.base;
         let len = work.mark.position.checked_sub(work.from.position)? as usize;
-        if !is_plain || len == 0 {
+        if needs_file_flush || len == 0 {
             return None;
         }
         Some(ExtentPlace { id: self.partition.id, base: work.mark.base, position: work.from.position, len })

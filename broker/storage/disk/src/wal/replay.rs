@@ -1,8 +1,10 @@
 //! Applies the write-ahead log to partition files: of all partitions after an unclean stop, or of one that is opened again after a
 //! failure.
 //!
-//! Entries can be applied again: a partition's positions get new bytes only after a failure, and then an opening has applied all
-//! entries before.
+//! An *entry* of the log has one *extent* for each of its partitions: bytes, and their place in a segment file.
+//!
+//! Applying an entry twice does no harm. A place in a segment gets different bytes only after the partition has failed and was
+//! reopened, and reopening applies all earlier entries first.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,6 +24,7 @@ use super::{MAX_ENTRY_BYTES, WAL_FOLDER, log_id_of};
 /// An entry on the disk.
 struct FoundEntry {
     sequence: u64,
+    /// The index of the entry's file among the log's files.
     file: usize,
     position: u64,
     len: usize,
@@ -32,8 +35,14 @@ struct ReplayTarget {
     folder: PathBuf,
     /// The partition's files have everything before this position.
     checkpoint: LogPosition,
-    /// The base offset of the segment that was written last, and its file unless that is gone.
-    open: Option<(Offset, Option<Arc<dyn DataFile>>)>,
+    /// The segment that was written last.
+    open: Option<TargetSegment>,
+}
+
+struct TargetSegment {
+    base: Offset,
+    /// `None` if the segment was deleted.
+    file: Option<Arc<dyn DataFile>>,
 }
 
 /// Writes what the log has to the files of all partitions, or only to those of `only`. The caller syncs them.
@@ -78,8 +87,8 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
     Ok(())
 }
 
-/// Finds all complete entries, also old ones behind the newest.
-fn find_entries(file: &dyn DataFile, log_id: u64, index: usize, entries: &mut Vec<FoundEntry>) -> io::Result<()> {
+/// Adds all complete entries of a file to `entries`. Files are reused, so older entries may follow the newest one.
+fn find_entries(file: &dyn DataFile, log_id: u64, file_index: usize, entries: &mut Vec<FoundEntry>) -> io::Result<()> {
     let size = file.size()?;
     let mut position = 0;
     let mut buffer = vec![0; BLOCK];
@@ -90,16 +99,17 @@ fn find_entries(file: &dyn DataFile, log_id: u64, index: usize, entries: &mut Ve
             header.log_id == log_id && header.len <= MAX_ENTRY_BYTES && position + header.len as u64 <= size
         });
 
-        let mut next = BLOCK;
+        // Entries start at block boundaries. Without a valid entry here, the search goes on at the next block.
+        let mut step_bytes = BLOCK;
         if let Some(EntryHeader { sequence, len, .. }) = header {
             buffer.resize(len, 0);
             read_exact_at(file, position, &mut buffer)?;
             if extents(&buffer).is_some() {
-                entries.push(FoundEntry { sequence, file: index, position, len });
-                next = len.next_multiple_of(BLOCK);
+                entries.push(FoundEntry { sequence, file: file_index, position, len });
+                step_bytes = len.next_multiple_of(BLOCK);
             }
         }
-        position += next as u64;
+        position += step_bytes as u64;
     }
     Ok(())
 }
@@ -127,21 +137,26 @@ impl ReplayTarget {
 
     /// Writes the bytes of one extent to their segment file, and returns the number of written bytes.
     fn apply(&mut self, fs: &dyn FileSystem, place: &ExtentPlace, bytes: &[u8]) -> io::Result<usize> {
-        let end = (place.base, place.position.saturating_add(place.len as u64));
-        if end <= (self.checkpoint.base, self.checkpoint.position) {
+        let end_position = place.position.saturating_add(place.len as u64);
+        let is_before_checkpoint = if place.base == self.checkpoint.base {
+            end_position <= self.checkpoint.position
+        } else {
+            place.base < self.checkpoint.base
+        };
+        if is_before_checkpoint {
             return Ok(0);
         }
 
-        if self.open.as_ref().is_none_or(|(base, _)| *base != place.base) {
+        if self.open.as_ref().is_none_or(|segment| segment.base != place.base) {
             // The name of a segment is durable before the log has its bytes. So a missing one was deleted.
             let file = match fs.open(&file_path(&self.folder, place.base, LOG_EXTENSION)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => None,
                 file => Some(file?),
             };
-            self.open = Some((place.base, file));
+            self.open = Some(TargetSegment { base: place.base, file });
         }
 
-        let Some((_, Some(file))) = &self.open else { return Ok(0) };
+        let Some(TargetSegment { file: Some(file), .. }) = &self.open else { return Ok(0) };
         // A shorter file was restored from an older backup, and has no place for these records.
         if file.size()? < place.position {
             return Ok(0);
