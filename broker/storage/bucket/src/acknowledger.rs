@@ -2,6 +2,9 @@
 //!
 //! Only this task acknowledges writes. In their order, it advances the partitions' durable ends, notifies callers, and
 //! releases memory.
+//!
+//! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is *released* only
+//! when the bucket has. See [`super::writer`] for writes and groups.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use super::objects::layout::ObjectId;
 use super::partition::BucketPartition;
 use super::writer::AppendedBatch;
 
-/// A write that the bucket lacks.
+/// A write that is not yet stored in the bucket.
 pub(super) struct PendingWrite {
     sequence: u64,
     since: Instant,
@@ -28,11 +31,11 @@ pub(super) struct PendingWrite {
 
 /// What the acknowledger needs when the bucket has a group.
 pub(super) struct GroupEnd {
-    /// When its flush began, unless it waits for that of a later group.
+    /// When the group's flush began. `None` if the group is flushed together with a later one.
     pub(super) flushed: Option<Instant>,
     /// The size of all batches of the group.
     pub(super) bytes: usize,
-    /// Bytes that the bucket lacked when the group ended.
+    /// The shard's undurable bytes at the time when the group ended.
     pub(super) bytes_in_flight: usize,
     pub(super) last_object: ObjectId,
     pub(super) callers: Vec<oneshot::Sender<()>>,
@@ -56,22 +59,22 @@ pub(super) async fn run_acknowledger(
     mut pending: mpsc::UnboundedReceiver<PendingWrite>,
 ) {
     let mut queue = PendingWrites::default();
-    let mut manifest_id = None;
+    let mut seen_manifest = None;
     loop {
-        let (durable, close_reason) = {
+        let (durable_sequence, close_reason) = {
             let status = status.borrow_and_update();
             let manifest = &status.current_manifest;
-            let id = Some((manifest.id(), manifest.last_l0_seq()));
+            let current_manifest = Some((manifest.id(), manifest.last_l0_seq()));
             // A new manifest may have new L0 files, which free the memory of their memtables.
-            if manifest_id != id {
-                manifest_id = id;
+            if seen_manifest != current_manifest {
+                seen_manifest = current_manifest;
                 shard.memory.release_memtable(manifest.last_l0_seq());
                 shard.count_l0_files(manifest);
             }
             (status.durable_seq, status.close_reason)
         };
         if let Some(journal) = shard.journal() {
-            journal.durable(durable);
+            journal.durable(durable_sequence);
         }
 
         while let Ok(next) = pending.try_recv() {
@@ -80,12 +83,10 @@ pub(super) async fn run_acknowledger(
 
         let mut ends = NewEnds::default();
         // Memory is released first: a notified producer may send its next batch at once.
-        let callers = queue.release(&shard, durable, &mut ends);
-        // This follows the release, because the journal counts only while the oldest remaining write is young.
-        queue.acknowledge(shard.acknowledged(durable), &mut ends);
-        for (partition, end) in ends.0.into_values() {
-            partition.advance_durable_end(end);
-        }
+        let callers = queue.release(&shard, durable_sequence, &mut ends);
+        // The journal may acknowledge only while the oldest undurable write is recent. The release has just updated that age.
+        queue.acknowledge(shard.acknowledged(durable_sequence), &mut ends);
+        ends.publish();
         for caller in callers {
             let _ = caller.send(());
         }
@@ -109,20 +110,36 @@ pub(super) async fn run_acknowledger(
     }
 }
 
-/// The ends of partitions after some acknowledged writes.
+/// Collects the new durable end offset of each partition, so that it is advanced only once for many writes.
 #[derive(Default)]
-struct NewEnds(BTreeMap<PartitionNumber, (Arc<BucketPartition>, Offset)>);
+struct NewEnds {
+    by_partition: BTreeMap<PartitionNumber, NewEnd>,
+}
+
+struct NewEnd {
+    partition: Arc<BucketPartition>,
+    offset: Offset,
+}
 
 impl NewEnds {
     fn add(&mut self, batches: &[AppendedBatch]) {
         for batch in batches {
-            let (_, end) = self.0.entry(batch.partition.number).or_insert_with(|| (batch.partition.clone(), batch.end));
-            *end = batch.end.max(*end);
+            let end = self
+                .by_partition
+                .entry(batch.partition.number)
+                .or_insert_with(|| NewEnd { partition: batch.partition.clone(), offset: batch.end });
+            end.offset = batch.end.max(end.offset);
+        }
+    }
+
+    fn publish(self) {
+        for NewEnd { partition, offset } in self.by_partition.into_values() {
+            partition.advance_durable_end(offset);
         }
     }
 }
 
-/// The writes that the bucket lacks, oldest first.
+/// The writes that are not yet stored in the bucket, oldest first.
 #[derive(Default)]
 struct PendingWrites {
     writes: VecDeque<PendingWrite>,
@@ -144,11 +161,11 @@ impl PendingWrites {
         }
     }
 
-    /// Releases the memory of the writes up to `durable`, which the bucket has. Returns the callers that wait for them.
-    fn release(&mut self, shard: &ShardContext, durable: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
+    /// Releases the memory of the writes up to `durable_sequence`. Returns the callers that wait for these writes.
+    fn release(&mut self, shard: &ShardContext, durable_sequence: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
         let mut callers = Vec::new();
         let mut batches = Vec::new();
-        while let Some(write) = self.writes.pop_front_if(|write| write.sequence <= durable) {
+        while let Some(write) = self.writes.pop_front_if(|write| write.sequence <= durable_sequence) {
             self.held = self.held.saturating_sub(1);
             match write.group {
                 Some(group) => {

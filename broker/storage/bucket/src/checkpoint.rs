@@ -1,4 +1,4 @@
-//! Storing the whole state of a partition.
+//! Checkpoints: storing the whole state of a partition, such as its producers' sequence numbers, with one row for each entry.
 //!
 //! Appends already store each change of state with their batch. A checkpoint writes only what appends do not know of: entries
 //! that no longer exist, and entries that the caller changed without an append.
@@ -38,8 +38,9 @@ pub(super) struct StoredState {
 }
 
 struct StoredRow {
+    /// The partition's end offset at which the entry had this value.
     end: Offset,
-    /// The log has the value itself. The hash has a random key, so producers cannot cause a collision.
+    /// A hash is enough to detect a change. It has a random key, so producers cannot cause a collision.
     value_hash: u64,
 }
 
@@ -76,7 +77,7 @@ impl StoredState {
     ) {
         for entry in &delta {
             if !self.last_delta.contains(entry) {
-                // A removed entry keeps an empty row until the next checkpoint, so that an earlier state cannot restore it.
+                // A removed entry is written as an empty row, so that a checkpoint of an earlier offset cannot bring it back.
                 ops.push(self.put(number, &entry.key, StateRow { end, value: entry.value.clone() }));
             }
         }
@@ -91,17 +92,20 @@ impl StoredState {
             state.into_iter().filter(|entry| !entry.value.is_empty()).map(|entry| (entry.key, entry.value)).collect();
 
         let mut ops = Vec::new();
-        self.rows.retain(|key, row| {
-            let stays = row.end > end || state.contains_key(&**key);
-            if !stays {
-                ops.push(WriteOp::Delete(keys::state(number, key)));
-            }
-            stays
-        });
+        let obsolete_rows = self.rows.extract_if(|key, row| row.end <= end && !state.contains_key(&**key));
+        for (key, _) in obsolete_rows {
+            ops.push(WriteOp::Delete(keys::state(number, &key)));
+        }
 
         for (key, value) in state {
             let value_hash = self.rows.hasher().hash_one(&value);
-            if self.rows.get(&*key).is_none_or(|row| row.end <= end && row.value_hash != value_hash) {
+            let needs_write = match self.rows.get(&*key) {
+                None => true,
+                // A later append has written a newer value.
+                Some(row) if row.end > end => false,
+                Some(row) => row.value_hash != value_hash,
+            };
+            if needs_write {
                 ops.push(self.put(number, &key, StateRow { end, value }));
             }
         }

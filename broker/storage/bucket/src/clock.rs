@@ -23,6 +23,8 @@ use tokio::time::Instant;
 
 /// Allowed difference between the clocks of brokers (ms).
 pub const MAX_SKEW_MS: i64 = 60_000;
+/// Longer sleeps are those between SlateDB's periodic checks, which need not end on time.
+const MAX_EXACT_SLEEP: Duration = TICK.saturating_mul(4);
 
 /// The time of the cluster as this broker knows it. Shared by all its shards.
 pub struct ClusterClock {
@@ -54,8 +56,8 @@ impl ClusterClock {
     /// Accepts the present time of the own clock, also after a jump, for example of a suspended machine. Times far ahead of it are
     /// forgotten: a write with such a time would keep later owners out of the shard.
     ///
-    /// The caller has compared the own clock with the bucket's. Only for a broker without shards, because the cluster's time may
-    /// go back. Opening a shard observes the time of its last write.
+    /// The caller must have compared the own clock with the bucket's, and the broker must have no open shards, because this call
+    /// can set the cluster's time back. A shard that is opened later advances the time to that of its last write.
     pub fn trust_own_clock(&self) {
         self.state.lock().trust_own_clock(self.own.now_ms(), Instant::now());
     }
@@ -96,15 +98,17 @@ impl ClockState {
     }
 
     fn now_ms(&mut self, own_ms: i64, now: Instant) -> i64 {
-        let own = if self.jump_ms(own_ms, now).unsigned_abs() > MAX_SKEW_MS as u64 {
+        let has_jumped = self.jump_ms(own_ms, now).unsigned_abs() > MAX_SKEW_MS as u64;
+        let trusted_own_ms = if has_jumped {
             self.own.ms_at(now)
         } else {
             // Small corrections are accepted, so that they do not add up to a jump.
             self.own = ClockReading { wall_ms: own_ms, at: now };
             own_ms
         };
-        let remote = self.remote.map_or(own, |remote| remote.ms_at(now));
-        self.last_now_ms = self.last_now_ms.max(own).max(remote);
+
+        let remote_ms = self.remote.map_or(trusted_own_ms, |remote| remote.ms_at(now));
+        self.last_now_ms = self.last_now_ms.max(trusted_own_ms).max(remote_ms);
         self.last_now_ms
     }
 
@@ -146,8 +150,7 @@ impl SystemClock for ClusterClock {
     }
 
     fn sleep<'a>(&'a self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
-        // The long sleeps are those between SlateDB's periodic checks.
-        Box::pin(if duration > 4 * TICK { sleep_about(duration) } else { tokio::time::sleep(duration) })
+        Box::pin(if duration > MAX_EXACT_SLEEP { sleep_about(duration) } else { tokio::time::sleep(duration) })
     }
 
     fn ticker<'a>(&'a self, duration: Duration) -> SystemClockTicker<'a> {

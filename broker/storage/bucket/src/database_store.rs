@@ -108,6 +108,7 @@ impl fmt::Display for DatabaseStore {
 #[async_trait]
 impl ObjectStore for DatabaseStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        // Wait until writes are allowed. The lock is not needed during the write.
         drop(self.write_lock.read().await);
         let put = self.answered(self.store.put_opts(location, with_checksum(location, payload), options).await)?;
         self.written(location);

@@ -1,7 +1,11 @@
 //! Tells missing batches from those that Kafka's compaction has removed, so that consumers never skip lost records.
 //!
-//! A segment that was never compacted has no gaps: those of a mirror are empty batches. If its row does not say, and its topic is
-//! not compacted, the first gap makes the reader count the segment's bytes, which compaction keeps exact.
+//! A *gap* is a range of offsets that no batch covers. What it means depends on the segment's row:
+//!
+//! - The segment was never compacted: records are lost. Even a mirrored topic has no gaps, because empty batches fill them.
+//! - The row does not say, and the topic is not compacted: the reader adds up the sizes of the segment's batches, once.
+//!   Compaction keeps the size in the row exact, so a smaller sum means that records are lost.
+//! - Otherwise the gap is taken to be the work of compaction.
 
 use std::ops::Range;
 
@@ -26,6 +30,12 @@ pub(super) struct LoadedBatches {
     pub(super) has_all: bool,
 }
 
+/// Offsets that none of the loaded batches covers.
+struct Gap {
+    offsets: Range<Offset>,
+    batches_before: usize,
+}
+
 impl BucketPartitionHandle {
     /// Loads the batches of the rows, up to the first one that is missing or damaged. Fails if that is the very first one.
     ///
@@ -41,15 +51,15 @@ impl BucketPartitionHandle {
 
         // Batches that could not be loaded must not count as a gap before `end`.
         let end = if has_all { end } else { None };
-        for (index, gap) in find_gaps(from, &batches, end) {
+        for Gap { offsets: gap, batches_before } in find_gaps(from, &batches, end) {
             let Some(segment) = self.find_incomplete_segment(&gap).await? else { continue };
-            if index == 0 {
+            if batches_before == 0 {
                 let shard = segment.row.home.map_or(self.shard.moves.number, |home| home.shard);
                 return Err(corrupt(format_args!(
                     "shard {shard} lacks records in {gap:?}; restore it from a backup, or see `lockgate cluster check`"
                 )));
             }
-            batches.truncate(index);
+            batches.truncate(batches_before);
             return Ok(LoadedBatches { batches, has_all: false });
         }
 
@@ -77,9 +87,10 @@ impl BucketPartitionHandle {
         Ok(None)
     }
 
+    /// Whether the segment's batches add up to the size in its row. The answer is cached.
     async fn has_all_bytes(&self, segment: BucketSegment) -> Result<bool, StoreError> {
-        if let Some(counted) = self.partition.log.lock().counted_segments.get(&segment.start) {
-            return Ok(*counted);
+        if let Some(has_all) = self.partition.log.lock().counted_segments.get(&segment.start) {
+            return Ok(*has_all);
         }
 
         let offsets = segment.start..segment.row.end;
@@ -91,6 +102,7 @@ impl BucketPartitionHandle {
         }
 
         let mut log = self.partition.log.lock();
+        // If the segment has changed or was trimmed during the scan, a smaller sum proves no loss.
         let has_changed = log.segments_in(offsets) != [segment] || log.log_start > segment.start;
         let has_all = has_changed || scan.bytes as u64 >= segment.row.bytes;
         log.counted_segments.insert(segment.start, has_all);
@@ -104,22 +116,22 @@ fn is_countable(log: &PartitionLog, segment: &BucketSegment) -> bool {
     segment.row.compacted == Compacted::Unknown && !expects_gaps && segment.start >= log.log_start
 }
 
-/// The offsets that no batch has, each with the number of batches before them.
-fn find_gaps(from: Offset, batches: &[LoadedBatch], end: Option<Offset>) -> Vec<(usize, Range<Offset>)> {
-    let mut next = from;
+/// Finds the gaps before and between the batches, and also after them if `end` is given.
+fn find_gaps(from: Offset, batches: &[LoadedBatch], end: Option<Offset>) -> Vec<Gap> {
+    let mut expected_offset = from;
     let mut gaps = Vec::new();
     for (index, (last_offset, batch)) in batches.iter().enumerate() {
         let base_offset = StoredBatchHeader::parse(batch).map_or(*last_offset, |header| header.base_offset);
-        if next < base_offset {
-            gaps.push((index, next..base_offset));
+        if expected_offset < base_offset {
+            gaps.push(Gap { offsets: expected_offset..base_offset, batches_before: index });
         }
-        next = last_offset + 1;
+        expected_offset = last_offset + 1;
     }
 
     if let Some(end) = end
-        && next < end
+        && expected_offset < end
     {
-        gaps.push((batches.len(), next..end));
+        gaps.push(Gap { offsets: expected_offset..end, batches_before: batches.len() });
     }
     gaps
 }

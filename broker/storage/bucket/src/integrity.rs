@@ -1,5 +1,8 @@
-//! Finds the missing objects that SlateDB would not notice. It creates a database that has no manifest, and takes the first
-//! hole that it meets for the end of the write-ahead log.
+//! Finds the missing objects that SlateDB would not notice. If all manifests are missing, SlateDB silently creates a new
+//! database. If an object of the write-ahead log is missing, it takes that hole for the end of the log.
+//!
+//! A *fence* is the empty object that each new owner writes to the write-ahead log. The shard's *floor* is a writer epoch and a
+//! log object that the shard is known to have reached.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -102,14 +105,17 @@ pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreErro
 /// Searches for missing objects, and only reads. An owner may write and delete objects meanwhile, so a finding counts
 /// when the next search has it too.
 pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<MissingObjects>, StoreError> {
-    // Both are read at once, because a failover waits. The manifests that confirm a finding are read after the floor.
+    // The floor and the manifest are read concurrently, because a failover waits for this. The manifest may thus be older than
+    // the floor, but those that confirm a finding below are not.
     let (floor, manifest) = tokio::try_join!(read_floor(bucket, shard), read_manifest(bucket, shard))?;
-    let Some(mut last) = search(bucket, shard, floor, manifest).await? else { return Ok(None) };
+    let Some(mut previous) = search(bucket, shard, floor, manifest).await? else { return Ok(None) };
 
     for _ in 1..MAX_SEARCHES {
-        match search(bucket, shard, floor, read_manifest(bucket, shard).await?).await? {
-            Some(found) if found != last => last = found,
-            found => return Ok(found),
+        let manifest = read_manifest(bucket, shard).await?;
+        match search(bucket, shard, floor, manifest).await? {
+            None => return Ok(None),
+            Some(missing) if missing == previous => return Ok(Some(missing)),
+            Some(missing) => previous = missing,
         }
     }
     Err(unknown(format_args!("the bucket's listings of shard {shard} are inconsistent")))
@@ -161,7 +167,7 @@ async fn search(
     }
 
     let ids: Vec<_> = listed.iter().filter_map(|object| number(&object.location)).collect();
-    // The compactor starts after the first fence, and fences are never deleted.
+    // If a compactor has ever run, the folder cannot be empty: it starts after the first fence, and fences are never deleted.
     let is_gone = ids.is_empty() && manifest.compactor_epoch() > 0 && !has_objects(bucket, &wal).await?;
     let first = replayed.saturating_add(1);
     let last = floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1));
@@ -172,11 +178,12 @@ async fn search(
     Ok(is_gone.then_some(MissingObjects::WholeWal { first }))
 }
 
-/// What `ids` lacks from `first` up to its highest one, or up to `last` if that is higher.
+/// The ranges of ids that are missing from `ids`, from `first` up to the highest id, or up to `last` if that is higher.
 fn holes(mut ids: Vec<u64>, first: u64, last: u64) -> Vec<RangeInclusive<u64>> {
     ids.sort_unstable();
     let mut holes = Vec::new();
     let mut next = first;
+    // An extra id just after `last` reveals a hole at the end.
     for id in ids.into_iter().chain([last.saturating_add(1)]) {
         if id > next {
             holes.push(next..=id - 1);

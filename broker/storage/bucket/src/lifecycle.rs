@@ -65,7 +65,8 @@ impl Shard {
             let mut ops = vec![WriteOp::Put(keys::shard(), ShardRow { next_number }.encode())];
             ops.extend(rows);
 
-            // The journal may lack the removal of a partition with the same id, and must not restore both.
+            // A partition that is being deleted or was set aside still has a number, but no id. Its removal may have bypassed the
+            // journal, and a recovery must not end up with two partitions of the same id.
             let has_removals = partitions.by_number.len() > partitions.by_id.len() + partitions.sealed.len();
             let route = if has_removals { WriteRoute::Withheld } else { WriteRoute::Journal };
             // The write is sent under the lock, so that the last stored number is the highest one.
@@ -153,7 +154,8 @@ impl Shard {
         Ok((Arc::new(handle) as Arc<dyn PartitionStore>, loaded))
     }
 
-    /// Deletes a partition that has never moved. Callers that name no shard may take a move for a deletion.
+    /// Deletes a partition that has never moved. Moved ones are refused, because a caller that is unaware of shards could mistake
+    /// a move for a deletion.
     pub(super) async fn delete(&self, id: PartitionId) -> Result<(), StoreError> {
         let partition = self.partition(id)?;
         check_never_moved(partition.log.lock().moves)?;
@@ -179,7 +181,8 @@ impl Shard {
             let mut log = partition.log.lock();
             check_never_moved(log.moves)?;
             log.invalidate_handle("the partition was set aside");
-            let stored = self.context.write_durably(vec![partition.put_op(&log, true)], log.next_route())?;
+            let aside = true;
+            let stored = self.context.write_durably(vec![partition.put_op(&log, aside)], log.next_route())?;
             partitions.remove_id(id, partition.number);
             stored
         };

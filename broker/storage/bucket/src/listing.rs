@@ -8,7 +8,11 @@
 //! | `wal/` | garbage collection; fencing and replay read objects by their numbers | before this owner's fence |
 //! | `manifest/`, `compactions/` | garbage collection, and to find the newest object | before SlateDB's boundary of deleted ones |
 //!
-//! Later listings start at the oldest object of the last one, fences aside. A whole listing in the background finds older garbage.
+//! A *fence* is the empty object that a new owner writes first to the write-ahead log. The *boundary* is the number up to which
+//! SlateDB has deleted a folder's objects.
+//!
+//! Each later listing starts at the oldest object that the previous listing found, not counting fences. An occasional listing of
+//! the whole folder in the background finds older garbage.
 //!
 //! Invariant: a listing contains the newest object of its folder. New objects have higher numbers than the boundary and than all
 //! existing ones, and an empty result is checked with a whole listing. So a late start can only delay a deletion.
@@ -24,10 +28,11 @@ use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, Result};
 /// is up to 9,000 objects of the write-ahead log, and 1,000 of the other folders.
 const WAL_LOOK_BACK: u64 = 50_000;
 const BOUNDARY_LOOK_BACK: u64 = 5_000;
-/// The listing after which the whole folder is first listed, and the listings until the next time: after an hour, and then daily,
-/// with the default interval of the garbage collector.
+/// The whole folder is first listed after this many listings: an hour, with the default interval of the garbage collector.
 const FIRST_WHOLE_LISTING: u64 = 12;
+/// It is listed again every this many listings: daily, with the default interval.
 const WHOLE_LISTING_INTERVAL: u64 = 288;
+/// The value of [`NumberedFolder::start`] until a start is known.
 const UNKNOWN: u64 = u64::MAX;
 
 pub(super) struct NumberedFolder {
@@ -64,6 +69,7 @@ impl NumberedFolder {
     pub(super) async fn list(self: Arc<Self>) -> Result<Vec<ObjectMeta>> {
         let start = self.start().await?;
         let mut found: Vec<_> = match start {
+            // There is nothing to skip, so the whole folder is listed below.
             0 | UNKNOWN => Vec::new(),
             // Without its extension, this name sorts just before the object with that number.
             start => {
@@ -78,7 +84,9 @@ impl NumberedFolder {
         if let Some(oldest) = found.iter().filter_map(deletable_number).min() {
             self.move_start(start, oldest);
         }
-        if self.listings.fetch_add(1, Ordering::Relaxed) % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING {
+
+        let earlier_listings = self.listings.fetch_add(1, Ordering::Relaxed);
+        if earlier_listings % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING {
             tokio::spawn(self.find_older_garbage());
         }
         Ok(found)
@@ -118,7 +126,8 @@ impl NumberedFolder {
 }
 
 pub(super) fn number(location: &Path) -> Option<u64> {
-    location.filename()?.split_once('.')?.0.parse().ok()
+    let (stem, _extension) = location.filename()?.split_once('.')?;
+    stem.parse().ok()
 }
 
 /// The number of an object. Returns `None` for fences, which are empty and never deleted.

@@ -1,4 +1,8 @@
-//! The memory of records: those that the bucket lacks, the newest durable ones, and SlateDB's memtables.
+//! Accounts for the memory that records use. There are three kinds:
+//!
+//! - *Undurable* batches are appended, but not yet stored in the bucket.
+//! - *Recent* batches are durable, and stay in memory for the consumers at the end of the log.
+//! - SlateDB's *memtables* have the rows that are not in its files yet.
 //!
 //! The limits in [`BucketSettings`] apply to all shards of a broker together. Nothing here waits or refuses records:
 //! [`super::throttle`] slows producers before they append.
@@ -18,7 +22,7 @@ use super::settings::BucketSettings;
 use super::writer::AppendedBatch;
 use crate::limits::MAX_UNDURABLE_INTERNAL_BYTES;
 
-/// Gets the time for which the oldest of some batches has waited until they became durable.
+/// Called when batches have become durable, with the time for which the oldest of them has waited.
 pub(super) type FlushObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 
 /// The memory that all shards of a broker use.
@@ -27,8 +31,9 @@ pub struct BrokerMemory {
     shards: AtomicUsize,
     undurable: AtomicUsize,
     memtables: AtomicUsize,
-    /// Bytes in the memtables of each shard whose flusher is free.
+    /// The memtable bytes of each open shard that is not flushing now, by the id of its [`ShardMemory`].
     active: Mutex<BTreeMap<usize, usize>>,
+    /// The id of the next [`ShardMemory`].
     next_shard: AtomicUsize,
     recent: Mutex<RecentBatches>,
     /// Wakes all shards, because an idle one may have the largest memtable.
@@ -49,7 +54,7 @@ struct RecentBatch {
 }
 
 impl BrokerMemory {
-    /// Bytes of batches that the bucket lacks.
+    /// Bytes of the undurable batches of all shards.
     pub fn undurable_bytes(&self) -> usize {
         self.undurable.load(Ordering::Acquire)
     }
@@ -59,15 +64,18 @@ impl BrokerMemory {
         self.memtables.load(Ordering::Acquire)
     }
 
-    /// The shard with the largest memtable, if all together are too large. Flushes in turn give larger files than flushes at
-    /// the same time, and need less memory for their copies.
+    /// The id of the shard with the largest memtable, if all memtables together are too large. Flushing one shard at a time
+    /// gives larger files than flushing all at once, and needs less memory for copies.
     fn next_to_flush(&self, settings: &BucketSettings) -> Option<usize> {
-        // The limit is a little more than one full memtable, but between a quarter and three quarters of their memory.
-        let limit = (settings.memtable_bytes / 4).max(settings.l0_bytes / 8 * 9).min(settings.memtable_bytes / 4 * 3);
+        // The limit is a little more than one full memtable, but between a quarter and three quarters of the memtable budget.
+        let above_one_memtable = settings.l0_bytes / 8 * 9;
+        let quarter_budget = settings.memtable_bytes / 4;
+        let limit = above_one_memtable.clamp(quarter_budget, quarter_budget * 3);
+
         let active = self.active.lock();
-        // SlateDB flushes a full memtable by itself.
-        let is_full = active.values().map(|bytes| settings.l0_bytes.min(*bytes)).sum::<usize>() > limit;
-        if !is_full {
+        // A shard counts with at most one full memtable, because SlateDB flushes a full one by itself.
+        let total_bytes: usize = active.values().map(|bytes| settings.l0_bytes.min(*bytes)).sum();
+        if total_bytes <= limit {
             return None;
         }
         active.iter().max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
@@ -83,6 +91,7 @@ impl BrokerMemory {
         self.shards.load(Ordering::Relaxed).max(1)
     }
 
+    /// Adds recent batches, and evicts the oldest from their partitions until at most `limit` bytes remain.
     fn keep_recent(&self, batches: Vec<AppendedBatch>, limit: usize) {
         let mut recent = self.recent.lock();
         for AppendedBatch { partition, end, bytes, .. } in batches {
@@ -109,20 +118,27 @@ pub(super) struct ShardMemory {
     pub(super) flush_observer: OnceLock<FlushObserver>,
 }
 
+/// The memory of one shard (bytes).
 #[derive(Default)]
 struct ShardUsage {
     undurable: usize,
     /// The time since which the oldest of these bytes have been waiting.
     oldest_undurable: Option<Instant>,
-    /// The parts of `undurable` that internal topics have, and that the journal got.
+    /// The part of `undurable` that belongs to internal topics.
     internal: usize,
+    /// The part of `undurable` that was given to the journal.
     journaled: usize,
-    /// Sequence number and bytes of each write in the memtables.
-    memtable_writes: VecDeque<(u64, usize)>,
+    /// The writes in the memtables, oldest first.
+    memtable_writes: VecDeque<MemtableWrite>,
     memtable: usize,
     is_flushing: bool,
     /// The shard has ended, and no longer counts for the broker.
     closed: bool,
+}
+
+struct MemtableWrite {
+    sequence: u64,
+    bytes: usize,
 }
 
 impl ShardMemory {
@@ -136,7 +152,7 @@ impl ShardMemory {
         }
     }
 
-    /// Gives the shard's part to the other shards. Handles may outlive a shard for long.
+    /// Removes the shard from the broker's totals. This cannot wait for the drop, because handles may long outlive their shard.
     pub(super) fn close(&self) {
         let mut usage = self.usage.lock();
         if !usage.closed {
@@ -188,15 +204,26 @@ impl ShardMemory {
             }
         }
 
-        // Large memtables have most of the newest batches anyway.
-        let in_memtables = (self.broker.memtable_bytes() / 2).min(settings.recent_bytes / 4 * 3);
-        self.broker.keep_recent(batches, settings.recent_bytes - in_memtables);
+        // Large memtables have most of the newest batches anyway. So half of their size is deducted from the budget for recent
+        // batches, of which at least a quarter remains.
+        let max_deduction = settings.recent_bytes / 4 * 3;
+        let deduction = (self.broker.memtable_bytes() / 2).min(max_deduction);
+        self.broker.keep_recent(batches, settings.recent_bytes - deduction);
     }
 
-    /// Whether the shard may take more records. When the broker's memory is full, each shard still gets an equal part of it.
-    pub(super) fn has_room(&self, window: usize, limit: usize) -> bool {
-        let own = self.undurable_bytes();
-        own < window && (self.broker.undurable_bytes() < limit || own <= limit / self.broker.shards() / 2)
+    /// Whether the shard may take more records. `window` limits its own undurable bytes, and `broker_limit` those of all shards.
+    pub(super) fn has_room(&self, window: usize, broker_limit: usize) -> bool {
+        let shard_bytes = self.undurable_bytes();
+        if shard_bytes >= window {
+            return false;
+        }
+        if self.broker.undurable_bytes() < broker_limit {
+            return true;
+        }
+
+        // The broker's memory is full. Each shard may still use half of an equal share, so that busy shards starve no others.
+        let equal_share = broker_limit / self.broker.shards();
+        shard_bytes <= equal_share / 2
     }
 
     pub(super) fn undurable_bytes(&self) -> usize {
@@ -208,7 +235,7 @@ impl ShardMemory {
         self.usage.lock().oldest_undurable.map(|since| since.elapsed())
     }
 
-    /// Counts bytes that are given to the journal. Returns all such bytes that the bucket lacks.
+    /// Counts bytes that are given to the journal. Returns the total of journaled bytes that are still undurable.
     pub(super) fn add_journaled(&self, bytes: usize) -> usize {
         let mut usage = self.usage.lock();
         usage.journaled += bytes;
@@ -221,7 +248,7 @@ impl ShardMemory {
 
     pub(super) fn add_to_memtable(&self, sequence: u64, bytes: usize) {
         let mut usage = self.usage.lock();
-        usage.memtable_writes.push_back((sequence, bytes));
+        usage.memtable_writes.push_back(MemtableWrite { sequence, bytes });
         usage.memtable += bytes;
         if !usage.closed {
             self.broker.memtables.fetch_add(bytes, Ordering::AcqRel);
@@ -229,10 +256,12 @@ impl ShardMemory {
         self.update_active(&usage);
     }
 
-    /// Releases the memory of the writes up to `flushed`, which SlateDB's files now have.
-    pub(super) fn release_memtable(&self, flushed: u64) {
+    /// Releases the memory of the writes up to `flushed_sequence`, which are now in SlateDB's files.
+    pub(super) fn release_memtable(&self, flushed_sequence: u64) {
         let mut usage = self.usage.lock();
-        while let Some((_, bytes)) = usage.memtable_writes.pop_front_if(|(sequence, _)| *sequence <= flushed) {
+        while let Some(MemtableWrite { bytes, .. }) =
+            usage.memtable_writes.pop_front_if(|write| write.sequence <= flushed_sequence)
+        {
             usage.memtable -= bytes;
             if !usage.closed {
                 self.broker.memtables.fetch_sub(bytes, Ordering::AcqRel);

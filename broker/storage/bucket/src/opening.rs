@@ -71,7 +71,8 @@ pub(super) async fn open_database(
         builder = builder.with_expected_epoch(expected);
     }
 
-    // SlateDB reads during the check, so that a failover takes no longer. A failed check drops it before its first write.
+    // The check for missing objects runs while SlateDB opens the database, so that it does not slow a failover. The lock holds
+    // back SlateDB's writes until the check has passed. If it fails, the opening is cancelled before it has written anything.
     let locked = store.write_lock.write().await;
     let checking = async {
         check_complete(&bucket, number).await?;
@@ -94,7 +95,7 @@ pub(super) async fn open_database(
             checked?;
             building.await?
         }
-        // The check has the better message.
+        // If both fail, the check's error is returned, because it explains more.
         Either::Right((built, checking)) => checking.await.and(built)?,
     };
     Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })

@@ -36,9 +36,9 @@ pub(super) struct BucketPartition {
     pub(super) number: PartitionNumber,
     pub(super) id: PartitionId,
     pub(super) log: Mutex<PartitionLog>,
-    /// The log start that the bucket has. Compaction may drop the records below it.
+    /// The log start offset that is stored in the bucket. Compaction may drop the records below it.
     durable_log_start: AtomicI64,
-    /// The last move whose import or seal the bucket has.
+    /// The number of the last move between shards whose import or seal is stored in the bucket.
     durable_move: AtomicU32,
     /// Why the partition stays offline.
     damage: Option<Arc<str>>,
@@ -58,7 +58,8 @@ impl BucketSegment {
 
     /// The write that stores the segment's row. `moves` are those of its partition, and decide the row's version.
     pub(super) fn put_op(&self, number: PartitionNumber, moves: RowMoves) -> WriteOp {
-        let row = if moves.made_by > 0 { self.row.encode_version_2() } else { self.row.encode() };
+        let was_imported = moves.made_by > 0;
+        let row = if was_imported { self.row.encode_version_2() } else { self.row.encode() };
         WriteOp::Put(keys::segment(number, self.start), row)
     }
 }
@@ -84,9 +85,9 @@ pub(super) struct PartitionLog {
     has_writes: bool,
     /// The partition was created by this owner and has never been opened, so it has no stored state.
     pub(super) is_new: bool,
-    /// Replacements of foreign segments whose batches SlateDB may still lack. Scans have to wait for them.
+    /// The number of replacements of segments on loan from another shard that are not in SlateDB yet. Scans wait for them.
     pub(super) unwritten_replacements: usize,
-    /// Whether the segments with these starts have all their bytes, see [`super::gaps`].
+    /// For each segment that [`super::gaps`] has checked, by start offset: whether it still has all its bytes.
     pub(super) counted_segments: HashMap<Offset, bool>,
 }
 
@@ -210,7 +211,8 @@ impl BucketPartition {
 }
 
 impl PartitionLog {
-    /// Invalidates the earlier handle. The new one works after [`PartitionLog::finish_opening`].
+    /// Invalidates the earlier handle, and returns the generation of the new one. The new handle works after
+    /// [`PartitionLog::finish_opening`].
     pub(super) fn start_opening(&mut self, options: PartitionOptions) -> Result<u64, StoreError> {
         self.check_unsealed()?;
         self.options = options;
@@ -420,11 +422,13 @@ impl PartitionLog {
 
     fn must_roll(&self, size: u64, last_offset: Offset, prefix: SegmentPrefix, now_ms: i64) -> bool {
         let Some(open) = self.segments.last().filter(|segment| segment.row.bytes > 0) else { return false };
-        let limit = self.options.segment_bytes.min(MAX_SEGMENT_BYTES);
+        let max_bytes = self.options.segment_bytes.min(MAX_SEGMENT_BYTES);
+        let is_full = open.row.bytes + size > max_bytes;
         let is_old = now_ms.saturating_sub(open.row.first_append_ms) >= self.options.segment_ms;
-        // Scans estimate their ends by a segment's bytes per offset, so a wide gap gets its own.
+        // Scans estimate where to stop from a segment's bytes per offset. A batch that spans a huge range of offsets would
+        // distort that average, so it starts a new segment.
         let is_wide = last_offset - open.start > i64::from(i32::MAX);
-        open.row.bytes + size > limit || open.row.prefix != prefix || is_old || is_wide
+        is_full || open.row.prefix != prefix || is_old || is_wide
     }
 
     /// Closes the open segment, unless it is empty. Returns the write that makes this durable.

@@ -1,8 +1,10 @@
 //! Replacing closed segments by compacted ones.
 //!
 //! Invariant: a batch keeps its key, so it stays under the segment prefix that it was appended with. Adjacent segments with
-//! the same prefix become one; others stay separate. The batches of foreign segments are all written, under the partition's
-//! own number, so the new segments have no other home.
+//! the same prefix become one; others stay separate.
+//!
+//! A *foreign* segment has its batches in the shard that the partition has moved away from. Replacing it writes all remaining
+//! batches into this shard, so the new segment is never foreign.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -43,16 +45,20 @@ impl BucketPartitionHandle {
         let mut new = Vec::new();
         for group in old.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
             let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
-            let in_group: Vec<_> =
-                std::iter::from_fn(|| batches.next_if(|(header, _)| header.last_offset < last.row.end)).collect();
+            let mut in_group = Vec::new();
+            while let Some(batch) = batches.next_if(|(header, _)| header.last_offset < last.row.end) {
+                in_group.push(batch);
+            }
             if in_group.first().is_some_and(|(header, _)| header.base_offset < first.start) {
                 return Err(rejected("a batch spans segments with different prefixes"));
             }
 
             self.push_batch_ops(group, &in_group, &mut ops).await?;
             let segment = compacted_segment(first, last, &in_group);
-            let merged = group[1..].iter();
-            ops.extend(merged.map(|merged| WriteOp::Delete(keys::segment(self.partition.number, merged.start))));
+            // The new segment overwrites the row of the group's first segment. The other rows are deleted.
+            for merged in &group[1..] {
+                ops.push(WriteOp::Delete(keys::segment(self.partition.number, merged.start)));
+            }
             ops.push(segment.put_op(self.partition.number, moves));
             new.push(segment);
         }
@@ -85,7 +91,7 @@ impl BucketPartitionHandle {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Ok(()) };
         let prefix = first.row.prefix;
         let number = self.partition.number;
-        let mut missing: HashMap<Offset, &Bytes> =
+        let mut unmatched: HashMap<Offset, &Bytes> =
             batches.iter().map(|(header, bytes)| (header.last_offset, bytes)).collect();
 
         let range = keys::batch_range(prefix, number, first.start..last.row.end);
@@ -93,16 +99,18 @@ impl BucketPartitionHandle {
             catch_damage(self.shard.db.scan_with_options(range, &scan_once_options())).await.map_err(read_error)?;
         while let Some(row) = catch_damage(rows.next()).await.map_err(read_error)? {
             let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
-            match missing.remove(&last_offset) {
-                // A pointer never equals a batch: the batch moves into SlateDB, and its data object can be deleted.
+            match unmatched.remove(&last_offset) {
                 Some(bytes) if *bytes == row.value => {}
+                // The batch has changed, or the row is a pointer. In that case the batch moves into SlateDB, so that its data
+                // object can be deleted.
                 Some(bytes) => ops.push(WriteOp::Put(row.key, bytes.clone())),
                 None => ops.push(WriteOp::Delete(row.key)),
             }
         }
 
-        let new = missing.into_iter();
-        ops.extend(new.map(|(last, bytes)| WriteOp::Put(keys::batch(prefix, number, last), bytes.clone())));
+        for (last_offset, bytes) in unmatched {
+            ops.push(WriteOp::Put(keys::batch(prefix, number, last_offset), bytes.clone()));
+        }
         Ok(())
     }
 
@@ -118,11 +126,13 @@ impl BucketPartitionHandle {
         let stored = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
-            let at = log.segments.iter().position(|segment| segment.start == first.start);
-            let at = at.filter(|at| log.segments.get(*at..*at + old.len()) == Some(old));
-            let at = at.ok_or_else(|| rejected("the segments were changed concurrently"))?;
+            let first_index = log.segments.iter().position(|segment| segment.start == first.start);
+            let replaced = match first_index {
+                Some(index) if log.segments[index..].starts_with(old) => index..index + old.len(),
+                Some(_) | None => return Err(rejected("the segments were changed concurrently")),
+            };
 
-            log.segments.splice(at..at + old.len(), new);
+            log.segments.splice(replaced, new);
             log.tail.remove_below(last.row.end);
             if has_foreign {
                 log.unwritten_replacements += 1;

@@ -69,7 +69,8 @@ pub struct RequestCount {
 pub struct RequestStats {
     counts: [Mutex<RequestCount>; RequestKind::ALL.len()],
     outage: Mutex<Outage>,
-    /// End and duration of the last reads with a usable response, oldest first. Writes also depend on their size.
+    /// End and duration of the last reads with a usable response, oldest first. Writes are not sampled, because their duration
+    /// also depends on their size.
     reads: Mutex<[Option<(Instant, Duration)>; LATENCY_SAMPLES]>,
     /// Times of the first and last failed write since the last successful one.
     failed_writes: Mutex<Option<(Instant, Instant)>>,
@@ -157,7 +158,8 @@ impl RequestStats {
 
     /// Time in which all writes failed, up to the last one. `None` without recent failures.
     pub fn writes_failing_for(&self) -> Option<Duration> {
-        self.failed_writes.lock().filter(|(_, last)| last.elapsed() < MAX_FAILURE_AGE).map(|(first, last)| last - first)
+        let (first_failure, last_failure) = (*self.failed_writes.lock())?;
+        if last_failure.elapsed() < MAX_FAILURE_AGE { Some(last_failure - first_failure) } else { None }
     }
 
     /// The HTTP status and the code of the last error response, if that is recent.
@@ -169,12 +171,16 @@ impl RequestStats {
     fn note_error(&self, error: &Error) {
         let Some(code) = store_error_code(error) else { return };
         // The response to a HEAD request has only the status, which must not replace a status with a code.
-        let code = self.last_error().filter(|last| last.starts_with(&code)).unwrap_or(code);
+        let code = match self.last_error() {
+            Some(previous) if previous.starts_with(&code) => previous,
+            Some(_) | None => code,
+        };
         *self.last_error.lock() = Some((Instant::now(), code));
     }
 
     fn note_read(&self, started: Instant) {
         let mut reads = self.reads.lock();
+        // Overwrite the oldest sample, and move it to the end.
         reads[0] = Some((Instant::now(), started.elapsed()));
         reads.rotate_left(1);
     }
@@ -199,12 +205,13 @@ impl RequestStats {
         let answer = request.await;
         drop(open_request);
 
-        let failed = answer.as_ref().is_err_and(|error| !is_definite_answer(error));
-        if !failed {
-            self.outage.lock().since = None;
-        } else if let Err(error) = &answer {
-            self.note_error(error);
+        let failure = answer.as_ref().err().filter(|error| !is_definite_answer(error));
+        match failure {
+            Some(error) => self.note_error(error),
+            None => self.outage.lock().since = None,
         }
+
+        let failed = failure.is_some();
         if !failed && matches!(kind, RequestKind::Get | RequestKind::List) {
             self.note_read(started);
         }

@@ -1,10 +1,16 @@
 //! Back pressure: slows the producers of a shard evenly, before they append.
 //!
-//! - **The bucket cannot keep up.** Producers wait in turn while the bucket lacks more than a *window* of bytes. The window
-//!   follows the bucket's speed, so that it has every write within about a second. That includes the writes that are not
-//!   throttled, such as offset commits, which keep their place in the shard's order.
-//! - **Flushes of memtables or merges cannot keep up.** The bytes that go into SlateDB are limited to a rate, which falls as
-//!   the backlog grows. So SlateDB does not reach its own limits, at which it would stop all writes.
+//! There are two limits, for two causes:
+//!
+//! - **The window, if the bucket cannot keep up.** *Undurable* bytes are appended, but not yet stored in the bucket. Producers
+//!   wait in turn while a shard's undurable bytes fill its *window*. The window follows the bucket's speed, so that every
+//!   write is stored within about a second. That also holds for writes that are not throttled, such as offset commits,
+//!   which queue behind the producers' writes.
+//! - **The rate, if flushes of memtables or merges cannot keep up.** *Inline* bytes are those that go into SlateDB, and not
+//!   into data objects. They are limited to a rate, which is halved again and again as the backlog grows. So SlateDB does
+//!   not reach its own limits, at which it would stop all writes.
+//!
+//! A *group* is the writes that [`super::writer`] has collected for one flush.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,39 +28,51 @@ use super::context::ShardContext;
 use super::keys::SegmentPrefix;
 use super::settings::BucketSettings;
 
-/// Time in which the bucket should take a whole window.
+/// Time in which the bucket should store a whole window of bytes.
 const TARGET_LATENCY: Duration = Duration::from_secs(1);
 const MIN_WINDOW_BYTES: usize = 512 << 10;
 const FIRST_WINDOW_BYTES: usize = 4 << 20;
 /// Memory that SlateDB needs to write a batch to its write-ahead log, as a multiple of the batch.
 const INLINE_COPIES: f64 = 2.0;
-/// The rate at which throttling begins (bytes per second), and how often it can be halved.
+/// The most weight that one group has in the moving average of the inline share, so that no group replaces the average.
+const MAX_GROUP_WEIGHT: f64 = 0.5;
+/// The rate at which throttling begins (bytes per second).
 const FIRST_RATE: f64 = (128 << 20) as f64;
+/// How often the rate can be halved. The lowest rate is thus 256 KiB per second.
 const MAX_HALVINGS: f64 = 9.0;
-/// L0 files of one segment prefix above which the rate is limited, and the further ones that halve it.
+/// The number of L0 files that a segment prefix may have before the rate is limited.
 const FREE_L0_FILES: usize = 20;
+/// The rate is halved for every this many L0 files above [`FREE_L0_FILES`].
 const L0_FILES_PER_HALVING: f64 = 4.0;
-/// Further L0 files of a prefix whose merge fails: slowing producers would not help. Only the prefix of headers keeps growing then.
+/// Extra L0 files that a prefix may have while its merge fails, because slowing producers would not repair the merge.
+/// New records avoid such a prefix, so only the prefix of headers can keep growing.
 pub(super) const BLOCKED_L0_FILES: usize = 1024;
 /// How often the rate is halved while the memtables grow from their limit to twice as much.
 const HALVINGS_PER_MEMTABLE_LIMIT: f64 = 16.0;
-/// Time that a throttled shard may make up for. Timers are too coarse to space small requests.
+/// Unused time that later requests may spend in a burst. Timers are too coarse to space small requests one by one.
 const MAX_CREDIT: Duration = Duration::from_millis(20);
 /// Interval at which a shard with too many L0 files looks for finished merges.
 const MANIFEST_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Throttle {
+    /// The upper bound of the window (bytes).
     max_window: usize,
+    /// The window that suits the bucket's speed (bytes).
     window: AtomicUsize,
+    /// The L0 backlog of the segment prefix that has the largest.
     l0_files: AtomicUsize,
     pace: Mutex<Pace>,
-    /// Requests that wait. They take turns in the order of their arrival.
+    /// The number of requests that wait.
     waiting: AtomicUsize,
+    /// Held by the first waiting request. The lock is fair, so requests pass in the order of their arrival.
     turn: tokio::sync::Mutex<()>,
+    /// Wakes the request that holds `turn`.
     released: Notify,
+    /// Wakes [`run_manifest_refresher`].
     too_many_l0_files: Notify,
 }
 
+/// The state of the rate limit.
 struct Pace {
     /// Earliest time of the next request.
     next: Instant,
@@ -62,7 +80,7 @@ struct Pace {
     inline_share: f64,
 }
 
-/// Counts a waiting request, also if it is cancelled.
+/// A guard that keeps a request counted as waiting until the request passes or is cancelled.
 struct Waiting {
     shard: Arc<ShardContext>,
     since: Instant,
@@ -89,32 +107,42 @@ impl Throttle {
         }
     }
 
-    /// Bytes that the bucket may lack before producers wait.
+    /// The undurable bytes that this shard may have before its producers wait.
     pub(super) fn window(&self) -> usize {
         self.window.load(Ordering::Relaxed).min(self.memory_limit())
     }
 
-    /// Bytes that the bucket may lack of all shards, if their records are like this shard's. SlateDB copies batches on their
-    /// way to its write-ahead log, and writes one object at a time, so that more of them would only wait.
+    /// The limit for the undurable bytes of all shards together, assuming that all have this shard's inline share.
+    ///
+    /// Inline bytes lower the limit, because SlateDB copies them on their way to its write-ahead log. It also writes only one
+    /// log object at a time, so a higher limit would only lengthen the queue.
     fn memory_limit(&self) -> usize {
-        (self.max_window as f64 / (1.0 + INLINE_COPIES * self.pace.lock().inline_share)) as usize
+        let inline_share = self.pace.lock().inline_share;
+        let memory_per_byte = 1.0 + INLINE_COPIES * inline_share;
+        (self.max_window as f64 / memory_per_byte) as usize
     }
 
     fn has_waiting_requests(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Adapts the window: the bucket needed `latency` for a group of `bytes`, and so for all bytes that were in flight with it.
-    pub(super) fn adjust_window(&self, latency: Duration, bytes: usize, bytes_in_flight: usize) {
-        let within_target = (bytes_in_flight as f64 * TARGET_LATENCY.div_duration_f64(latency)) as usize;
+    /// Adapts the window to the bucket's speed, after a group has become durable.
+    ///
+    /// Writes become durable in order. So within `latency` the bucket has stored not only the group, but all
+    /// `bytes_in_flight` that were undurable when the group's flush began.
+    pub(super) fn adjust_window(&self, latency: Duration, group_bytes: usize, bytes_in_flight: usize) {
+        // At the measured speed, the bucket stores this many bytes within the target latency.
+        let ideal_window = (bytes_in_flight as f64 * TARGET_LATENCY.div_duration_f64(latency)) as usize;
+
         let window = self.window.load(Ordering::Relaxed);
-        let next = if latency > TARGET_LATENCY {
-            window.min(within_target)
+        let new_window = if latency > TARGET_LATENCY {
+            window.min(ideal_window)
         } else {
-            // The window at most doubles with each round trip.
-            window.max(within_target.min(window + bytes))
+            // Each group adds at most its own size, so the window at most doubles with each round trip.
+            let grown_window = ideal_window.min(window + group_bytes);
+            window.max(grown_window)
         };
-        self.window.store(next.max(MIN_WINDOW_BYTES).min(self.max_window), Ordering::Relaxed);
+        self.window.store(new_window.max(MIN_WINDOW_BYTES).min(self.max_window), Ordering::Relaxed);
     }
 
     /// Sets the highest number of L0 files under one segment prefix.
@@ -126,13 +154,16 @@ impl Throttle {
         self.wake();
     }
 
-    /// Updates the moving average of the inline share. A larger group has more weight, up to a half.
+    /// Adds a group to the moving average of the inline share.
     pub(super) fn count_group(&self, inline_bytes: usize, object_bytes: usize) {
-        let bytes = (inline_bytes + object_bytes) as f64;
-        if bytes > 0.0 {
-            let weight = (bytes / FIRST_WINDOW_BYTES as f64).min(1.0) / 2.0;
+        let group_bytes = (inline_bytes + object_bytes) as f64;
+        if group_bytes > 0.0 {
+            let group_share = inline_bytes as f64 / group_bytes;
+            // The weight grows with the group's size, until the group is as large as the first window.
+            let weight = (group_bytes / FIRST_WINDOW_BYTES as f64).min(1.0) * MAX_GROUP_WEIGHT;
+
             let mut pace = self.pace.lock();
-            pace.inline_share += weight * (inline_bytes as f64 / bytes - pace.inline_share);
+            pace.inline_share += weight * (group_share - pace.inline_share);
         }
     }
 
@@ -141,15 +172,20 @@ impl Throttle {
         self.released.notify_waiters();
     }
 
-    /// Bytes per second that may go into SlateDB, or `None` without a limit. `memtables` is their size as a multiple of
-    /// their limit.
-    fn rate(&self, memtables: f64) -> Option<f64> {
-        let l0_files = self.l0_files.load(Ordering::Relaxed).saturating_sub(FREE_L0_FILES);
-        let halvings = (l0_files as f64 / L0_FILES_PER_HALVING).max((memtables - 1.0) * HALVINGS_PER_MEMTABLE_LIMIT);
+    /// Bytes per second that may go into SlateDB, or `None` without a limit. `memtable_fill` is the size of the broker's
+    /// memtables divided by their limit.
+    fn rate(&self, memtable_fill: f64) -> Option<f64> {
+        let excess_l0_files = self.l0_files.load(Ordering::Relaxed).saturating_sub(FREE_L0_FILES);
+        let l0_halvings = excess_l0_files as f64 / L0_FILES_PER_HALVING;
+        let memtable_halvings = (memtable_fill - 1.0) * HALVINGS_PER_MEMTABLE_LIMIT;
+
+        // The worse of the two backlogs decides.
+        let halvings = l0_halvings.max(memtable_halvings);
         if halvings > 0.0 { Some(FIRST_RATE / halvings.min(MAX_HALVINGS).exp2()) } else { None }
     }
 
-    /// Charges a request to the rate. If it is too early, the error is the time of its turn.
+    /// Lets a request pass, and delays the next one by the time that this request's inline bytes take at `rate`.
+    /// If the request is too early, the error is the time at which it may try again.
     fn try_charge(&self, bytes: usize, rate: Option<f64>, now: Instant) -> Result<(), Instant> {
         let Some(rate) = rate else { return Ok(()) };
         let mut pace = self.pace.lock();
@@ -158,7 +194,8 @@ impl Throttle {
         }
 
         let cost = Duration::from_secs_f64(bytes as f64 * pace.inline_share / rate);
-        pace.next = pace.next.max(now.checked_sub(MAX_CREDIT).unwrap_or(now)) + cost;
+        let credit_start = now.checked_sub(MAX_CREDIT).unwrap_or(now);
+        pace.next = pace.next.max(credit_start) + cost;
         Ok(())
     }
 }
@@ -173,13 +210,17 @@ impl ShardContext {
     fn l0_backlog(&self, segment: &Segment) -> usize {
         let is_blocked =
             SegmentPrefix::parse(segment.prefix()).is_some_and(|prefix| self.registry.failing_merges.blocks(prefix));
-        segment.l0().len().saturating_sub(if is_blocked { BLOCKED_L0_FILES } else { 0 })
+        let l0_files = segment.l0().len();
+        if is_blocked { l0_files.saturating_sub(BLOCKED_L0_FILES) } else { l0_files }
     }
 
-    /// Returns `None` if a request with this many bytes may append now. Otherwise it may when the future is ready.
+    /// Returns `None` if a request with this many bytes may append now, or else a future that the request has to await first.
     pub(super) fn throttle_request(self: &Arc<Self>, bytes: usize) -> Option<BoxFuture<'static, ()>> {
-        if !self.throttle.has_waiting_requests() && self.has_room() && self.try_charge(bytes).is_ok() {
-            return None;
+        if !self.throttle.has_waiting_requests() && self.has_room() {
+            let charged = self.try_charge(bytes);
+            if charged.is_ok() {
+                return None;
+            }
         }
 
         self.throttle.waiting.fetch_add(1, Ordering::AcqRel);
@@ -207,14 +248,13 @@ impl ShardContext {
                 continue;
             }
 
-            match self.try_charge(bytes) {
-                Ok(()) => return,
-                Err(next) => _ = tokio::time::timeout_at(next, released).await,
-            }
+            let Err(retry_at) = self.try_charge(bytes) else { return };
+            // A wake-up ends the wait early, because the rate limit may have been lifted.
+            let _ = tokio::time::timeout_at(retry_at, released).await;
         }
     }
 
-    /// Whether producers wait until the bucket has more of the shard's writes.
+    /// Whether producers are waiting because there are too many undurable bytes.
     pub(super) fn is_out_of_room(&self) -> bool {
         self.throttle.has_waiting_requests() && !self.has_room()
     }
@@ -224,28 +264,29 @@ impl ShardContext {
     }
 
     fn try_charge(&self, bytes: usize) -> Result<(), Instant> {
-        let memtables = self.memory.broker.memtable_bytes() as f64 / self.settings.memtable_bytes as f64;
-        self.throttle.try_charge(bytes, self.throttle.rate(memtables), Instant::now())
+        let memtable_fill = self.memory.broker.memtable_bytes() as f64 / self.settings.memtable_bytes as f64;
+        self.throttle.try_charge(bytes, self.throttle.rate(memtable_fill), Instant::now())
     }
 }
 
 /// Reads the manifest while L0 files slow the producers. SlateDB would notice a finished merge only with its next flush.
 pub(super) async fn run_manifest_refresher(shard: Arc<ShardContext>, stop: CancellationToken) {
-    let refreshing = async {
-        loop {
-            shard.throttle.too_many_l0_files.notified().await;
-            while shard.throttle.l0_files.load(Ordering::Relaxed) > FREE_L0_FILES {
-                tokio::time::sleep(MANIFEST_REFRESH_INTERVAL.min(shard.settings.manifest_poll)).await;
-                if let Err(error) = shard.db.refresh_manifest().await {
-                    tracing::debug!(%error, "manifest not read");
-                }
-                if shard.registry.failing_merges.count() > 0 {
-                    shard.count_l0_files(&shard.db.manifest());
-                }
+    stop.run_until_cancelled(refresh_manifest_while_throttled(&shard)).await;
+}
+
+async fn refresh_manifest_while_throttled(shard: &ShardContext) {
+    loop {
+        shard.throttle.too_many_l0_files.notified().await;
+        while shard.throttle.l0_files.load(Ordering::Relaxed) > FREE_L0_FILES {
+            tokio::time::sleep(MANIFEST_REFRESH_INTERVAL.min(shard.settings.manifest_poll)).await;
+            if let Err(error) = shard.db.refresh_manifest().await {
+                tracing::debug!(%error, "manifest not read");
+            }
+            if shard.registry.failing_merges.count() > 0 {
+                shard.count_l0_files(&shard.db.manifest());
             }
         }
-    };
-    stop.run_until_cancelled(refreshing).await;
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,11 @@
 //! The task of a shard that orders its writes.
 //!
-//! It numbers the writes, gives them to the journal at once, and collects those of one flush into a group. The batches of a
-//! group's large runs are uploaded as data objects; [`super::committer`] then writes the group to SlateDB as one batch, with
-//! the number of its last write. A caller that is cancelled cannot take back a write or leave it incomplete.
+//! Changes are collected at three levels:
+//!
+//! - A *command* has the changes of one caller. A caller that is cancelled cannot take it back or leave it incomplete.
+//! - A *write* combines the commands that arrived together. It gets a sequence number, and goes to the journal at once.
+//! - A *group* has the writes of one flush. The batches of its large runs are uploaded as data objects;
+//!   [`super::committer`] then writes the group to SlateDB as one batch, with the number of its last write.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,7 +32,7 @@ use crate::limits::{FULL_GROUP_BYTES, MIN_OBJECT_BYTES};
 const MAX_RECEIVED_COMMANDS: usize = 512;
 /// Bytes that are combined into one write for the journal; a single command may have more.
 const MAX_COMBINED_BYTES: usize = 4 << 20;
-/// Journal members get smaller writes only (bytes). After a larger one, the bucket acknowledges until it has it.
+/// The largest write that journal members get (bytes). A larger one is withheld, see [`WriteRoute::Withheld`].
 const MAX_JOURNALED_BYTES: usize = 7 << 20;
 
 /// One change of a key.
@@ -54,7 +57,8 @@ pub(super) enum WriteRoute {
     Journal,
     /// The members never get the command, but they get later ones, which therefore must not depend on it.
     Bucket,
-    /// The command depends on others that the members lack. They get nothing more until the bucket has it.
+    /// The command depends on earlier ones that the members never got. So the members get neither this command nor later ones,
+    /// until this command is stored in the bucket.
     Withheld,
 }
 
@@ -85,6 +89,14 @@ pub(super) struct WriteCommand {
     pub(super) ops: Vec<WriteOp>,
     pub(super) route: WriteRoute,
     pub(super) callback: WriteCallback,
+}
+
+/// Whether a group that ends is flushed to the bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum GroupFlush {
+    Now,
+    /// The group only becomes readable for now.
+    WithLaterGroup,
 }
 
 pub(super) struct ShardWriter {
@@ -187,7 +199,7 @@ impl ShardWriter {
         }
     }
 
-    /// Puts the checkpoint of a restore point behind all writes so far, and takes no others until the release.
+    /// Queues the checkpoint of a restore point behind all writes so far, and accepts no commands until the hold is released.
     async fn hold(&mut self, HoldRequest { mut checkpoint, pause }: HoldRequest) {
         if self.unflushed_since.is_some() {
             self.flush();
@@ -203,7 +215,8 @@ impl ShardWriter {
         let since = self.unflushed_since?;
         let settings = &self.shard.settings;
         // A nearly full group would otherwise hold its part of the window until an earlier one is durable.
-        if self.group.bytes >= self.full_group_bytes() / 4 * 3 && self.shard.is_out_of_room() {
+        let is_nearly_full = self.group.bytes >= self.full_group_bytes() / 4 * 3;
+        if is_nearly_full && self.shard.is_out_of_room() {
             return Some(since);
         }
 
@@ -234,17 +247,18 @@ impl ShardWriter {
         }
         self.end_write();
 
-        // A command without changes waits only for the writes before it.
+        // Two kinds of callers need no new flush: those whose commands have no changes, and so wait only for earlier writes,
+        // and those who wait only until their changes are readable.
         let has_only_callers = self.group.ops.is_empty() && !self.group.durable.is_empty();
         if has_only_callers || !self.group.readable.is_empty() {
-            self.end_group(false);
+            self.end_group(GroupFlush::WithLaterGroup);
         }
     }
 
     /// Adds a command to the group, and to the journal's next write if it is journaled.
     fn add(&mut self, WriteCommand { ops, route, callback }: WriteCommand) {
         let is_journaled = route != WriteRoute::Bucket && self.shard.journal().is_some();
-        let first = self.group.ops.len();
+        let first_op_index = self.group.ops.len();
         let bytes = ops.iter().map(WriteOp::len).sum::<usize>();
         self.withholds |= route == WriteRoute::Withheld;
         if !ops.is_empty() {
@@ -255,14 +269,14 @@ impl ShardWriter {
         self.group.bytes += bytes;
         self.group.ops.extend(ops);
         if is_journaled {
-            self.write.ops.extend(first..self.group.ops.len());
+            self.write.ops.extend(first_op_index..self.group.ops.len());
             self.write.bytes += bytes;
         }
 
         let awaits_bucket = match callback {
             WriteCallback::Appended(batch) => {
                 if batch.may_use_objects {
-                    self.group.candidates.push(first);
+                    self.group.candidates.push(first_op_index);
                 }
                 self.group.batch_bytes += batch.bytes;
                 if is_journaled {
@@ -286,7 +300,9 @@ impl ShardWriter {
             }
             WriteCallback::None => false,
         };
-        self.awaits_bucket |= awaits_bucket && self.unflushed_since.is_some();
+        if awaits_bucket && self.unflushed_since.is_some() {
+            self.awaits_bucket = true;
+        }
     }
 
     /// Gives the waiting commands to the journal as one write.
@@ -296,24 +312,24 @@ impl ShardWriter {
         }
 
         let JournalWrite { ops, bytes, batches, names_members } = std::mem::take(&mut self.write);
-        let backlog = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
-        let fits = bytes <= MAX_JOURNALED_BYTES && backlog <= self.shard.settings.max_journal_backlog_bytes;
+        let backlog_bytes = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
+        let fits = bytes <= MAX_JOURNALED_BYTES && backlog_bytes <= self.shard.settings.max_journal_backlog_bytes;
         let is_withheld = std::mem::take(&mut self.withholds);
-        let copy = if fits && !is_withheld { Some(ops.as_slice()) } else { None };
+        let ops_for_members = if fits && !is_withheld { Some(ops.as_slice()) } else { None };
 
         // The acknowledger wakes only when the members have answered, and must find the write then.
         if !batches.is_empty() {
             _ = self.pending.send(PendingWrite::journaled(self.last_sequence + 1, batches));
         }
-        self.number_write(copy, names_members);
+        self.number_write(ops_for_members, names_members);
     }
 
-    /// Gives a write the next number, and tells the journal. `copy` has the indexes of the changes that the journal's
+    /// Gives a write the next number, and tells the journal. `ops_for_members` has the indexes of the changes that the journal's
     /// members get, and is `None` if the write is withheld.
-    fn number_write(&mut self, copy: Option<&[usize]>, names_members: bool) {
+    fn number_write(&mut self, ops_for_members: Option<&[usize]>, names_members: bool) {
         self.last_sequence += 1;
         if let Some(journal) = self.shard.journal() {
-            let encoded = match copy {
+            let encoded = match ops_for_members {
                 Some(indexes) if journal.has_followers() => {
                     let ops = indexes.iter().map(|index| &self.group.ops[*index]);
                     Some(encode_write(self.shard.clock.now_ms(), ops))
@@ -326,19 +342,22 @@ impl ShardWriter {
 
     fn flush(&mut self) {
         self.shard.flush_starts();
-        self.end_group(true);
+        self.end_group(GroupFlush::Now);
         self.unflushed_since = None;
         self.awaits_bucket = false;
         self.last_flush = Some(Instant::now());
     }
 
-    /// Starts the uploads of the group, and passes it on.
-    fn end_group(&mut self, flush: bool) {
+    /// Starts the uploads of the group, and passes the group to the acknowledger and the committer.
+    fn end_group(&mut self, group_flush: GroupFlush) {
         self.end_write();
         let has_data_objects = self.shard.objects.are_enabled();
         if self.group.has_left_out {
-            // Members get an empty write, so that their numbers have no gap. Earlier releases could not recover one.
-            self.number_write(has_data_objects.then_some(&[]), false);
+            // The changes that bypassed the journal need a sequence number too. Members get an empty write for it, so that they
+            // see no gap. Releases from before data objects cannot recover an empty write, so it is withheld for their sake.
+            let ops_for_members: Option<&[usize]> = if has_data_objects { Some(&[]) } else { None };
+            let names_members = false;
+            self.number_write(ops_for_members, names_members);
         }
 
         let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
@@ -351,6 +370,7 @@ impl ShardWriter {
         let object_bytes = objects.iter().flat_map(|object| &object.batches).map(Bytes::len).sum();
         self.shard.count_written(batch_bytes - object_bytes, object_bytes);
 
+        let flush = group_flush == GroupFlush::Now;
         let end = GroupEnd {
             flushed: flush.then(Instant::now),
             bytes: batch_bytes,

@@ -33,10 +33,11 @@ fn batches(mut bytes: &[u8]) -> Option<Vec<(StoredBatchHeader, &[u8])>> {
 /// Whether a data object is exactly what its row describes. No checksum covers the offsets, so they are compared.
 pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
     for run in &row.runs {
-        let Some((own, rest)) = bytes.split_at_checked(run.bytes as usize) else { return false };
-        let Some(batches) = batches(own) else { return false };
+        let Some((run_bytes, rest)) = bytes.split_at_checked(run.bytes as usize) else { return false };
+        let Some(batches) = batches(run_bytes) else { return false };
 
         let headers = Vec::from_iter(batches.iter().map(|(header, _)| header));
+        // A run names both its first and its last batch by the batch's last offset.
         let matches = headers.first().is_some_and(|first| first.last_offset == run.first_offset)
             && headers.last().is_some_and(|last| last.last_offset == run.last_offset)
             && headers.is_sorted_by(|one, next| one.last_offset + 1 == next.base_offset);
@@ -48,8 +49,8 @@ pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
     true
 }
 
-/// Whether a data object has each batch that the shard still points to. After a repair or a compaction it can, although
-/// it does not match its row. This needs requests, unlike [`matches_row`].
+/// Whether a data object has each batch that the shard still points to. After a repair or a compaction, that can be true of an
+/// object that no longer matches its row. Unlike [`matches_row`], this reads from the bucket.
 pub(super) async fn matches_pointers(
     bytes: &[u8],
     shard: &Snapshot,
@@ -69,7 +70,7 @@ pub(super) async fn matches_pointers(
             }
         }
 
-        // Pointers to deleted records stay until a merge.
+        // Damage below the log start does not count: pointers to deleted records stay until a merge.
         if let Some(offset) = last_damaged
             && let Some(partition) = Headers::read(shard).await?.partitions.get(&run.partition)
             && offset >= partition.row.log_start
@@ -80,8 +81,9 @@ pub(super) async fn matches_pointers(
     Ok(true)
 }
 
-/// Whether a data object may replace a copy that lacks batches. A bucket that was set back by hand uses names again, so
-/// a copy with other intact batches belongs to earlier points.
+/// Whether the source's data object may overwrite the target's copy: only if the copy is damaged, or is a prefix of the source.
+///
+/// A bucket that was rolled back by hand reuses object names. So a copy with different, intact batches belongs to earlier points.
 pub(super) fn may_replace(source: &[u8], copy: &[u8]) -> bool {
     let Some(source) = batches(source) else { return false };
     let Some(copy) = batches(copy) else { return true };
@@ -93,7 +95,7 @@ pub(super) fn may_replace(source: &[u8], copy: &[u8]) -> bool {
 pub(super) struct FileCheck {
     /// The lengths of the blocks that are not complete yet.
     blocks: VecDeque<usize>,
-    /// The bytes of the first of them.
+    /// The bytes of the current block that have arrived so far.
     begun: Vec<u8>,
     is_damaged: bool,
 }
@@ -113,13 +115,14 @@ impl FileCheck {
     }
 
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
-        while let Some(len) = self.blocks.front() {
-            let Some((end, rest)) = bytes.split_at_checked(len - self.begun.len()) else {
+        while let Some(block_len) = self.blocks.front() {
+            let missing_len = block_len - self.begun.len();
+            let Some((block_suffix, rest)) = bytes.split_at_checked(missing_len) else {
                 self.begun.extend_from_slice(bytes);
                 return;
             };
 
-            self.begun.extend_from_slice(end);
+            self.begun.extend_from_slice(block_suffix);
             self.is_damaged |= !ends_with_crc(&self.begun);
             self.begun.clear();
             self.blocks.pop_front();

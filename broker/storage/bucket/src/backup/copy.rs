@@ -1,4 +1,6 @@
-//! Backups: copies of restore points in another bucket. The points of one origin share their objects there, too.
+//! Backups: copies of restore points in another bucket.
+//!
+//! A point's *origin* is the cluster that it was taken of. Points with the same origin share their objects in the backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use crate::integrity::has_objects;
 use crate::validation::has_valid_checksum;
 use crate::{corrupt, rejected, unknown};
 
-/// The candidates for deletion in a shard of a backup: all that it has, less the data objects known to be needed.
+/// The candidates for deletion in a shard of a backup: all listed objects, except the data objects known to be needed.
 struct Unused {
     listed: Inventory,
     /// The file ids of each prefix whose needed objects were already removed from `listed`.
@@ -28,7 +30,7 @@ struct Unused {
 }
 
 impl PointStore {
-    /// Opens the destination of a backup. Fails if a cluster had the URL first.
+    /// Opens the destination of a backup. Fails if the URL holds a cluster and no backup yet.
     pub async fn for_backup(bucket: Bucket) -> Result<Self, StoreError> {
         let backup = Self { bucket, is_backup: true };
         let bucket = &backup.bucket;
@@ -70,10 +72,11 @@ impl PointStore {
     ) -> Result<Vec<String>, StoreError> {
         let mut kept = self.read_all().await?;
         kept.retain(|other| other.origin == point.origin);
-        let earlier = kept.iter().position(|other| other.id == point.id).ok_or_else(|| self.not_found(&point.id))?;
-        let surplus = kept.len().saturating_sub(keep).min(earlier);
+        let earlier_count =
+            kept.iter().position(|other| other.id == point.id).ok_or_else(|| self.not_found(&point.id))?;
+        let surplus_count = kept.len().saturating_sub(keep).min(earlier_count);
 
-        let deleted = Vec::from_iter(kept.drain(..surplus).map(|old| old.id));
+        let deleted = Vec::from_iter(kept.drain(..surplus_count).map(|old| old.id));
         for id in &deleted {
             self.delete(id).await?;
         }
@@ -83,7 +86,7 @@ impl PointStore {
         Ok(deleted)
     }
 
-    /// Copies the objects that this backup lacks, and then the point's record.
+    /// Copies the objects that this backup lacks, and then the point's record. Returns the candidates for deletion, by shard.
     async fn copy_point(
         &self,
         from: &Self,
@@ -92,14 +95,14 @@ impl PointStore {
         transfers: &Arc<Transfers>,
     ) -> Result<BTreeMap<u32, Unused>, StoreError> {
         let stored = self.read_valid().await?;
-        let same = stored.iter().find(|other| other.id == point.id);
-        if same.is_some_and(|same| same.origin != point.origin) {
+        let existing_copy = stored.iter().find(|other| other.id == point.id);
+        if existing_copy.is_some_and(|copy| copy.origin != point.origin) {
             return Err(rejected(format_args!("another cluster has a point {} here; create a new one", point.id)));
         }
 
         // The objects of a verified point need not be read again, unless the user asks for `checksums`.
         let is_trusted = |other: &&RestorePoint| other.origin == point.origin && other.is_verified && !checksums;
-        let trusted = same.filter(is_trusted).or_else(|| stored.iter().rfind(is_trusted));
+        let trusted = existing_copy.filter(is_trusted).or_else(|| stored.iter().rfind(is_trusted));
 
         let source = &from.data(point);
         let target = &self.data(point);
@@ -137,7 +140,7 @@ impl PointStore {
 
         // The record comes last, so that the backup lists only complete points.
         let verified = RestorePoint { is_verified: true, ..point.clone() };
-        if same != Some(&verified) {
+        if existing_copy != Some(&verified) {
             self.write(&verified).await?;
         }
         Ok(unused)
@@ -145,23 +148,26 @@ impl PointStore {
 
     /// Deletes a point of a backup, and then all objects that none of the others needs.
     pub async fn delete_copy(&self, id: &str) -> Result<(), StoreError> {
-        let deleting = async {
-            // If the point does not exist, a killed command may still have left its objects.
-            let deleted = self.delete(id).await;
-            let points = self.read_all().await?;
-            for prefix in self.folders(self.bucket.path(BACKUP).join("clusters")).await? {
-                let mut kept = points.clone();
-                kept.retain(|point| self.data(point).prefix == prefix);
-                let data = Bucket { prefix, ..self.bucket.clone() };
-                for folder in self.folders(data.path("shards")).await? {
-                    let Some(shard) = stem(&folder) else { continue };
-                    let unused = Unused { listed: Inventory::list(&data, shard).await?, scanned: BTreeSet::new() };
-                    unused.delete(&data, shard, &kept).await?;
-                }
+        let deleting = Box::pin(self.delete_with_unused_objects(id));
+        Locks::new(&self.bucket, &watch::Sender::default()).hold("delete", "copy", deleting).await
+    }
+
+    async fn delete_with_unused_objects(&self, id: &str) -> Result<(), StoreError> {
+        // An error is returned only at the end: even if the point does not exist, a killed command may have left its objects.
+        let deleted = self.delete(id).await;
+
+        let points = self.read_all().await?;
+        for prefix in self.folders(self.bucket.path(BACKUP).join("clusters")).await? {
+            let mut kept = points.clone();
+            kept.retain(|point| self.data(point).prefix == prefix);
+            let data = Bucket { prefix, ..self.bucket.clone() };
+            for folder in self.folders(data.path("shards")).await? {
+                let Some(shard) = stem(&folder) else { continue };
+                let unused = Unused { listed: Inventory::list(&data, shard).await?, scanned: BTreeSet::new() };
+                unused.delete(&data, shard, &kept).await?;
             }
-            deleted
-        };
-        Locks::new(&self.bucket, &watch::Sender::default()).hold("delete", "copy", Box::pin(deleting)).await
+        }
+        deleted
     }
 
     async fn folders(&self, parent: Path) -> Result<Vec<Path>, StoreError> {
@@ -185,10 +191,17 @@ impl Unused {
                 files.remove(&file.meta.location);
             }
 
-            let mut prefixes = Vec::from_iter(shard.files.keys().copied());
-            prefixes.retain(|prefix| self.scanned.insert(file_ids(&shard, *prefix)));
-            let mut prefixes = needed_objects(&shard, prefixes);
-            while let Some((_, needed)) = prefixes.try_next().await? {
+            // Points often have the same files under a prefix. Each set of files is scanned only once.
+            let mut unscanned_prefixes = Vec::new();
+            for &prefix in shard.files.keys() {
+                let is_new = self.scanned.insert(file_ids(&shard, prefix));
+                if is_new {
+                    unscanned_prefixes.push(prefix);
+                }
+            }
+
+            let mut needed_by_prefix = needed_objects(&shard, unscanned_prefixes);
+            while let Some((_, needed)) = needed_by_prefix.try_next().await? {
                 for (name, _) in needed.into_entries() {
                     self.listed.objects.remove(name);
                 }
@@ -239,7 +252,8 @@ async fn copy_manifest(source: &Snapshot, target: &Snapshot) -> Result<(), Store
     match copy {
         Some(copy) if copy == original => return Ok(()),
         Some(copy) if has_valid_checksum(&copy) => return Err(differs(&to)),
-        _ => put(&target.bucket, &to, original.clone()).await?,
+        // The copy is damaged or missing.
+        Some(_) | None => put(&target.bucket, &to, original.clone()).await?,
     }
 
     if get(&target.bucket, &to).await? != Some(original) {

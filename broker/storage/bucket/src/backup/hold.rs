@@ -1,6 +1,7 @@
-//! An owner's part in a restore point: it holds the shard's writer, and stores a checkpoint of the writes before that.
+//! An owner's part in a restore point: it *holds*, or pauses, the shard's writer, and stores a checkpoint of all earlier writes.
 //!
-//! Only the order of the writes has to be fixed. The checkpoint follows them to SlateDB, so no hold waits for the bucket.
+//! The hold only fixes which writes come before the checkpoint. The checkpoint is queued behind them on their way to SlateDB, so
+//! the writer can continue without waiting for the bucket.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(crate) struct PendingCheckpoint {
     pub(crate) last_object: ObjectId,
 }
 
-/// A held writer. It continues when this is dropped, and after [`HOLD_TIME`].
+/// A held writer. It continues when this is released or dropped, and at the latest after [`HOLD_TIME`].
 pub struct ShardHold {
     number: u32,
     release: oneshot::Sender<oneshot::Sender<()>>,
@@ -76,7 +77,8 @@ impl Shard {
 }
 
 impl ShardHold {
-    /// Releases the writer at once. The future returns the manifest of the checkpoint, unless the hold had ended before.
+    /// Releases the writer at once. The future returns the shard's number and the id of the checkpoint's manifest. It fails if
+    /// the hold had already timed out.
     pub fn release(self) -> impl Future<Output = Result<(u32, u64), StoreError>> + Send {
         let Self { number, release, stored } = self;
         let (confirm, confirmed) = oneshot::channel();
@@ -116,7 +118,10 @@ impl PendingCheckpoint {
         let begun = begun.await;
 
         tokio::spawn(async move {
-            let stored = async { Ok(begun?.wait().await?.manifest_id) }.await;
+            let stored = match begun {
+                Ok(checkpoint) => checkpoint.wait().await.map(|created| created.manifest_id),
+                Err(error) => Err(error),
+            };
             let sender = self.stored.take();
             // The checkpoint is no longer pending when the caller gets its result.
             drop(self);

@@ -1,4 +1,4 @@
-//! What a bucket has of a shard, and what a restore point needs of it, in little memory.
+//! Compact lists of a shard's objects: those that exist in a bucket, and those that a restore point needs.
 
 use std::collections::BTreeMap;
 
@@ -24,9 +24,25 @@ const ABSENT: u32 = u32::MAX;
 /// Prefixes of a shard whose rows are read at the same time. Each scan holds up to 1 MiB of each of its files.
 const PARALLEL_PREFIXES: usize = 2;
 
-/// Data objects with their sizes. Their ids are nearly consecutive, so chunks of them need about five bytes for each.
+/// A map from data objects to their sizes. Ids are nearly consecutive, so the sizes are kept in arrays, called chunks. That needs
+/// about five bytes for each object.
 #[derive(Clone, Default)]
-pub(super) struct ObjectSizes(BTreeMap<(SegmentPrefix, u64), Box<[u32; CHUNK_LEN as usize]>>);
+pub(super) struct ObjectSizes {
+    chunks: BTreeMap<ChunkKey, Box<[u32; CHUNK_LEN as usize]>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ChunkKey {
+    prefix: SegmentPrefix,
+    first_id: u64,
+}
+
+/// The chunk of an object, and the object's index in it.
+fn locate(name: ObjectName) -> (ChunkKey, usize) {
+    let id = name.id.to_bits();
+    let index = id % CHUNK_LEN;
+    (ChunkKey { prefix: name.prefix, first_id: id - index }, index as usize)
+}
 
 impl ObjectSizes {
     pub(super) fn insert(&mut self, name: ObjectName, size: u64) {
@@ -40,24 +56,25 @@ impl ObjectSizes {
     }
 
     fn entry(&mut self, name: ObjectName) -> &mut u32 {
-        let id = name.id.to_bits();
-        let chunk = self.0.entry((name.prefix, id / CHUNK_LEN)).or_insert_with(|| Box::new([ABSENT; _]));
-        &mut chunk[(id % CHUNK_LEN) as usize]
+        let (key, index) = locate(name);
+        let chunk = self.chunks.entry(key).or_insert_with(|| Box::new([ABSENT; _]));
+        &mut chunk[index]
     }
 
     pub(super) fn get(&self, name: ObjectName) -> Option<u64> {
-        let id = name.id.to_bits();
-        let size = self.0.get(&(name.prefix, id / CHUNK_LEN))?[(id % CHUNK_LEN) as usize];
+        let (key, index) = locate(name);
+        let size = self.chunks.get(&key)?[index];
         (size != ABSENT).then_some(size.into())
     }
 
     pub(super) fn has_prefix(&self, prefix: SegmentPrefix) -> bool {
-        self.0.range((prefix, 0)..=(prefix, u64::MAX)).next().is_some()
+        let keys = ChunkKey { prefix, first_id: 0 }..=ChunkKey { prefix, first_id: u64::MAX };
+        self.chunks.range(keys).next().is_some()
     }
 
     pub(super) fn into_entries(self) -> Box<dyn Iterator<Item = (ObjectName, u64)> + Send> {
-        Box::new(self.0.into_iter().flat_map(|((prefix, chunk), sizes)| {
-            let present = (chunk * CHUNK_LEN..=u64::MAX).zip(*sizes).filter(|(_, size)| *size != ABSENT);
+        Box::new(self.chunks.into_iter().flat_map(|(ChunkKey { prefix, first_id }, sizes)| {
+            let present = (first_id..=u64::MAX).zip(*sizes).filter(|(_, size)| *size != ABSENT);
             present.map(move |(id, size)| (ObjectName { prefix, id: ObjectId::from_bits(id) }, size.into()))
         }))
     }
@@ -74,18 +91,10 @@ impl Inventory {
     pub(super) async fn list(bucket: &Bucket, shard: u32) -> Result<Self, StoreError> {
         let compacted = shard_path(bucket, shard).join("compacted");
         let records = shard_path(bucket, shard).join("records");
-        let list_objects = || async {
-            let mut objects = ObjectSizes::default();
-            let mut listing = bucket.store.list(Some(&records));
-            while let Some(meta) = listing.try_next().await.map_err(|error| failed("listing", &records, &error))? {
-                if let Some(name) = ObjectName::parse(&records, &meta.location) {
-                    objects.insert(name, meta.size);
-                }
-            }
-            Ok(objects)
-        };
+        let list_files = retry(|| list(&*bucket.store, &compacted));
+        let list_objects = retry(|| list_data_objects(bucket, &records));
 
-        let (files, objects) = tokio::try_join!(retry(|| list(&*bucket.store, &compacted)), retry(list_objects))?;
+        let (files, objects) = tokio::try_join!(list_files, list_objects)?;
         Ok(Self { files, objects })
     }
 
@@ -106,7 +115,19 @@ impl Inventory {
     }
 }
 
-/// The files of a prefix. Points that have the same ones need the same data objects there, and most prefixes never change.
+async fn list_data_objects(bucket: &Bucket, folder: &Path) -> Result<ObjectSizes, StoreError> {
+    let mut objects = ObjectSizes::default();
+    let mut listing = bucket.store.list(Some(folder));
+    while let Some(meta) = listing.try_next().await.map_err(|error| failed("listing", folder, &error))? {
+        if let Some(name) = ObjectName::parse(folder, &meta.location) {
+            objects.insert(name, meta.size);
+        }
+    }
+    Ok(objects)
+}
+
+/// The ids of a prefix's files. Restore points with the same files need the same data objects under that prefix, so comparing
+/// the ids saves most scans.
 pub(super) fn file_ids(shard: &Snapshot, prefix: SegmentPrefix) -> Vec<u128> {
     match shard.files.get(&prefix) {
         Some(files) => files.iter().map(|file| file.id.value().0).collect(),
@@ -114,7 +135,7 @@ pub(super) fn file_ids(shard: &Snapshot, prefix: SegmentPrefix) -> Vec<u128> {
     }
 }
 
-/// The data objects that a point needs under each of these prefixes, with their least sizes.
+/// The data objects that a point needs under each of these prefixes, each with the size that it must at least have.
 pub(super) fn needed_objects(
     shard: &Snapshot,
     prefixes: Vec<SegmentPrefix>,

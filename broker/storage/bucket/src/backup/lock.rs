@@ -1,7 +1,8 @@
-//! Keeps deletions in a backup apart from copies, which count on the objects that are there.
+//! Locks that keep copies to a backup and deletions in it from running at the same time. A copy relies on the objects that the
+//! backup already has.
 //!
-//! Each command writes its lock before it looks for the other's. A renewal is a new object, since an immutable bucket
-//! refuses to replace one.
+//! A lock is an object whose name starts with its kind, `copy` or `delete`. Each command writes its own lock before it looks for
+//! locks of the other kind. Each renewal writes a new object, since an immutable bucket refuses to replace one.
 
 use std::time::Duration;
 
@@ -19,9 +20,9 @@ use crate::check::snapshot::list;
 use crate::{rejected, unknown};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
-/// How long a lock counts. Its holder stops well before, if it cannot renew it.
+/// The age at which a lock expires. A holder that cannot renew its lock stops working well before that.
 const LIFETIME: Duration = Duration::from_secs(90);
-/// How long an empty lock counts. Release 0.3 writes those, once a minute.
+/// The age at which an empty lock expires. Release 0.3 writes empty locks, and renews them only once a minute.
 const EMPTY_LOCK_LIFETIME: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -95,29 +96,32 @@ impl<'a> Locks<'a> {
         timeout(LIFETIME / 2, renewal).await.map_err(|_| unknown(format_args!("writing {next} timed out")))?
     }
 
-    /// Waits until the locks `other` of killed commands have expired. Fails if one is renewed.
+    /// Waits until all locks of the kind `other` have expired, as those of killed commands do. Fails if one is added or renewed,
+    /// which shows that its command is running.
     async fn wait_for(&self, other: &str) -> Result<(), StoreError> {
         let is_own = |path: &Path| path.as_ref().contains(&self.holder);
-        let first = list(&*self.bucket.store, &self.folder).await?;
+        let initial_locks = list(&*self.bucket.store, &self.folder).await?;
         let began = Instant::now();
         // Ages are measured by the bucket's clock: the own lock was written just now.
-        let own_times = first.values().filter(|lock| is_own(&lock.location)).map(|lock| lock.last_modified);
-        let now = own_times.max().ok_or_else(|| unknown(format_args!("{} lacks the new lock", self.folder)))?;
+        let own_times = initial_locks.values().filter(|lock| is_own(&lock.location)).map(|lock| lock.last_modified);
+        let bucket_time_at_start =
+            own_times.max().ok_or_else(|| unknown(format_args!("{} lacks the new lock", self.folder)))?;
 
-        let mut locks = first.clone();
+        let mut locks = initial_locks.clone();
         loop {
             let mut expired = Vec::new();
             let mut waits = false;
             for (path, lock) in locks.into_iter().filter(|(path, _)| !is_own(path)) {
                 let is_other = path.filename().is_some_and(|name| name.starts_with(other));
-                let is_new = first.get(&path) != Some(&lock);
+                let is_new = initial_locks.get(&path) != Some(&lock);
                 if is_other && is_new {
                     return Err(rejected(format_args!(
                         "`lockgate backup {other}` is using this backup; try again when it has ended"
                     )));
                 }
 
-                let age = (now - lock.last_modified).to_std().unwrap_or_default() + began.elapsed();
+                let age_at_start = (bucket_time_at_start - lock.last_modified).to_std().unwrap_or_default();
+                let age = age_at_start + began.elapsed();
                 let lifetime = if lock.size == 0 { EMPTY_LOCK_LIFETIME } else { LIFETIME };
                 if !is_new && age > lifetime {
                     expired.push(path);

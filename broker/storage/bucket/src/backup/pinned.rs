@@ -1,4 +1,5 @@
-//! The objects that a restore point keeps in a shard: its manifest, the files in that, and the data objects with a row.
+//! The objects that a restore point *pins*, or keeps from deletion, in a shard: the point's manifest, the files that it names,
+//! and the data objects that have a row in those files.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use crate::{corrupt, rejected, unknown};
 
 const NAME_PREFIX: &str = "restore-point ";
 
+/// The SlateDB checkpoint that represents a restore point in one shard.
 pub(crate) struct PointCheckpoint {
     pub(super) id: Uuid,
     pub(super) point: String,
@@ -109,9 +111,18 @@ async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Res
     Ok(found)
 }
 
-/// Dead data objects, each with the manifest of the newest point that has its row.
+/// The dead data objects that restore points still need.
 #[derive(Default)]
-pub(crate) struct PinnedObjects(BTreeMap<ObjectName, u64>);
+pub(crate) struct PinnedObjects {
+    /// For each object, the manifest id of the newest point that has its row.
+    pinned_by: BTreeMap<ObjectName, u64>,
+}
+
+/// A step of the binary search: some objects, and the indexes of the points that are left to examine for them.
+struct Search {
+    names: Vec<ObjectName>,
+    candidates: Range<usize>,
+}
 
 impl PinnedObjects {
     /// Returns the objects among the sorted `dead` ones that no restore point needs.
@@ -132,19 +143,19 @@ impl PinnedObjects {
         let points = PointCheckpoint::all(&shard.db.manifest());
         let manifests = BTreeSet::from_iter(points.iter().map(|point| point.manifest));
         // Objects that an earlier call has found in a point stay pinned as long as that point exists.
-        self.0.retain(|_, manifest| manifests.contains(manifest));
-        dead.retain(|name| !self.0.contains_key(name));
+        self.pinned_by.retain(|_, manifest| manifests.contains(manifest));
+        dead.retain(|name| !self.pinned_by.contains_key(name));
 
         let mut snapshots = BTreeMap::new();
         for names in dead.chunk_by(|one, other| one.prefix == other.prefix) {
             self.find_points(shard, &points, names.to_vec(), &mut snapshots).await?;
         }
-        dead.retain(|name| !self.0.contains_key(name));
+        dead.retain(|name| !self.pinned_by.contains_key(name));
         Ok(dead)
     }
 
-    /// Finds the newest point that has each object's row. A row is in all points from its upload to its removal, so this
-    /// bisects. It looks at the newest point first, because most objects have died after it.
+    /// Finds and notes the newest point that has each object's row. A row is in all points between the object's upload and the
+    /// row's removal, which allows a binary search.
     async fn find_points(
         &mut self,
         shard: &ShardContext,
@@ -152,14 +163,17 @@ impl PinnedObjects {
         names: Vec<ObjectName>,
         snapshots: &mut BTreeMap<u64, Snapshot>,
     ) -> Result<(), StoreError> {
-        let mut searches = vec![(names, 0..points.len())];
-        while let Some((names, range)) = searches.pop() {
-            if names.is_empty() || range.is_empty() {
+        let mut searches = vec![Search { names, candidates: 0..points.len() }];
+        while let Some(Search { names, candidates }) = searches.pop() {
+            if names.is_empty() || candidates.is_empty() {
                 continue;
             }
 
-            let at = if range.len() == points.len() { range.end - 1 } else { range.start + range.len() / 2 };
-            let PointCheckpoint { manifest, last_object, .. } = points[at];
+            // The first step examines the newest point instead of the middle one, because most objects have died after it.
+            let is_first_step = candidates.len() == points.len();
+            let pivot = if is_first_step { candidates.end - 1 } else { candidates.start + candidates.len() / 2 };
+            let PointCheckpoint { manifest, last_object, .. } = points[pivot];
+
             let mut rows = BTreeSet::new();
             if let Some(last) = names.iter().rfind(|name| name.id <= last_object) {
                 let snapshot = match snapshots.entry(manifest) {
@@ -170,11 +184,12 @@ impl PinnedObjects {
                 };
                 rows = object_rows(snapshot, names[0]..=*last).await?;
             }
-            self.0.extend(names.iter().filter(|name| rows.contains(name)).map(|name| (*name, manifest)));
+            self.pinned_by.extend(names.iter().filter(|name| rows.contains(name)).map(|name| (*name, manifest)));
 
             // An object that this point has, or that is newer, may be in later points. The others were dead before it.
             let (later, earlier) = names.into_iter().partition(|name| name.id > last_object || rows.contains(name));
-            searches.extend([(earlier, range.start..at), (later, at + 1..range.end)]);
+            searches.push(Search { names: earlier, candidates: candidates.start..pivot });
+            searches.push(Search { names: later, candidates: pivot + 1..candidates.end });
         }
         Ok(())
     }

@@ -1,6 +1,9 @@
-//! Decides from the listings of both sides what has to be done with each object of a shard.
+//! Plans the copy of a shard's restore point from a *source* bucket to a *target* bucket, by comparing their listings.
 //!
-//! Invariant: an object in the target is trusted only if a verified point needs it. So a killed command may leave anything.
+//! A restore point needs *files*, which are SlateDB's SSTs, and the *data objects* that rows in those files point to.
+//!
+//! Invariant: a file or data object in the target is *trusted* to be intact only if a restore point that was verified there
+//! needs it. Others are read before they are used, so it does not matter what a killed command has left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,19 +30,19 @@ pub(super) enum Action {
 }
 
 pub(super) struct ShardPlan {
-    /// The shard at the point. Objects that cannot be copied are noted in it.
+    /// The source's shard at the restore point. It also collects the faults of objects that cannot be copied.
     pub(super) source: Arc<Snapshot>,
     pub(super) target: Bucket,
     pub(super) files: Vec<(StoredFile, Action)>,
     pub(super) objects: BTreeMap<Action, ObjectSizes>,
     /// The total size of `files` and `objects`.
     pub(super) bytes: u64,
-    /// The number of objects with which nothing has to be done.
+    /// The number of files and data objects of which the target already has a trusted copy.
     pub(super) skipped: u64,
     pub(super) checksums: Arc<StoreChecksums>,
 }
 
-/// The listings of one shard on both sides.
+/// The listings of one shard in the source and in the target.
 pub(super) struct Listings {
     pub(super) source: Inventory,
     pub(super) target: Inventory,
@@ -65,51 +68,79 @@ impl ShardPlan {
         }
     }
 
-    /// Plans a copy. `verified` is the target's shard at a verified point, or an empty one. The target's listing is left
-    /// with all files that it will have, and with the data objects that this point does not need.
-    pub(super) async fn copy(source: Snapshot, verified: &Snapshot, listed: &mut Listings) -> Result<Self, StoreError> {
+    /// Plans a copy. `verified` is the target's shard at a verified restore point, or an empty snapshot if there is none.
+    ///
+    /// This also changes `listings.target`: it adds the files that the target is going to get, and removes the data objects
+    /// that the restore point needs, so that only the unneeded ones remain listed.
+    pub(super) async fn copy(
+        source: Snapshot,
+        verified: &Snapshot,
+        listings: &mut Listings,
+    ) -> Result<Self, StoreError> {
         let source = Arc::new(source);
         let mut plan = Self::empty(source.clone(), &verified.bucket);
+        plan.plan_files(&source, verified, &mut listings.target);
+        plan.plan_data_objects(&source, verified, listings).await?;
+        Ok(plan)
+    }
 
+    /// Chooses the action for each file, and adds the file to the target's listing.
+    fn plan_files(&mut self, source: &Snapshot, verified: &Snapshot, target_listing: &mut Inventory) {
         let trusted_files = match &verified.manifest {
             Some(manifest) => manifest.all_sst_views().map(|view| view.sst.id.value()).collect(),
             None => BTreeSet::new(),
         };
+
         for file in source.files.values().flatten() {
             let location = file_path(&verified.path, file.id);
-            let copy = listed.target.files.insert(location.clone(), ObjectMeta { location, ..file.meta.clone() });
-            match action(file.meta.size, copy.map(|meta| meta.size), trusted_files.contains(&file.id.value())) {
-                Some(action) => plan.add_file(file, action),
-                None => plan.skipped += 1,
+            let planned_entry = ObjectMeta { location: location.clone(), ..file.meta.clone() };
+            let existing_entry = target_listing.files.insert(location, planned_entry);
+
+            let target_size = existing_entry.map(|meta| meta.size);
+            let is_trusted = trusted_files.contains(&file.id.value());
+            match action(file.meta.size, target_size, is_trusted) {
+                Some(action) => self.add_file(file, action),
+                None => self.skipped += 1,
             }
         }
+    }
 
-        let mut prefixes = needed_objects(&source, source.files.keys().copied().collect());
-        while let Some((prefix, needed)) = prefixes.try_next().await? {
-            // With the same files, the verified point needs the same objects.
-            let mut trusted = needed.clone();
-            if file_ids(verified, prefix) != file_ids(&source, prefix) {
-                let read = needed_objects(verified, vec![prefix]).try_next().await?;
-                trusted = read.map(|(_, objects)| objects).unwrap_or_default();
-            }
+    /// Chooses the action for each needed data object, and removes the object from the target's listing.
+    async fn plan_data_objects(
+        &mut self,
+        source: &Snapshot,
+        verified: &Snapshot,
+        listings: &mut Listings,
+    ) -> Result<(), StoreError> {
+        let mut needed_by_prefix = needed_objects(source, source.files.keys().copied().collect());
+        while let Some((prefix, needed)) = needed_by_prefix.try_next().await? {
+            let trusted_objects = if file_ids(verified, prefix) == file_ids(source, prefix) {
+                // The same files point to the same data objects, so the target's files need not be read.
+                needed.clone()
+            } else {
+                let needed_by_verified = needed_objects(verified, vec![prefix]).try_next().await?;
+                needed_by_verified.map(|(_prefix, objects)| objects).unwrap_or_default()
+            };
 
-            for (name, least_size) in needed.into_entries() {
-                let original = listed.source.objects.get(name);
-                let copy = listed.target.objects.get(name);
-                listed.target.objects.remove(name);
-                if original.is_none() && copy.is_none() {
+            for (name, min_size) in needed.into_entries() {
+                let source_size = listings.source.objects.get(name);
+                let target_size = listings.target.objects.get(name);
+                listings.target.objects.remove(name);
+                if source_size.is_none() && target_size.is_none() {
                     source.note(name.path(&source.folder("records")), Fault::Missing, Some(prefix));
                     continue;
                 }
 
-                let size = original.unwrap_or(0).max(least_size);
-                match action(size, copy, trusted.get(name).is_some()) {
-                    Some(action) => plan.add_object(name, size, action),
-                    None => plan.skipped += 1,
+                // The source's object may be missing or truncated, so its listed size alone is not reliable.
+                let expected_size = source_size.unwrap_or(0).max(min_size);
+                let is_trusted = trusted_objects.get(name).is_some();
+                match action(expected_size, target_size, is_trusted) {
+                    Some(action) => self.add_object(name, expected_size, action),
+                    None => self.skipped += 1,
                 }
             }
         }
-        Ok(plan)
+        Ok(())
     }
 
     pub(super) fn add_file(&mut self, file: &StoredFile, action: Action) {
@@ -123,11 +154,15 @@ impl ShardPlan {
     }
 }
 
-/// Decides what to do with one object. `copy_size` is `None` if the target lacks it.
-fn action(size: u64, copy_size: Option<u64>, is_trusted: bool) -> Option<Action> {
-    match copy_size {
-        Some(copy_size) if is_trusted && copy_size == size => None,
-        None if !is_trusted => Some(Action::Copy),
-        _ => Some(Action::Mend),
+/// Decides what to do with one file or data object. Returns `None` if the target's copy can be used as it is.
+/// `target_size` is `None` if the target has no copy.
+fn action(expected_size: u64, target_size: Option<u64>, is_trusted: bool) -> Option<Action> {
+    match target_size {
+        Some(size) if is_trusted && size == expected_size => None,
+        // The copy is unverified, or has the wrong size.
+        Some(_) => Some(Action::Mend),
+        // The target has lost a copy that a verified restore point needs.
+        None if is_trusted => Some(Action::Mend),
+        None => Some(Action::Copy),
     }
 }

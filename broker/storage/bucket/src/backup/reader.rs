@@ -100,6 +100,7 @@ impl PointReader {
 
     /// Finds a partition that the catalog has in `shard`. It is empty if that shard had not created it yet.
     pub fn partition(&self, id: PartitionId, shard: u32) -> Result<PointPartition, StoreError> {
+        // In a damaged shard, a missing row would not prove that the partition is empty.
         self.shard(shard)?;
         let Some((home, StoredPartition { row, segments })) = self.rows.get(&id) else {
             let home = SegmentHome { shard, number: 0 };
@@ -226,9 +227,10 @@ impl SegmentReader<'_> {
                 return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last)));
             };
 
-            // Files are shared with other topics, so their damage counts only at a hole. After a compaction, it can
-            // also bring removed batches back.
-            if first > self.next || prefix.class == RetentionClass::COMPACTED {
+            // Files are shared with other topics, so a damaged file concerns this partition only if offsets are missing. For a
+            // compacted topic it always does, because lost tombstones can bring removed batches back.
+            let follows_hole = first > self.next;
+            if follows_hole || prefix.class == RetentionClass::COMPACTED {
                 check_prefix(self.shard, prefix)?;
             }
             self.next = row.last + 1;

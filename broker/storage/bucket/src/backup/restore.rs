@@ -78,21 +78,26 @@ impl Restore {
             from.check_manifest(&point, &plan.source)?;
         }
 
-        let first = plans.first().filter(|plan| plan.source.number == 0 && !plan.files.is_empty());
-        let first = first.ok_or_else(|| corrupt("the restore point has lost its catalog, shard 0; use another one"))?;
-        let time_ms = write_catalog(first, 0).await?;
+        let Some(catalog_plan) = plans.first().filter(|plan| plan.source.number == 0 && !plan.files.is_empty()) else {
+            return Err(corrupt("the restore point has lost its catalog, shard 0; use another one"));
+        };
+        // Epochs are raised only later, when the catalog is written to the target.
+        let epoch_step = 0;
+        let time_ms = write_catalog(catalog_plan, epoch_step).await?;
 
         let mut catalog_damage = None;
-        if !first.source.damaged.lock().is_empty() {
-            for report in check(memory, true).await? {
-                catalog_damage = repair(memory, &report, true).await?.map(|repaired| repaired.report);
+        if !catalog_plan.source.damaged.lock().is_empty() {
+            let checksums = true;
+            for report in check(memory, checksums).await? {
+                catalog_damage = repair(memory, &report, checksums).await?.map(|repaired| repaired.report);
             }
         }
 
         let clock = Arc::new(FixedClock(time_ms));
         let environment =
             ShardEnvironment::new(BucketSettings::default(), ClusterClock::new(clock.clone()), CACHE_BYTES);
-        let catalog = Shard::open(memory, 0, None, environment).await?;
+        let expected_epoch = None;
+        let catalog = Shard::open(memory, 0, expected_epoch, environment).await?;
         let store = BucketStore::new(Arc::new(|_| Some(0)));
         store.insert(catalog.clone());
         Ok(Self { from: from.clone(), point, plans, catalog, catalog_damage, store, clock })
@@ -157,9 +162,10 @@ impl Restore {
         let (_, manifest) = self.catalog.hold_writes(&self.point.id).await?.release().await?;
         self.catalog.abort();
 
-        transfers.run(&self.plans[1..], CorruptObjects::Copy).await?;
+        let plans_without_catalog = &self.plans[1..];
+        transfers.run(plans_without_catalog, CorruptObjects::Copy).await?;
         target.check_own().await?;
-        for plan in &self.plans[1..] {
+        for plan in plans_without_catalog {
             write_manifest(plan, epoch_step).await?;
         }
 
@@ -167,11 +173,11 @@ impl Restore {
         let description = serde_json::json!({"cluster_id": self.point.cluster_id, "bootstrap_servers": []}).to_string();
         put(bucket, &bucket.path("public/cluster.json"), description).await?;
         for name in TRUST_FILES {
-            // Brokers create a new CA only if its certificate is missing as well as its key.
-            let is_usable = name != "public/ca.pem" || self.point.trust_files.contains_key(CA_KEY);
+            // A CA certificate without its key is removed, because brokers create a new CA only if both are missing.
+            let is_ca_without_key = name == "public/ca.pem" && !self.point.trust_files.contains_key(CA_KEY);
             match self.point.trust_files.get(name) {
-                Some(content) if is_usable => put(bucket, &bucket.path(name), content.clone()).await?,
-                Some(_) => delete(bucket, &bucket.path(name)).await?,
+                Some(_) if is_ca_without_key => delete(bucket, &bucket.path(name)).await?,
+                Some(content) => put(bucket, &bucket.path(name), content.clone()).await?,
                 None => {}
             }
         }
@@ -195,9 +201,11 @@ async fn plan(source: &Bucket, target: &Bucket, number: u32, manifest: u64) -> R
     ShardPlan::copy(shard, &Snapshot::empty(target, number), &mut listed).await
 }
 
-/// Copies shard 0 to or from memory, which no store can do.
+/// Copies shard 0 to or from memory, and writes its manifest. Returns the time that [`write_manifest`] returns.
 async fn write_catalog(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreError> {
-    let transfers = Transfers::new(CATALOG_TRANSFER_MIB, None, watch::Sender::default());
+    // One side is in memory, so a server-side copy is impossible.
+    let copier = None;
+    let transfers = Transfers::new(CATALOG_TRANSFER_MIB, copier, watch::Sender::default());
     transfers.run(slice::from_ref(plan), CorruptObjects::Copy).await?;
     write_manifest(plan, epoch_step).await
 }
@@ -224,7 +232,8 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreE
     let new = Snapshot::empty(&plan.target, shard.number);
     // One more file has the rows that differ from the original's.
     let mut files = FileWriter::new(&new, manifest.writer_epoch, manifest.last_write, time_ms);
-    // The journal members belong to the original cluster, and would refuse their owner once they are asked.
+    // The journal members are brokers of the original cluster. If the new cluster asked them for the journal, they would refuse
+    // the original owner from then on.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Feature::Backups), FORMAT_ROW)).await?;
     let new_files = files.finish().await?;

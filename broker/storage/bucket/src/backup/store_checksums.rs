@@ -1,7 +1,7 @@
 //! The checksums that a backup's store reported for its objects when they were verified. A copy for which the store
 //! reports the same checksum does not have to be read.
 //!
-//! Each copy adds an object to a shard's `checksums/`, which is a list of [`Fingerprint`]s.
+//! Each run of `backup copy` adds a *list* to a shard's `checksums/`: an object with the [`Fingerprint`]s that it has verified.
 //!
 //! Invariant: these lists are only a shortcut. An entry that is lost or corrupt matches no object, which is then read.
 
@@ -27,17 +27,18 @@ const FOLDER: &str = "checksums";
 const MAX_LISTS: usize = 32;
 /// The most entries of a list, so that it has at most 8 MiB, like the other requests of a copy.
 const MAX_ENTRIES: usize = 1 << 19;
+const MD5_HEX_DIGITS: usize = 32;
 
 /// An object's checksum combined with its name, so that one intact object cannot stand in for another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fingerprint(u128);
 
 impl Fingerprint {
-    /// Returns `None` unless the ETag has the form of an MD5, as on S3 and Google Cloud. An ETag that only looks like one
-    /// differs between an object and its copy.
+    /// Returns `None` unless the ETag has the form of an MD5, as on S3 and Google Cloud. An ETag that only looks like an MD5 does
+    /// no harm: it differs between an object and its copy, so the copy is read.
     pub(super) fn of(object: &ObjectMeta) -> Option<Self> {
         let digits = object.e_tag.as_deref()?.trim_matches('"');
-        if digits.len() != 32 {
+        if digits.len() != MD5_HEX_DIGITS {
             return None;
         }
 
@@ -138,7 +139,9 @@ async fn visit_unchanged(
     let mut reads = reads.buffer_unordered(PARALLEL_READS);
     let mut recorded = Vec::new();
     while let Some(bytes) = reads.try_next().await? {
-        for entry in bytes.unwrap_or_default().as_chunks().0 {
+        let bytes = bytes.unwrap_or_default();
+        let (entries, _incomplete) = bytes.as_chunks();
+        for entry in entries {
             recorded.push(Fingerprint(u128::from_be_bytes(*entry)));
         }
     }

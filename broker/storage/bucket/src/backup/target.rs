@@ -1,4 +1,6 @@
-//! Who may write at a URL: a restore, or brokers. Each writes its first object and then looks for the other's.
+//! Keeps a restore and brokers from writing at the same URL at the same time.
+//!
+//! A restore writes its *marker* and then looks for the CA's key, which brokers write. Brokers do not start while the marker exists.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -42,7 +44,8 @@ async fn has_folder(bucket: &Bucket, name: &str) -> Result<bool, StoreError> {
     has_objects(bucket, &bucket.path(name)).await
 }
 
-/// The marker of an unfinished restore. Release 0.3 could leave one behind in a cluster that then ran.
+/// The content of the marker, if a restore is unfinished. The marker is ignored once brokers have served the cluster, because
+/// release 0.3 could leave it behind.
 async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
     match get(bucket, &bucket.path(MARKER)).await? {
         Some(marker) if !has_folder(bucket, CONTROLLERS).await? => Ok(Some(String::from_utf8_lossy(&marker).into())),
@@ -86,31 +89,34 @@ async fn has_secrets(bucket: &Bucket) -> Result<bool, StoreError> {
 
 /// Whether a controller would begin an empty catalog, although the cluster has had one.
 pub fn has_lost_catalog(bucket: &Bucket) -> BoxFuture<'_, Result<bool, StoreError>> {
-    Box::pin(retry(move || async move {
-        // The credential is pending until the first catalog has it, so it has to be read before the shard.
-        if let Some(json) = get(bucket, &bucket.path(ADMIN_CREDENTIAL)).await?
-            && serde_json::from_slice::<serde_json::Value>(&json).is_ok_and(|credential| credential["pending"] == true)
-        {
-            return Ok(false);
-        }
+    Box::pin(retry(move || check_for_lost_catalog(bucket)))
+}
 
-        // Mostly the manifest shows that there are records, which spares reading the write-ahead log.
-        let is_record = |key: &[u8]| SegmentPrefix::parse(key) != Some(SegmentPrefix::META);
-        if let Ok(Some(manifest)) = read_manifest(bucket, 0).await
-            && manifest.segments().iter().any(|segment| is_record(segment.prefix()))
-        {
-            return Ok(false);
-        }
+async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
+    // The admin's credential is marked as pending until the first catalog has stored it. It is read before the shard, so that a
+    // catalog that is created between the two reads does not look lost.
+    if let Some(json) = get(bucket, &bucket.path(ADMIN_CREDENTIAL)).await?
+        && serde_json::from_slice::<serde_json::Value>(&json).is_ok_and(|credential| credential["pending"] == true)
+    {
+        return Ok(false);
+    }
 
-        // A damaged shard stays offline, and brokers report why.
-        let shard = match Snapshot::read(bucket, 0).await {
-            Err(StoreError::Corrupt(_)) => return Ok(false),
-            read => read?,
-        };
-        let has_records = shard.wal.keys().any(|key| is_record(key))
-            || shard.files.keys().any(|prefix| *prefix != SegmentPrefix::META);
-        Ok(!has_records && shard.damaged.into_inner().is_empty())
-    }))
+    // Mostly the manifest shows that there are records, which spares reading the write-ahead log.
+    let is_record = |key: &[u8]| SegmentPrefix::parse(key) != Some(SegmentPrefix::META);
+    if let Ok(Some(manifest)) = read_manifest(bucket, 0).await
+        && manifest.segments().iter().any(|segment| is_record(segment.prefix()))
+    {
+        return Ok(false);
+    }
+
+    // A damaged shard stays offline, and brokers report why.
+    let shard = match Snapshot::read(bucket, 0).await {
+        Err(StoreError::Corrupt(_)) => return Ok(false),
+        read => read?,
+    };
+    let has_records =
+        shard.wal.keys().any(|key| is_record(key)) || shard.files.keys().any(|prefix| *prefix != SegmentPrefix::META);
+    Ok(!has_records && shard.damaged.into_inner().is_empty())
 }
 
 /// Whether the objects of a cluster that has run are gone. In an intact bucket, this is one request.
@@ -159,15 +165,16 @@ impl<'a> RestoreTarget<'a> {
     pub async fn check(&self) -> Result<Option<RestoreOutcome>, StoreError> {
         let own = self.point.status();
         if let Some(marker) = read_marker(self.bucket).await? {
-            let (id, rest) = marker.split_once(' ').unwrap_or_default();
-            // A later point has the same shards or more, and shares most objects. The earlier one may be gone by now.
-            let is_later = rest.starts_with(&own.origin) && id <= own.id.as_str();
+            let (marked_id, marked_origin_and_word) = marker.split_once(' ').unwrap_or_default();
+            // An unfinished restore may be continued with the same or a later point of its cluster, since its own point may be gone
+            // by now. A later point has the same shards or more, and shares most objects.
+            let can_continue = marked_origin_and_word.starts_with(&own.origin) && marked_id <= own.id.as_str();
             let first_objects = self.bucket.store.list(Some(&self.bucket.path("shards"))).take(2);
             let has_only_marker = first_objects.try_collect::<Vec<_>>().await.is_ok_and(|found| found.len() == 1);
-            if is_later || has_only_marker {
+            if can_continue || has_only_marker {
                 return Ok(None);
             }
-            return Err(self.not_empty(&format!("an unfinished restore of the point {id:?}")));
+            return Err(self.not_empty(&format!("an unfinished restore of the point {marked_id:?}")));
         }
 
         if let Some(json) = get(self.bucket, &self.bucket.path(OUTCOME)).await?
@@ -191,7 +198,8 @@ impl<'a> RestoreTarget<'a> {
         Ok(None)
     }
 
-    /// Keeps brokers out, and removes all that an earlier attempt has written besides copies. Follows [`Self::check`].
+    /// Writes the marker, which keeps brokers out. Then removes what an earlier attempt has written, except the copied objects,
+    /// which can be reused. Call [`Self::check`] first.
     pub async fn begin(&self) -> Result<(), StoreError> {
         let bucket = self.bucket;
         let is_continued = read_marker(bucket).await?.is_some();

@@ -1,4 +1,8 @@
 //! Carries out [`ShardPlan`]s: copies objects, reads them back, and verifies their checksums, many at a time.
+//!
+//! An object is copied in one of two ways. The *copier* asks the store for a server-side copy. If there is none, or it does not
+//! work, the object *passes through* this process: it is downloaded and uploaded. A *fault* is damage to an object, and is
+//! returned as `Ok(Some(fault))`; `Ok(None)` means that the object is intact.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -40,7 +44,7 @@ pub struct Transfers {
     /// Only a few large files are in transfer, so that an interruption loses little.
     large_files: Semaphore,
     copier: Option<StoreCopier>,
-    /// Whether the store has copied the first intact object.
+    /// Whether server-side copies work. The first intact object decides.
     copier_works: OnceLock<bool>,
     /// Why the store does not copy, once that is known.
     copy_refusal: watch::Sender<Option<String>>,
@@ -72,7 +76,7 @@ struct Job {
     action: Action,
 }
 
-/// An object as one side has it.
+/// The result of reading an object from the source or from the target.
 struct Found {
     /// The content, which is empty for a large file.
     bytes: Bytes,
@@ -88,12 +92,13 @@ impl Found {
 
 impl Transfers {
     pub fn new(memory_mib: usize, copier: Option<StoreCopier>, progress: watch::Sender<TransferProgress>) -> Arc<Self> {
-        // The other half is for the buffers of the connections.
+        // Half of the memory holds objects in transfer. The other half is for the buffers of the connections.
         let window_mib = memory_mib / 2;
+        let part_mib = (PART_BYTES >> 20) as usize;
         Arc::new(Self {
             window: Window::new(window_mib),
             max_objects: window_mib.clamp(1, MAX_OBJECTS),
-            large_files: Semaphore::new(window_mib.div_ceil((PART_BYTES >> 20) as usize).max(1)),
+            large_files: Semaphore::new(window_mib.div_ceil(part_mib).max(1)),
             copier,
             copier_works: OnceLock::new(),
             copy_refusal: watch::Sender::default(),
@@ -236,7 +241,7 @@ impl Job {
         Ok(fault)
     }
 
-    /// Lets the store copy the object, if it can.
+    /// Copies an object that the target lacks: on the server side if possible, and else through this process.
     async fn copy(&self) -> Result<Option<Fault>, StoreError> {
         let works = &self.transfers.copier_works;
         let copier = match &self.transfers.copier {
@@ -244,7 +249,7 @@ impl Job {
             _ => return self.pass_through(&[]).await,
         };
 
-        // Only the result counts: stores also answer a failed copy with 200, or take it for an empty upload.
+        // The copy is verified whatever the answer: some stores answer a failed copy with 200, or take it for an empty upload.
         let answer = copier.copy(&self.path(&self.source.bucket), &self.path(&self.target)).await;
         if self.is_intact_copy().await? {
             _ = works.set(true);
@@ -252,14 +257,20 @@ impl Job {
         }
 
         let fault = self.pass_through(&[]).await?;
-        if fault.is_none() && works.set(false).is_ok() {
+        if fault.is_some() {
+            // The source is damaged, so the failure says nothing about the copier.
+            return Ok(fault);
+        }
+
+        let is_first_verdict = works.set(false).is_ok();
+        if is_first_verdict {
             let reason = match answer {
                 Ok(()) => "it reported a copy that was missing or differed".to_owned(),
                 Err(error) => store_error_reason(&error),
             };
             self.transfers.copy_refusal.send_replace(Some(reason));
         }
-        Ok(fault)
+        Ok(None)
     }
 
     /// Whether this is a backup's job. Only a restore copies corrupt objects.
@@ -267,17 +278,17 @@ impl Job {
         self.corrupt_objects == CorruptObjects::Skip
     }
 
-    /// Verifies what the store has copied. A backup may be in another region, so the source is read in its place if the
-    /// store has the same checksum for both.
+    /// Verifies a server-side copy. A backup may be in another region. So if the store reports the same checksum for both
+    /// objects, the source's object is read instead of the backup's.
     async fn is_intact_copy(&self) -> Result<bool, StoreError> {
         if self.fills_backup() {
-            let (original, copy) =
+            let (source_fingerprint, target_fingerprint) =
                 tokio::try_join!(self.fingerprint(&self.source.bucket), self.fingerprint(&self.target))?;
-            if let Some(fingerprint) = copy
-                && original == copy
+            if let Some(fingerprint) = target_fingerprint
+                && source_fingerprint == target_fingerprint
             {
                 let found = self.read(&self.source.bucket).await?;
-                if found.fault.is_none() && found.fingerprint == copy {
+                if found.fault.is_none() && found.fingerprint == target_fingerprint {
                     self.checksums.add_verified(fingerprint);
                     return Ok(true);
                 }
@@ -309,7 +320,8 @@ impl Job {
         Ok(head(bucket, &self.path(bucket)).await?.as_ref().and_then(Fingerprint::of))
     }
 
-    /// Reads the source's object, writes it in place of `old`, and reads it back.
+    /// Reads the source's object, writes it to the target, and verifies it there. `old` is the content of the damaged copy that
+    /// it replaces, and is empty if there is none.
     async fn pass_through(&self, old: &[u8]) -> Result<Option<Fault>, StoreError> {
         let to = self.path(&self.target);
         let fault = match self.large_file() {
@@ -363,7 +375,8 @@ impl Job {
     /// Reads the object on one side, and verifies it.
     async fn read(&self, bucket: &Bucket) -> Result<Found, StoreError> {
         if let Some(file) = self.large_file() {
-            return self.stream(bucket, file, None).await;
+            let upload = None;
+            return self.stream(bucket, file, upload).await;
         }
 
         let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(Found::missing()) };
@@ -371,7 +384,8 @@ impl Job {
         let is_intact = match &self.object {
             Object::Data(_, row) if matches_row(&bytes, row) => true,
             Object::Data(name, row) => {
-                // Other points may need the rest of it, so no checksum may vouch for the whole object.
+                // Only the batches that this point needs are checked. Other points may need the rest, so the object's fingerprint
+                // must not be recorded as verified.
                 fingerprint = None;
                 let has_size = bytes.len() as u64 >= row.bytes();
                 has_size && matches_pointers(&bytes, &self.source, *name, row).await?

@@ -18,15 +18,17 @@ use super::{PARALLEL_SHARDS, PointStore, RestorePoint};
 use crate::check::Fault;
 use crate::check::snapshot::Snapshot;
 
-/// The damaged objects that are named for each shard of a point.
+/// The most damaged objects that are reported by name for each shard of a point.
 const MAX_NAMED_OBJECTS: usize = 100;
 
 type Faults = BTreeMap<Path, Fault>;
 
 impl PointStore {
-    /// The status of all points. They are verified without checksums, if that ends in time.
-    pub async fn list(&self, time: Duration) -> Result<Vec<RestorePointStatus>, StoreError> {
-        if let Ok(Ok(verified)) = tokio::time::timeout(time, self.verify(None, None)).await {
+    /// The status of all points, verified without checksums. If that fails or times out, they are returned as unverified.
+    pub async fn list(&self, timeout: Duration) -> Result<Vec<RestorePointStatus>, StoreError> {
+        let only_id = None;
+        let checksums = None;
+        if let Ok(Ok(verified)) = tokio::time::timeout(timeout, self.verify(only_id, checksums)).await {
             return Ok(verified);
         }
         let statuses = self.statuses().await?.into_iter();
@@ -99,6 +101,7 @@ impl PointStore {
             self.add_faults(&mut status, plan.source.number, faults_of(&plan.source));
         }
         if status.is_damaged() {
+            // The read fails if the point was deleted meanwhile.
             self.read(Some(&point.id)).await?;
         }
         Ok(status)
@@ -125,17 +128,19 @@ async fn verify_shard(
     checksums: Option<&Arc<Transfers>>,
 ) -> Result<BTreeMap<usize, Faults>, StoreError> {
     let listed = Inventory::list(data, number).await?;
+    // The objects whose checksums are still to be verified. Points share objects, and each is read only once.
     let mut unread = if checksums.is_some() { listed.clone() } else { Inventory::default() };
-    // The files of the prefixes that an earlier point had without damage.
+    // The sets of file ids that an earlier point had under one prefix, without damage. They need no second scan.
     let mut intact = BTreeSet::new();
-    let mut found = BTreeMap::new();
+    let mut faults_by_point = BTreeMap::new();
 
     for (index, manifest) in manifests {
         let shard = Arc::new(listed.snapshot(data, number, manifest).await?);
         let records = shard.folder("records");
         let mut plan = ShardPlan::empty(shard.clone(), data);
         for file in shard.files.values().flatten() {
-            if unread.files.remove(&file.meta.location).is_some() {
+            let was_unread = unread.files.remove(&file.meta.location).is_some();
+            if was_unread {
                 plan.add_file(file, Action::Verify);
             }
         }
@@ -144,7 +149,7 @@ async fn verify_shard(
         prefixes.retain(|prefix| !intact.contains(&file_ids(&shard, *prefix)));
         let mut scans = needed_objects(&shard, prefixes.clone());
         while let Some((prefix, needed)) = scans.try_next().await? {
-            let mut named = 0;
+            let mut noted_faults = 0;
             for (name, least_size) in needed.into_entries() {
                 let fault = match listed.objects.get(name) {
                     None => Some(Fault::Missing),
@@ -152,10 +157,10 @@ async fn verify_shard(
                     Some(_) => None,
                 };
                 if let Some(fault) = fault
-                    && named < MAX_NAMED_OBJECTS
+                    && noted_faults < MAX_NAMED_OBJECTS
                 {
                     shard.note(name.path(&records), fault, Some(prefix));
-                    named += 1;
+                    noted_faults += 1;
                 } else if let Some(size) = unread.objects.get(name) {
                     unread.objects.remove(name);
                     plan.add_object(name, size, Action::Verify);
@@ -173,7 +178,7 @@ async fn verify_shard(
 
         prefixes.retain(|prefix| !shard.lacks_rows(*prefix));
         intact.extend(prefixes.into_iter().map(|prefix| file_ids(&shard, prefix)));
-        found.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS).collect());
+        faults_by_point.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS).collect());
     }
-    Ok(found)
+    Ok(faults_by_point)
 }

@@ -1,4 +1,5 @@
-//! The newest version of each row of a segment prefix, in order. Unlike SlateDB's scans, it goes on behind a damaged block.
+//! Reads the newest version of each row of a segment prefix, in key order, by merging the prefix's files and the write-ahead log.
+//! Unlike SlateDB's scans, it notes a damaged block and continues after it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -51,9 +52,15 @@ impl Position {
 struct Source<'a> {
     /// The file of these rows, or `None` for the write-ahead log.
     file: Option<&'a StoredFile>,
-    /// The open file, and the blocks that are left to read.
-    opened: Option<(SstFile, Range<usize>)>,
+    opened: Option<UnreadBlocks>,
+    /// The rows that were read, and not yet returned.
     rows: VecDeque<RowEntry>,
+}
+
+/// An open file, and the numbers of the blocks that are left to read.
+struct UnreadBlocks {
+    sst: SstFile,
+    blocks: Range<usize>,
 }
 
 impl<'a> Cursor<'a> {
@@ -68,11 +75,13 @@ impl<'a> Cursor<'a> {
             {
                 continue;
             }
+
+            // The highest sequence number sorts first, so the file is opened before any row with its first key is returned.
             let position = Position { key: file.first_key.clone(), sequence: Reverse(u64::MAX), source: index + 1 };
             sources.insert(position, Box::new(Source { file: Some(file), ..Source::default() }));
         }
 
-        // The write-ahead log comes first among equal sequence numbers, which a fenced owner may have given to other rows.
+        // As source 0, the write-ahead log wins over a file's row with the same sequence number, which a fenced owner may have written.
         let rows: VecDeque<_> = shard.wal.range(key_range(prefix)).map(|(_, row)| row.clone()).collect();
         if let Some(first) = rows.front() {
             let position = Position::of(first, 0);
@@ -99,8 +108,13 @@ impl<'a> Cursor<'a> {
             }
             tokio::task::coop::consume_budget().await;
 
-            // A row with the same key as the last one is an older version of it.
-            let Some(row) = row.filter(|row| row.key != self.last_key) else { continue };
+            // A file that was only just opened had no row to take.
+            let Some(row) = row else { continue };
+            let is_older_version = row.key == self.last_key;
+            if is_older_version {
+                continue;
+            }
+
             self.last_key = row.key.clone();
             self.last_write = self.last_write.max(row.seq);
             self.last_write_ms = self.last_write_ms.max(row.create_ts.unwrap_or(0));
@@ -113,15 +127,16 @@ impl<'a> Cursor<'a> {
         Ok(None)
     }
 
+    /// Fills `source.rows` from the file's next intact block. They stay empty at the end of the file.
     async fn read_block(&self, file: &StoredFile, source: &mut Source<'a>) -> Result<(), StoreError> {
         if source.opened.is_none() {
             source.opened = self.open(file).await?;
         }
-        let Some((opened, blocks)) = &mut source.opened else { return Ok(()) };
+        let Some(UnreadBlocks { sst, blocks }) = &mut source.opened else { return Ok(()) };
         while source.rows.is_empty()
             && let Some(block) = blocks.next()
         {
-            match decoded(opened.read_block(block)).await? {
+            match decoded(sst.read_block(block)).await? {
                 Some(rows) => source.rows = rows.into(),
                 None => self.note(file),
             }
@@ -129,14 +144,15 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    async fn open(&self, file: &StoredFile) -> Result<Option<(SstFile, Range<usize>)>, StoreError> {
+    /// Opens a file at the block that may have the scan's first key. Returns `None` if damage hides where its blocks are.
+    async fn open(&self, file: &StoredFile) -> Result<Option<UnreadBlocks>, StoreError> {
         let opened = open_file(self.shard, file).await?;
         if opened.is_damaged {
             self.note(file);
         }
-        let Some((file, index)) = opened.content else { return Ok(None) };
+        let Some((sst, index)) = opened.content else { return Ok(None) };
         let first_block = index.partition_point(|key| *key < *self.from).saturating_sub(1);
-        Ok(Some((file, first_block..index.len())))
+        Ok(Some(UnreadBlocks { sst, blocks: first_block..index.len() }))
     }
 
     fn note(&self, file: &StoredFile) {
@@ -150,18 +166,19 @@ pub(crate) struct OpenedFile {
     pub is_damaged: bool,
 }
 
-/// Checks all parts but the blocks. The footer and the manifest both say where they are, so either may be damaged.
+/// Opens a file, and checks its footer, filter, index and statistics. The manifest repeats what the footer says, so a file with
+/// an unreadable footer can still be opened.
 pub(crate) async fn open_file(shard: &Snapshot, file: &StoredFile) -> Result<OpenedFile, StoreError> {
     let store = WindowStore::new(&shard.bucket.store, &file.meta);
     let cache = SplitCache::new().with_meta_cache(Some(Arc::new(ClockCache::new(INDEX_CACHE_BYTES))));
     let reader = SstReader::new(shard.path.clone(), store.clone(), Some(Arc::new(cache.build())), None);
 
-    let opened = decoded(reader.open(file.id.value())).await?;
-    let has_footer = match &opened {
-        Some(opened) => file.handle.as_ref().is_none_or(|named| named.info == *opened.info()),
+    let opened_by_footer = decoded(reader.open(file.id.value())).await?;
+    let has_footer = match &opened_by_footer {
+        Some(opened) => file.handle.as_ref().is_none_or(|in_manifest| in_manifest.info == *opened.info()),
         None => false,
     };
-    let Some(opened) = opened.or_else(|| reader.open_with_handle(file.handle.clone()?).ok()) else {
+    let Some(opened) = opened_by_footer.or_else(|| reader.open_with_handle(file.handle.clone()?).ok()) else {
         return Ok(OpenedFile { content: None, is_damaged: true });
     };
 

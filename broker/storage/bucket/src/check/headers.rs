@@ -1,4 +1,7 @@
-//! The headers of a shard, completed where rows are lost: from its batches, and from what other shards know through moves.
+//! Reads the *headers* of a shard, which are the rows of its partitions and segments, and reconstructs those that are lost.
+//!
+//! Lost rows are derived from the shard's batches, and from the rows that moves have left in other shards. In a move, the old shard
+//! *seals* its row and *lends* its batches; the new shard *imports* the row and *borrows* them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -48,7 +51,8 @@ impl Headers {
         let keys = key_range(SegmentPrefix::META);
         let mut rows = Cursor::new(shard, SegmentPrefix::META, Bytes::new());
         while let Some((key, value)) = rows.next(&keys).await? {
-            if headers.add(key, value).is_none() {
+            let is_decoded = headers.add(key, value).is_some();
+            if !is_decoded {
                 return Err(rejected(format_args!(
                     "shard {} has a later format; use the release that wrote it",
                     shard.number
@@ -143,15 +147,19 @@ impl ShardScan {
             self.rebuild_lost_rows(moved).await?;
         }
 
-        let mut served = BTreeSet::new();
+        // Go from the newest partition number to the oldest.
+        let mut served_ids = BTreeSet::new();
         for partition in self.headers.partitions.values_mut().rev() {
             // The first partition of shard 0 is the catalog, even if its row is lost.
             if self.shard.number == 0 && partition.row.id == (PartitionId { topic: Uuid::nil(), index: 0 }) {
                 partition.row = PartitionRow { id: CATALOG_PARTITION, aside: false, ..partition.row };
             }
-            // With a lost seal or deletion, an id has two rows. The later one counts.
-            if partition.is_served() && !served.insert(partition.row.id) {
-                partition.row.aside = true;
+            // If a seal or a deletion was lost, two rows claim the same id. The older one is set aside.
+            if partition.is_served() {
+                let is_newest = served_ids.insert(partition.row.id);
+                if !is_newest {
+                    partition.row.aside = true;
+                }
             }
             partition.close_holes();
             if self.lacks_headers {
@@ -167,9 +175,11 @@ impl ShardScan {
         let imports = self.headers.lost_imports(shard, moved);
 
         // A partition that has returned borrows from its own shard.
-        let own = self.headers.partitions.values().chain(&imports).filter(|one| one.row.moves.made_by > 0);
-        let own = own.map(|one| (SegmentHome { shard, number: 0 }, one.clone())).collect();
-        self.headers.add_loans(shard, &own);
+        let imported =
+            self.headers.partitions.values().chain(&imports).filter(|partition| partition.row.moves.made_by > 0);
+        // `add_loans` uses only the borrower's shard, so any partition number will do.
+        let borrowers = imported.map(|partition| (SegmentHome { shard, number: 0 }, partition.clone())).collect();
+        self.headers.add_loans(shard, &borrowers);
 
         for prefix in self.prefixes() {
             self.add_batches(prefix).await?;
@@ -181,37 +191,41 @@ impl ShardScan {
         Ok(())
     }
 
-    /// Adds segments for the batches that are in none.
+    /// Extends or adds segments, so that every batch of the prefix from its partition's log start on belongs to one.
     async fn add_batches(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
         let mut rows = Cursor::new(&self.shard, prefix, Bytes::new());
         let keys = key_range(prefix);
-        let mut added = 0;
+        // The bytes of the batches that were added since the last new segment.
+        let mut added_bytes = 0;
         while let Some((key, value)) = rows.next(&keys).await? {
-            let Some(ShardKey::Batch(_, number, last)) = ShardKey::parse(&key) else { continue };
+            let Some(ShardKey::Batch(_, number, last_offset)) = ShardKey::parse(&key) else { continue };
             let StoredPartition { row, segments } = self.headers.partition(number);
-            let at = segments.partition_point(|segment| segment.row.end <= last);
-            if last < row.log_start || segments.get(at).is_some_and(|segment| segment.start <= last) {
+            let index = segments.partition_point(|segment| segment.row.end <= last_offset);
+            let has_segment = segments.get(index).is_some_and(|segment| segment.start <= last_offset);
+            if last_offset < row.log_start || has_segment {
                 continue;
             }
 
-            added += batch_len(&value);
-            let found = SegmentRow {
+            added_bytes += batch_len(&value);
+            let new_row = SegmentRow {
                 bytes: UNKNOWN_BYTES,
                 max_timestamp: rows.last_write_ms,
                 first_append_ms: rows.last_write_ms,
-                ..SegmentRow::empty(prefix, last + 1)
+                ..SegmentRow::empty(prefix, last_offset + 1)
             };
-            match segments[..at].last_mut() {
-                Some(before) if before.start == before.row.end => before.row = found,
+            match segments[..index].last_mut() {
+                // The previous segment is empty, and can take the batch.
+                Some(previous) if previous.start == previous.row.end => previous.row = new_row,
+                // The previous segment is stored in the same place, and can be extended.
                 Some(BucketSegment { row, .. })
-                    if row.prefix == prefix && row.home.is_none() && added < MAX_SEGMENT_BYTES =>
+                    if row.prefix == prefix && row.home.is_none() && added_bytes < MAX_SEGMENT_BYTES =>
                 {
-                    let max_timestamp = row.max_timestamp.max(found.max_timestamp);
-                    *row = SegmentRow { end: found.end, bytes: UNKNOWN_BYTES, max_timestamp, ..*row };
+                    let max_timestamp = row.max_timestamp.max(new_row.max_timestamp);
+                    *row = SegmentRow { end: new_row.end, bytes: UNKNOWN_BYTES, max_timestamp, ..*row };
                 }
                 _ => {
-                    segments.insert(at, BucketSegment { start: last, row: found });
-                    added = 0;
+                    segments.insert(index, BucketSegment { start: last_offset, row: new_row });
+                    added_bytes = 0;
                 }
             }
         }
@@ -247,6 +261,7 @@ impl StoredPartition {
     ) -> Option<Range<Offset>> {
         let is_sealed = self.row.id == borrower.id && self.row.moves.seal.is_some();
         let has_segment = self.covers(lent.row.prefix, lent.row.end - 1);
+        // A sealed row that has the segment already lends it from its log start on.
         let until = if is_sealed && has_segment { self.row.log_start.min(lent.row.end) } else { lent.row.end };
         if from >= until {
             return None;
@@ -260,9 +275,12 @@ impl StoredPartition {
             self.row.moves.seal.get_or_insert(seal);
             self.row.log_start = self.row.log_start.min(from);
 
-            // The write that is lost may have compacted a borrowed segment into an own one.
-            self.segments
-                .retain(|old| old.row.home.is_none() || old.row.end <= lent.start || lent.row.end <= old.start);
+            // A lost write may have compacted a borrowed segment into the lent one, which then replaces it.
+            self.segments.retain(|old| {
+                let is_borrowed = old.row.home.is_some();
+                let overlaps = lent.start < old.row.end && old.start < lent.row.end;
+                !(is_borrowed && overlaps)
+            });
             self.segments.push(lent);
             self.remove_overlaps();
         }
@@ -281,22 +299,23 @@ impl StoredPartition {
         self.segments.retain(|segment| segment.row.end > log_start || segment.start == log_start);
 
         let mut end = log_start;
-        let mut closed = Vec::new();
+        let mut contiguous = Vec::new();
         for mut segment in std::mem::take(&mut self.segments) {
+            // A reconstructed segment grows back over the hole before it. Before an exact one, a new segment fills the hole.
             if segment.start > end && segment.row.bytes == UNKNOWN_BYTES {
                 segment.start = end;
             } else if segment.start > end {
                 let row = SegmentRow { end: segment.start, bytes: UNKNOWN_BYTES, home: None, ..segment.row };
-                closed.push(BucketSegment { start: end, row });
+                contiguous.push(BucketSegment { start: end, row });
             }
             end = segment.row.end;
-            closed.push(segment);
+            contiguous.push(segment);
         }
 
-        if closed.last().is_none_or(|open| open.row.home.is_some()) {
-            closed.push(first_own_segment(end));
+        if contiguous.last().is_none_or(|open| open.row.home.is_some()) {
+            contiguous.push(first_own_segment(end));
         }
-        self.segments = closed;
+        self.segments = contiguous;
     }
 
     /// Starts a new open segment. If the row of the open one is lost, the last one may be compacted, and brokers would

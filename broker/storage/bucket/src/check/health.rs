@@ -39,14 +39,18 @@ const STATE_OFFSET: Offset = Offset::MAX;
 /// The shards that a broker could not open because they are damaged.
 #[derive(Default)]
 pub struct OfflineShards {
-    /// The reason for each, and the time of the attempt.
-    failures: Mutex<BTreeMap<u32, (Arc<str>, Instant)>>,
+    failures: Mutex<BTreeMap<u32, FailedOpening>>,
     /// Whether none may be opened any more, because the bucket was emptied.
     pub is_emptied: AtomicBool,
 }
 
+struct FailedOpening {
+    reason: Arc<str>,
+    failed_at: Instant,
+}
+
 impl OfflineShards {
-    /// Runs a step of opening a shard, unless one has just met damage.
+    /// Runs a step of opening a shard. Within [`REOPEN_PAUSE`] after a step has met damage, it repeats that error instead.
     pub async fn attempt<T>(
         &self,
         shard: u32,
@@ -55,7 +59,7 @@ impl OfflineShards {
         if self.is_emptied.load(Ordering::Relaxed) {
             return Err(StoreError::Corrupt("the bucket was emptied".into()));
         }
-        if let Some((reason, failed_at)) = self.failures.lock().get(&shard)
+        if let Some(FailedOpening { reason, failed_at }) = self.failures.lock().get(&shard)
             && failed_at.elapsed() < REOPEN_PAUSE
         {
             return Err(StoreError::Corrupt(reason.clone()));
@@ -64,7 +68,7 @@ impl OfflineShards {
         let result = step.await;
         if let Err(error @ StoreError::Corrupt(reason)) = &result {
             tracing::error!(shard, %error, "shard offline: see `lockgate cluster check`");
-            self.failures.lock().insert(shard, (reason.clone(), Instant::now()));
+            self.failures.lock().insert(shard, FailedOpening { reason: reason.clone(), failed_at: Instant::now() });
         }
         result
     }
@@ -73,7 +77,7 @@ impl OfflineShards {
     pub fn without(&self, is_served: impl Fn(u32) -> bool) -> BTreeMap<u32, Arc<str>> {
         let mut shards = self.failures.lock();
         shards.retain(|shard, _| !is_served(*shard));
-        shards.iter().map(|(shard, (reason, _))| (*shard, reason.clone())).collect()
+        shards.iter().map(|(shard, failure)| (*shard, failure.reason.clone())).collect()
     }
 }
 
@@ -81,8 +85,14 @@ impl OfflineShards {
 pub(crate) struct ShardHealth {
     missing: Mutex<BTreeSet<String>>,
     has_lost_catalog: AtomicBool,
-    /// Where the last failed read of each partition began, and its error.
-    unreadable: Mutex<BTreeMap<PartitionNumber, (Offset, Arc<str>)>>,
+    /// The last failed read of each partition.
+    unreadable: Mutex<BTreeMap<PartitionNumber, FailedRead>>,
+}
+
+struct FailedRead {
+    /// Where the read began, or [`STATE_OFFSET`].
+    offset: Offset,
+    reason: Arc<str>,
 }
 
 impl ShardHealth {
@@ -95,23 +105,25 @@ impl ShardHealth {
     ) -> Result<T, StoreError> {
         let mut unreadable = self.unreadable.lock();
         if let Err(StoreError::Corrupt(reason)) = read {
-            unreadable.insert(partition, (STATE_OFFSET, reason.clone()));
+            unreadable.insert(partition, FailedRead { offset: STATE_OFFSET, reason: reason.clone() });
             return Err(StoreError::Rejected(reason));
         }
-        unreadable.retain(|number, (offset, _)| *number != partition || *offset != STATE_OFFSET);
+        if unreadable.get(&partition).is_some_and(|failed| failed.offset == STATE_OFFSET) {
+            unreadable.remove(&partition);
+        }
         read
     }
 
     pub(crate) fn read_failed(&self, partition: PartitionNumber, offset: Offset, error: &StoreError) {
         if let StoreError::Corrupt(reason) = error {
-            self.unreadable.lock().insert(partition, (offset, reason.clone()));
+            self.unreadable.lock().insert(partition, FailedRead { offset, reason: reason.clone() });
         }
     }
 
     pub(crate) fn read_succeeded(&self, partition: PartitionNumber, from: Offset, rows: &[(Offset, Bytes)]) {
         let mut unreadable = self.unreadable.lock();
         let end = rows.last().map_or(from, |(last, _)| last + 1);
-        if unreadable.get(&partition).is_some_and(|(at, _)| (from..end).contains(at)) {
+        if unreadable.get(&partition).is_some_and(|failed| (from..end).contains(&failed.offset)) {
             unreadable.remove(&partition);
         }
     }
@@ -122,8 +134,8 @@ impl Shard {
     pub fn unreadable(&self) -> Vec<Arc<str>> {
         let partitions = self.context.registry.read();
         let mut unreadable = self.context.health.unreadable.lock();
-        unreadable.retain(|number, (offset, _)| !partitions.is_deleted(*number, *offset));
-        unreadable.values().map(|(_, reason)| reason.clone()).collect()
+        unreadable.retain(|number, failed| !partitions.is_deleted(*number, failed.offset));
+        unreadable.values().map(|failed| failed.reason.clone()).collect()
     }
 
     /// The missing objects that the last search has found.
@@ -150,6 +162,7 @@ impl Shard {
             let mut rounds = 1;
             loop {
                 tokio::time::sleep(self.context.settings.garbage_interval * rounds).await;
+                // Only a search that finds everything in place is followed by the long pause.
                 rounds = 1;
                 match self.find_missing_objects().await {
                     Ok(missing) => {
@@ -267,10 +280,11 @@ impl Shard {
             let partitions = self.context.registry.read();
             for partition in partitions.by_id.values().chain(partitions.sealed.values()) {
                 let mut log = partition.log.lock();
-                // A trim may be deleting the earlier ones.
+                // Segments below the log start are not written again, because a trim may be deleting their rows.
                 let kept = &log.segments[log.closed_below(log.log_start).len()..];
                 let segments = kept.iter().map(|segment| segment.put_op(partition.number, log.moves));
-                let ops = segments.chain([partition.put_op(&log, false)]).collect();
+                let aside = false;
+                let ops = segments.chain([partition.put_op(&log, aside)]).collect();
                 self.context.send(ops, log.next_route(), WriteCallback::None)?;
             }
         }

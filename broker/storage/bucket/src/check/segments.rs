@@ -1,4 +1,7 @@
 //! Compares the batches of a shard with its segments and its data objects.
+//!
+//! *Headers* are the rows that describe partitions and segments. A *hole* is a range of offsets without a batch, which Kafka's
+//! compaction may have left. A *gap* is a range of offsets whose records count as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +15,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
 use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
-use super::super::objects::layout::{BatchPointer, ObjectName};
+use super::super::objects::layout::{BatchPointer, ObjectId, ObjectName};
 use super::super::partition::BucketSegment;
 use super::super::rows::Compacted;
 use super::super::unknown;
@@ -29,6 +32,7 @@ pub(crate) struct ShardScan {
     pub lacks_headers: bool,
     /// The offsets that brokers refuse to read because of the shard's headers.
     pub offline: Vec<PartitionOffsets>,
+    /// Whether all batches in data objects are read, to verify their checksums.
     checksums: bool,
 }
 
@@ -96,8 +100,8 @@ impl ShardScan {
         found
     }
 
-    /// Adds what is damaged from the key `position` on, and advances it. `only` limits this to prefixes that an earlier
-    /// scan has found damaged.
+    /// Adds the damage from the key `position` on to the report. It advances `position`, so that a scan can be resumed.
+    /// `only` limits the scan to the prefixes that an earlier scan has found damaged.
     pub(crate) async fn examine(
         &self,
         only: Option<&BTreeSet<SegmentPrefix>>,
@@ -114,11 +118,13 @@ impl ShardScan {
             }
         }
 
-        let rows = self.headers.partitions.values();
-        report.ends =
-            rows.clone().filter(|one| !one.row.aside).map(|one| (one.row.id, one.offsets().offsets.end)).collect();
-        let unnamed = rows.filter(|one| self.lacks_headers && one.row.id.topic.is_nil());
-        report.unnamed = unnamed.map(StoredPartition::offsets).filter(|one| !one.offsets.is_empty()).collect();
+        let partitions = self.headers.partitions.values();
+        let in_use = partitions.clone().filter(|partition| !partition.row.aside);
+        report.ends = in_use.map(|partition| (partition.row.id, partition.offsets().offsets.end)).collect();
+
+        let unnamed = partitions.filter(|partition| self.lacks_headers && partition.row.id.topic.is_nil());
+        report.unnamed =
+            unnamed.map(StoredPartition::offsets).filter(|partition| !partition.offsets.is_empty()).collect();
         report.offline = self.offline.clone();
         report.lacks_writes = self.lacks_headers;
         examined
@@ -132,7 +138,9 @@ impl ShardScan {
     ) -> Result<(), StoreError> {
         for prefix in self.prefixes() {
             let end = key_range(prefix).end;
-            if end <= *position || only.is_some_and(|only| !only.contains(&prefix)) {
+            let is_done = end <= *position;
+            let is_selected = only.is_none_or(|only| only.contains(&prefix));
+            if is_done || !is_selected {
                 continue;
             }
 
@@ -154,7 +162,7 @@ impl ShardScan {
                 *position = keys::batch(prefix, number, segment.row.end);
             }
 
-            // Merges read the remaining blocks, too.
+            // Damage in the remaining blocks would make merges fail. Asking for an empty range at the end reads through them.
             rows.next(&(end.clone()..end.clone())).await?;
             *position = end;
         }
@@ -182,23 +190,26 @@ impl ShardScan {
             }
         }
 
-        let is_incomplete = if self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix) {
+        let has_known_damage = self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix);
+        let has_wrong_size = if has_known_damage {
             bytes != segment.bytes
         } else {
-            // Merges drop the batches below the log start.
+            // A partly trimmed segment may be smaller, because merges drop the batches below the log start.
             bytes < segment.bytes && from == start
         };
 
-        let object = |(_, value): &(Offset, Bytes)| BatchPointer::decode(value).map(|pointer| pointer.object);
-        let runs = rows.chunk_by(|one, two| object(one) == object(two));
-        let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, self.checksums || is_incomplete)).collect();
+        let runs = rows.chunk_by(|(_, value), (_, next_value)| object_of(value) == object_of(next_value));
+        let reads_objects = self.checksums || has_wrong_size;
+        let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, reads_objects)).collect();
         let batches: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
-        // A lost tombstone can bring back as many bytes as the lost batches had.
-        let is_incomplete = is_incomplete || (self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never);
+
+        // With damaged files, a compacted segment can have the right size by chance: lost tombstones bring old batches back.
+        let is_size_unreliable = self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never;
+        let is_incomplete = has_wrong_size || is_size_unreliable;
         Ok(SegmentContent::new(rows, batches, from..segment.end, is_incomplete))
     }
 
-    /// Checks a run, which consists of batches, or of pointers into one object.
+    /// Checks a run of rows, which are either all batches or all pointers into one data object. Returns a result for each row.
     async fn read_run(
         &self,
         prefix: SegmentPrefix,
@@ -240,6 +251,11 @@ impl ShardScan {
         }
         Ok(batches)
     }
+}
+
+/// The data object that a row points to, or `None` if the row has the batch itself.
+fn object_of(value: &[u8]) -> Option<ObjectId> {
+    BatchPointer::decode(value).map(|pointer| pointer.object)
 }
 
 /// Cuts the batch of `pointer` out of `bytes`, which begin with the batch of `first`.

@@ -27,7 +27,7 @@ use super::super::{corrupt, rejected, unknown};
 use super::window::WindowStore;
 use super::{Fault, PARALLEL_READS};
 
-/// Missing objects of the write-ahead log that are named. A damaged number could stand for billions.
+/// The most missing objects of the write-ahead log that are reported. With a damaged id, billions could seem to be missing.
 const MAX_NAMED_HOLES: usize = 1_000;
 
 pub(crate) struct Snapshot {
@@ -56,6 +56,15 @@ pub(crate) struct Damage {
     pub fault: Fault,
     /// The prefix whose rows the object may have had.
     pub prefix: Option<SegmentPrefix>,
+}
+
+/// A part of the write-ahead log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WalPart {
+    /// The objects that an opening would replay.
+    Current,
+    /// Older objects, whose rows were already flushed to files.
+    Replaced,
 }
 
 impl Snapshot {
@@ -106,7 +115,8 @@ impl Snapshot {
             shard.lose_manifest(path, fault);
         }
 
-        shard.add_files(files, false).await?;
+        let lacks_first_wal = false;
+        shard.add_files(files, lacks_first_wal).await?;
         for file in shard.files.values().flatten().filter(|file| file.is_truncated()) {
             shard.note(file.meta.location.clone(), Fault::Corrupt, Some(file.prefix()));
         }
@@ -127,9 +137,13 @@ impl Snapshot {
             shard.find_missing_folders().await?;
         }
 
-        let seen = shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
-        shard.last_wal = wal.keys().copied().chain([replayed, seen, shard.floor.wal_id]).max().unwrap_or(0);
-        // An earlier manifest with all its files and the log after it is exact. A listing also has files of fenced owners.
+        let last_wal_in_manifest =
+            shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
+        shard.last_wal =
+            wal.keys().copied().chain([replayed, last_wal_in_manifest, shard.floor.wal_id]).max().unwrap_or(0);
+
+        // An earlier manifest can stand in for a lost one if all its files and the write-ahead log after it still exist. That is
+        // better than using all listed files, which include those of fenced owners.
         if !wal.is_empty() && shard.has_complete_manifest(&files, &wal) {
             shard.is_manifest_lost = false;
         }
@@ -142,7 +156,7 @@ impl Snapshot {
         let lacks_first_wal = replayed < shard.last_wal && !wal.contains_key(&(replayed + 1));
         let may_be_collected = lacks_first_wal && !shard.has_writes_up_to(replayed).await?;
         shard.add_files(files, may_be_collected).await?;
-        shard.add_wal(wal, false).await?;
+        shard.add_wal(wal, WalPart::Current).await?;
         Ok(shard)
     }
 
@@ -167,7 +181,7 @@ impl Snapshot {
         self.damaged.lock().insert(path, Damage { fault, prefix });
     }
 
-    /// Whether rows of this prefix may be lost. Lost writes count for the headers.
+    /// Whether rows of this prefix may be lost. Damage to the write-ahead log is noted under the prefix of the headers.
     pub(crate) fn lacks_rows(&self, prefix: SegmentPrefix) -> bool {
         self.damaged.lock().values().any(|damage| damage.prefix == Some(prefix))
     }
@@ -283,8 +297,8 @@ impl Snapshot {
         }
         self.other_files = listed.keys().filter(|path| !files.contains_key(path)).cloned().collect();
 
-        // A later manifest is gone if the log lacks its start and an unnamed file is the newest. Names of files begin
-        // with their time.
+        // If the start of the write-ahead log is gone, and the newest file is not in this manifest, there must have been a later
+        // manifest. File names begin with their time, so they sort by age.
         let newest_is_unnamed =
             self.other_files.last().is_some_and(|unnamed| files.keys().all(|named| named < unnamed));
         if lacks_first_wal && newest_is_unnamed {
@@ -338,11 +352,11 @@ impl Snapshot {
         let mut objects = self.list_wal(0).await?;
         let first_not_replaced = self.manifest.as_ref().map_or(0, |manifest| manifest.replay_after_wal_id() + 1);
         objects.retain(|id, _| *id < first_not_replaced);
-        self.add_wal(objects, true).await
+        self.add_wal(objects, WalPart::Replaced).await
     }
 
     /// Adds the rows of the write-ahead log. A damaged object counts as lost as a whole, because its writes are atomic.
-    async fn add_wal(&mut self, objects: BTreeMap<u64, ObjectMeta>, is_replaced: bool) -> Result<(), StoreError> {
+    async fn add_wal(&mut self, objects: BTreeMap<u64, ObjectMeta>, part: WalPart) -> Result<(), StoreError> {
         let store = self.bucket.store.clone();
         let path = self.path.clone();
         let mut objects = stream::iter(objects)
@@ -352,22 +366,24 @@ impl Snapshot {
             })
             .buffered(PARALLEL_READS);
 
-        let flushed = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
+        let flushed_sequence = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
         while let Some((meta, rows)) = objects.try_next().await? {
             let rows = rows.unwrap_or_default();
-            if rows.is_empty() && meta.size > 0 && !is_replaced {
+            if rows.is_empty() && meta.size > 0 && part == WalPart::Current {
                 self.note(meta.location, Fault::Corrupt, Some(SegmentPrefix::META));
             }
             for row in rows {
                 let is_header = SegmentPrefix::parse(&row.key) == Some(SegmentPrefix::META);
-                if (is_header || row.seq > flushed) && self.wal.get(&row.key).is_none_or(|known| known.seq < row.seq) {
+                let is_wanted = is_header || row.seq > flushed_sequence;
+                if is_wanted && self.wal.get(&row.key).is_none_or(|known| known.seq < row.seq) {
                     self.wal.insert(row.key.clone(), row);
                 }
             }
         }
 
-        // A file of a fenced owner may have other records at the same offsets, with higher numbers.
-        if self.is_manifest_lost && !is_replaced {
+        // Without a manifest, the files include those of fenced owners, which may have other batches at the same offsets. The
+        // batches of the write-ahead log get its highest sequence number, so that they take precedence.
+        if self.is_manifest_lost && part == WalPart::Current {
             let newest = self.wal.values().map(|row| row.seq).max().unwrap_or(0);
             let batches =
                 self.wal.values_mut().filter(|row| matches!(ShardKey::parse(&row.key), Some(ShardKey::Batch(..))));

@@ -17,14 +17,20 @@ use object_store::{
 };
 use parking_lot::Mutex;
 
-/// Least size of a request (bytes). A scan holds this much of each file that it is in.
+/// The smallest size of a request (bytes). A scan holds this much memory for each file that it has open.
 const WINDOW_BYTES: u64 = 1 << 20;
 
 pub(super) struct WindowStore {
     store: Arc<dyn ObjectStore>,
     meta: ObjectMeta,
-    /// The last response, with its position.
-    window: Mutex<(u64, Bytes)>,
+    window: Mutex<Window>,
+}
+
+/// The part of the object that was fetched last.
+#[derive(Clone, Default)]
+struct Window {
+    start: u64,
+    bytes: Bytes,
 }
 
 impl WindowStore {
@@ -39,13 +45,14 @@ impl WindowStore {
             return Ok(None);
         }
 
-        let (mut start, mut bytes) = self.window.lock().clone();
+        let Window { mut start, mut bytes } = self.window.lock().clone();
         if range.start < start || range.end > start + bytes.len() as u64 {
+            // Near the end of the object, the window extends backwards instead.
             start = range.start.min(size.saturating_sub(WINDOW_BYTES));
             let end = range.end.max(start + WINDOW_BYTES).min(*size);
             let read = self.store.get_range(location, start..end).await;
             bytes = read.map_err(|error| Error::Generic { store: "bucket", source: error.into() })?;
-            *self.window.lock() = (start, bytes.clone());
+            *self.window.lock() = Window { start, bytes: bytes.clone() };
         }
 
         let in_window = (range.start - start) as usize..(range.end - start) as usize;

@@ -131,6 +131,8 @@ impl DbCache for ClockCache {
     async fn remove(&self, key: &CachedKey) {
         let entries = &mut *self.entries.lock();
         entries.remove(key);
+
+        // Removed keys stay in `order` until they are the majority, so that a removal rarely has to go through the whole queue.
         if entries.order.len() > 2 * entries.by_key.len() {
             entries.order.retain(|key| entries.by_key.contains_key(key));
         }

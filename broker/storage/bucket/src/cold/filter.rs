@@ -1,7 +1,7 @@
 //! A filter in each of SlateDB's files: the first and the last key of every partition in it.
 //!
-//! Each file has rows of all partitions, so by its key range every scan would read a block of every file. Earlier releases
-//! ignore the filter, and their files have none.
+//! Each file has rows of all partitions, so its key range overlaps nearly every scan. Without the filter, a scan would read a
+//! block of every file. Earlier releases ignore the filter, and their files have none.
 //!
 //! Format, for each partition: segment prefix and partition number (9 bytes), first offset (8), last offset (8).
 //!
@@ -62,7 +62,8 @@ struct OffsetFilterBuilder(Option<OffsetFilter>);
 impl FilterBuilder for OffsetFilterBuilder {
     fn add_entry(&mut self, entry: &RowEntry) {
         let Some(filter) = &mut self.0 else { return };
-        if filter.add(&entry.key).is_none() {
+        let added = filter.add(&entry.key);
+        if added.is_err() {
             self.0 = None;
         }
     }
@@ -72,6 +73,9 @@ impl FilterBuilder for OffsetFilterBuilder {
     }
 }
 
+/// A key that a filter cannot describe: that of a header or of state, or one that is out of order.
+struct UnsupportedKey;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OffsetFilter {
     /// The first and last key of each partition, in order.
@@ -79,16 +83,19 @@ struct OffsetFilter {
 }
 
 impl OffsetFilter {
-    /// Adds a key. Returns `None` for headers and state, and for keys that are out of order.
-    fn add(&mut self, key: &[u8]) -> Option<()> {
-        let (ShardKey::Batch(..) | ShardKey::Object(_)) = ShardKey::parse(key)? else { return None };
-        let key = Key::try_from(key).ok()?;
+    /// Extends the last partition's range to this key, or starts the range of the next partition.
+    fn add(&mut self, key: &[u8]) -> Result<(), UnsupportedKey> {
+        if !matches!(ShardKey::parse(key), Some(ShardKey::Batch(..) | ShardKey::Object(_))) {
+            return Err(UnsupportedKey);
+        }
+        let Ok(key) = Key::try_from(key) else { return Err(UnsupportedKey) };
+
         match self.partitions.last_mut() {
-            Some((_, last)) if key < *last => return None,
+            Some((_, last)) if key < *last => return Err(UnsupportedKey),
             Some((_, last)) if key[..PARTITION_LEN] == last[..PARTITION_LEN] => *last = key,
             _ => self.partitions.push((key, key)),
         }
-        Some(())
+        Ok(())
     }
 
     fn decode(data: &[u8]) -> Option<Self> {
@@ -110,12 +117,18 @@ impl OffsetFilter {
 
     /// Whether the file may have keys between these bounds.
     fn overlaps(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
-        let below = self.partitions.partition_point(|(_, last)| match lower {
+        // An empty filter excludes nothing.
+        if self.partitions.is_empty() {
+            return true;
+        }
+
+        // Skip the partitions that end before the lower bound. The next one overlaps unless it starts after the upper bound.
+        let skipped = self.partitions.partition_point(|(_, last)| match lower {
             Bound::Included(lower) => last.as_slice() < lower,
             Bound::Excluded(lower) => last.as_slice() <= lower,
             Bound::Unbounded => false,
         });
-        let Some((first, _)) = self.partitions.get(below) else { return self.partitions.is_empty() };
+        let Some((first, _)) = self.partitions.get(skipped) else { return false };
         match upper {
             Bound::Included(upper) => first.as_slice() <= upper,
             Bound::Excluded(upper) => first.as_slice() < upper,

@@ -76,7 +76,7 @@ impl RangeQueue {
             }
         }
 
-        // More ranges are collected while earlier requests wait.
+        // Wait until a request could be sent, without keeping the permit. More ranges can queue up meanwhile.
         drop(self.limits.requests.acquire().await);
         let queued = std::mem::take(&mut *self.queued.lock());
         for request in merge(queued) {
@@ -116,19 +116,13 @@ impl MergedRequest {
     async fn send(self, store: &dyn ObjectStore) {
         let Self { path, range, mut parts } = self;
         let ranges: Vec<_> = parts.iter().map(|part| part.range.clone()).collect();
-        let get = async {
-            let mut options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
-            options.extensions.insert(BackgroundRequest);
-            let result = store.get_opts(&path, options).await?;
-            Ok::<_, Error>((result.meta.clone(), split_body(result, &ranges).await?))
-        };
         let abandoned = async {
             for part in &mut parts {
                 part.response.closed().await;
             }
         };
         let result = tokio::select! {
-            result = get => result,
+            result = get_and_split(store, &path, range, &ranges) => result,
             () = abandoned => return,
         };
 
@@ -139,6 +133,7 @@ impl MergedRequest {
                 }
             }
             Err(error) => {
+                // Errors cannot be cloned. One reader gets the original, and the others get a copy of its text.
                 let last = parts.pop();
                 for part in parts {
                     let _ = part.response.send(Err(copy_error(&error)));
@@ -151,29 +146,46 @@ impl MergedRequest {
     }
 }
 
-/// Copies a response once, as it arrives. Slices of one buffer would keep all of it in memory for the slowest consumer.
+/// Reads `range` of an object with one request. Returns the object's metadata, and the bytes of each of `parts`.
+async fn get_and_split(
+    store: &dyn ObjectStore,
+    path: &Path,
+    range: Range<u64>,
+    parts: &[Range<u64>],
+) -> Result<(ObjectMeta, Vec<BytesMut>)> {
+    let mut options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
+    options.extensions.insert(BackgroundRequest);
+    let result = store.get_opts(path, options).await?;
+    Ok((result.meta.clone(), split_body(result, parts).await?))
+}
+
+/// Copies a response into one buffer for each range, as it arrives. Slices of a shared buffer would keep all of it in memory
+/// until the slowest consumer is done.
 async fn split_body(result: GetResult, ranges: &[Range<u64>]) -> Result<Vec<BytesMut>> {
     let Range { start: mut position, end } = result.range;
     let capacity = |range: &Range<u64>| range.end.min(end).saturating_sub(range.start) as usize;
     let mut bodies: Vec<_> = ranges.iter().map(|range| BytesMut::with_capacity(capacity(range))).collect();
 
-    let mut add = |piece: &[u8]| {
-        let at = |offset: u64| (offset.saturating_sub(position) as usize).min(piece.len());
-        for (range, body) in ranges.iter().zip(&mut bodies) {
-            body.extend_from_slice(&piece[at(range.start)..at(range.end)]);
-        }
-        position += piece.len() as u64;
-    };
     match result.payload {
         GetResultPayload::Stream(mut stream) => {
             while let Some(piece) = stream.try_next().await? {
-                add(&piece);
+                distribute_piece(&piece, position, ranges, &mut bodies);
+                position += piece.len() as u64;
             }
         }
         // The stream of a file would read it in pieces of 8 KiB.
-        GetResultPayload::File(..) => add(&result.bytes().await?),
+        GetResultPayload::File(..) => distribute_piece(&result.bytes().await?, position, ranges, &mut bodies),
     }
     Ok(bodies)
+}
+
+/// Appends to each body the part of `piece` that lies in its range. `position` is where the piece starts in the object.
+fn distribute_piece(piece: &[u8], position: u64, ranges: &[Range<u64>], bodies: &mut [BytesMut]) {
+    for (range, body) in ranges.iter().zip(bodies) {
+        let start = (range.start.saturating_sub(position) as usize).min(piece.len());
+        let end = (range.end.saturating_sub(position) as usize).min(piece.len());
+        body.extend_from_slice(&piece[start..end]);
+    }
 }
 
 fn copy_error(error: &Error) -> Error {

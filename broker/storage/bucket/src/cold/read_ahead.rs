@@ -1,6 +1,7 @@
 //! Loads batches for consumers in the background, and keeps them until a fetch takes them.
 //!
-//! A load belongs to the partition, not to the fetch that started it, so it goes on when that fetch has to answer.
+//! A *chunk* is the consecutive batches that one load reads. A load belongs to the partition, not to the fetch that started it,
+//! so it goes on when that fetch has to answer. *Inline* batches are stored in SlateDB, and not in data objects.
 //!
 //! Invariant: a loaded chunk has every batch of the log whose last offset is between its start and its end.
 
@@ -24,13 +25,15 @@ use crate::limits::{FIRST_READ_AHEAD_BYTES, MAX_READ_AHEAD_BYTES, READ_AHEAD_AGE
 
 /// How much larger a chunk may be than the one before it.
 const MAX_GROWTH: f64 = 8.0;
-/// Chunks grow while a consumer needs less than this for one, and shrink otherwise: slow consumers should hold little memory.
+/// The time that a consumer should need to read a chunk. Chunks grow or shrink towards it, so slow consumers hold little memory.
 const CHUNK_TIME: Duration = Duration::from_secs(1);
 /// A chunk has room for at least this many inline batches: a scan also reads the block before its first row, which is a whole
 /// batch if batches are large.
 const MIN_INLINE_BATCHES: usize = 8;
 /// Sequential consumers of a partition that are recognized.
 const MAX_POSITIONS: usize = 8;
+/// The chunks that a lookup examines. Each consumer has one that it reads, and one ahead of it.
+const MAX_SEARCHED_CHUNKS: usize = 2 * MAX_POSITIONS;
 
 /// The chunks of one partition handle.
 #[derive(Default)]
@@ -44,10 +47,11 @@ struct Chunks {
     last_id: u64,
 }
 
-/// What a chunk tells about the next one.
+/// Where a loaded chunk ended and how large it was. The chunk that continues from there is sized by it.
 #[derive(Clone, Copy)]
 struct Position {
     end: Offset,
+    /// The number of offsets that the chunk covered.
     offsets: Offset,
     bytes: usize,
     batches: usize,
@@ -56,7 +60,8 @@ struct Position {
 }
 
 impl Position {
-    /// Size of the next chunk. It is asked for when the consumer begins this one, which has waited for the one before it.
+    /// The size of the next chunk. This is called when the consumer begins to read the present chunk. So the time since the
+    /// present chunk was loaded shows how long the consumer was busy with the previous one.
     fn next_bytes(&self, max_bytes: usize) -> usize {
         let growth = CHUNK_TIME.div_duration_f64(self.loaded.elapsed()).min(MAX_GROWTH);
         let bytes = ((self.bytes as f64 * growth) as usize).max(MIN_READ_AHEAD_BYTES);
@@ -86,13 +91,20 @@ enum ChunkState {
 struct LoadedChunk {
     end: Offset,
     bytes: ChunkBytes,
-    /// Last offset of each batch, and the bytes up to its end.
-    batches: Vec<(Offset, usize)>,
-    /// Whether any batch was returned. `is_consumed` says whether the last one was.
+    batches: Vec<BatchEnd>,
+    /// Whether any batch was returned to a fetch.
     is_started: bool,
+    /// Whether the last batch was returned to a fetch.
     is_consumed: bool,
     loaded: Instant,
     _memory: OwnedSemaphorePermit,
+}
+
+/// Where a batch ends, in the log and in its chunk.
+#[derive(Clone, Copy)]
+struct BatchEnd {
+    last_offset: Offset,
+    end_byte: usize,
 }
 
 enum ChunkBytes {
@@ -116,33 +128,35 @@ enum ReadEnd {
 
 impl LoadedChunk {
     fn len(&self) -> usize {
-        self.batches.last().map_or(0, |(_, end)| *end)
+        self.batches.last().map_or(0, |batch| batch.end_byte)
     }
 
     /// Index of the first batch from `from` on, and the bytes before it.
     fn seek(&self, from: Offset) -> (usize, usize) {
-        let first = self.batches.partition_point(|(last_offset, _)| *last_offset < from);
-        let bytes_before = if first == 0 { 0 } else { self.batches[first - 1].1 };
+        let first = self.batches.partition_point(|batch| batch.last_offset < from);
+        let bytes_before = if first == 0 { 0 } else { self.batches[first - 1].end_byte };
         (first, bytes_before)
     }
 
     /// Adds batches to a slice. Returns why it stopped, or `None` if the slice got all batches from `from` on.
     fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> Option<ReadEnd> {
         let (first, start) = self.seek(from);
-        let len = slice.len();
+        let initial_slice_bytes = slice.len();
         let mut end = start;
         let mut count = 0;
         let mut reason = None;
-        for &(last_offset, batch_end) in &self.batches[first..] {
+        for &BatchEnd { last_offset, end_byte } in &self.batches[first..] {
             if last_offset >= read.until {
                 reason = Some(ReadEnd::Until);
                 break;
             }
-            if !read.fits(len + end - start, batch_end - end) {
+            let slice_bytes = initial_slice_bytes + end - start;
+            let batch_bytes = end_byte - end;
+            if !read.fits(slice_bytes, batch_bytes) {
                 reason = Some(ReadEnd::Full);
                 break;
             }
-            end = batch_end;
+            end = end_byte;
             count += 1;
             slice.next_offset = last_offset + 1;
         }
@@ -192,9 +206,9 @@ impl Drop for Chunk {
 }
 
 impl Chunks {
-    /// The chunk that has the batch at `offset`, or is going to, and its start.
+    /// Finds the chunk that has or is loading the batch at `offset`, and marks it as used. Returns it with its start offset.
     fn find(&mut self, offset: Offset) -> Option<(Offset, &mut Chunk)> {
-        let mut before = self.by_start.range_mut(..=offset).rev().take(2 * MAX_POSITIONS);
+        let mut before = self.by_start.range_mut(..=offset).rev().take(MAX_SEARCHED_CHUNKS);
         let (start, chunk) = before.find(|(start, chunk)| match &chunk.state {
             ChunkState::Loaded(loaded) => offset < loaded.end,
             ChunkState::Loading { .. } | ChunkState::Failed(_) => **start == offset,
@@ -247,7 +261,8 @@ impl Chunks {
         while let Some((_, chunk)) = self.find(from) {
             match &chunk.state {
                 ChunkState::Loaded(loaded) => {
-                    ahead += loaded.len() - loaded.seek(from).1;
+                    let (_, bytes_before) = loaded.seek(from);
+                    ahead += loaded.len() - bytes_before;
                     from = loaded.end;
                 }
                 ChunkState::Loading { bytes } => return ahead + bytes,
@@ -257,16 +272,21 @@ impl Chunks {
         ahead
     }
 
-    /// Where the next load of a consumer at `from` starts. It has at most one chunk that it has not begun to read.
+    /// Where the next load of a consumer at `from` starts. Returns `None` if the consumer already has a chunk that it has not
+    /// begun to read. `waiter` is woken when a chunk on the way has something to report.
     fn next_start(&mut self, mut from: Offset, waiter: &Arc<Notify>) -> Option<Offset> {
         while let Some((_, chunk)) = self.find(from) {
-            // Another fetch may have started it since the caller's read.
-            let ChunkState::Loaded(loaded) = &chunk.state else {
-                match chunk.state {
-                    ChunkState::Loading { .. } => chunk.add_waiter(waiter),
-                    _ => waiter.notify_one(),
+            // Another fetch may have started this chunk since the caller's read.
+            let loaded = match &chunk.state {
+                ChunkState::Loaded(loaded) => loaded,
+                ChunkState::Loading { .. } => {
+                    chunk.add_waiter(waiter);
+                    return None;
                 }
-                return None;
+                ChunkState::Failed(_) => {
+                    waiter.notify_one();
+                    return None;
+                }
             };
 
             if !loaded.batches.is_empty() || !loaded.is_started {
@@ -330,9 +350,11 @@ impl BucketPartitionHandle {
         let Some(from) = chunks.next_start(from, waiter).filter(|from| *from < tail_start) else { return 0 };
 
         let previous = chunks.positions.iter().rev().find(|position| position.end == from).copied();
-        // A consumer gets its first records soon, and one that seeks wastes little.
-        let bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
-        let bytes = bytes.min(MAX_READ_AHEAD_BYTES).min(self.shard.reads.broker.memory_bytes() / 4).max(1);
+        // The first chunk is small, so that a consumer gets its first records soon, and one that seeks wastes little.
+        let wanted_bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
+        // One chunk must leave most of the broker's read-ahead memory to others.
+        let memory_share = self.shard.reads.broker.memory_bytes() / 4;
+        let bytes = wanted_bytes.min(MAX_READ_AHEAD_BYTES).min(memory_share).max(1);
 
         chunks.last_id += 1;
         let id = chunks.last_id;
@@ -407,7 +429,7 @@ impl BucketPartitionHandle {
         let mut len = 0;
         for (last_offset, batch) in &loaded {
             len += batch.len();
-            batches.push((*last_offset, len));
+            batches.push(BatchEnd { last_offset: *last_offset, end_byte: len });
         }
         let pieces: Vec<_> = loaded.into_iter().map(|(_, batch)| batch).collect();
         let bytes = if rows.iter().any(BatchRow::is_inline) {
@@ -417,7 +439,7 @@ impl BucketPartitionHandle {
         };
 
         // The consumer continues after the last batch, so the next chunk has to start there.
-        let end = batches.last().map_or(read.until, |(last_offset, _)| last_offset + 1);
+        let end = batches.last().map_or(read.until, |batch| batch.last_offset + 1);
         let largest_inline = rows.iter().filter(|row| row.is_inline()).map(BatchRow::len).max().unwrap_or(0);
         let now = Instant::now();
         let position =

@@ -18,11 +18,12 @@ use super::super::reading::{catch_damage, read_error};
 use super::super::rows::SegmentHome;
 use super::scan_options;
 
-/// How much longer a scan is than one that found nothing.
+/// After a scan that found no row, the next one covers this many times as many offsets.
 const EMPTY_SCAN_GROWTH: Offset = 8;
 
 /// Offsets that one scan reads.
 pub(crate) struct ScanRange {
+    /// The shard that has the batches, if the partition has moved away from it. `None` for this shard.
     pub home: Option<SegmentHome>,
     pub prefix: SegmentPrefix,
     pub from: Offset,
@@ -64,9 +65,9 @@ impl StoredRows {
 /// The rows that one read has found so far.
 pub(crate) struct RowScan<'a> {
     handle: &'a BucketPartitionHandle,
-    /// `from` is where the next scan starts. Nothing from `until` on has to be in SlateDB.
+    /// What is left to read. `read.from` is where the next scan starts. Batches from `read.until` on may not be in SlateDB yet.
     read: ReadRange,
-    /// Offsets that a scan covers at least, so that it reaches the end of a batch.
+    /// The fewest offsets that a scan covers. Rows are keyed by their batch's last offset, so a shorter scan may find none.
     min_offsets: Offset,
     pub rows: Vec<BatchRow>,
     /// The size of the batches of `rows`.
@@ -85,15 +86,16 @@ impl<'a> RowScan<'a> {
         self.is_full || self.read.from >= self.read.until
     }
 
-    /// Adds the rows of about `bytes`, or of `max_offsets` if these are fewer.
+    /// Scans the offsets that are expected to hold the next `bytes`, or `max_offsets` if these are fewer, and adds their rows.
     pub(crate) async fn advance(&mut self, bytes: usize, max_offsets: Offset) -> Result<(), StoreError> {
         let from = self.read.from;
-        let found = self.rows.len();
+        let rows_before = self.rows.len();
         let (ranges, until, has_unwritten_rows) = {
             let log = self.handle.partition.log.lock();
             log.check_usable(self.handle.generation)?;
-            let offsets = (reach(&log.segments, from, bytes) - from).min(max_offsets).max(self.min_offsets);
-            let until = from.saturating_add(offsets).min(self.read.until);
+            let estimated_offsets = reach(&log.segments, from, bytes) - from;
+            let offset_count = estimated_offsets.min(max_offsets).max(self.min_offsets);
+            let until = from.saturating_add(offset_count).min(self.read.until);
             (scan_ranges(&log.segments, from, until), until, log.unwritten_replacements > 0)
         };
         if has_unwritten_rows {
@@ -110,9 +112,13 @@ impl<'a> RowScan<'a> {
             }
         }
 
-        self.min_offsets = match self.rows.len() - found {
-            0 => (until - from).saturating_mul(EMPTY_SCAN_GROWTH),
-            rows => ((until - from) / rows as Offset).max(1),
+        let scanned_offsets = until - from;
+        let new_rows = self.rows.len() - rows_before;
+        self.min_offsets = if new_rows == 0 {
+            scanned_offsets.saturating_mul(EMPTY_SCAN_GROWTH)
+        } else {
+            // The average number of offsets in a batch.
+            (scanned_offsets / new_rows as Offset).max(1)
         };
         self.read.from = until;
         Ok(())
@@ -131,19 +137,26 @@ impl<'a> RowScan<'a> {
         Ok(())
     }
 
+    /// Adds the rows of a range from the shard that the partition has moved away from, one page at a time.
     async fn scan_foreign(&mut self, home: SegmentHome, range: &ScanRange) -> Result<(), StoreError> {
         let mut from = range.from;
         while !self.is_full && from < range.until {
             let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
-            let (rows, next_len) = read.await?;
+            // If more rows follow, the page comes with the size of the next batch.
+            let (rows, next_batch_len) = read.await?;
             from = match rows.last() {
-                Some(row) if next_len.is_some() => row.last_offset + 1,
+                Some(row) if next_batch_len.is_some() => row.last_offset + 1,
                 _ => range.until,
             };
             for row in rows {
                 self.add(row);
             }
-            self.is_full |= next_len.is_some_and(|len| !self.read.fits(self.bytes, len));
+
+            if let Some(len) = next_batch_len
+                && !self.read.fits(self.bytes, len)
+            {
+                self.is_full = true;
+            }
         }
         Ok(())
     }
@@ -161,19 +174,20 @@ impl<'a> RowScan<'a> {
     }
 }
 
-/// The offset that `bytes` reach, if the records of each segment have the same size.
+/// Estimates the offset at which a read of `bytes` ends, assuming that all records of a segment have the same size.
 fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
     let mut reached = from;
-    let mut left = bytes as f64;
-    for segment in &segments[segments.partition_point(|segment| segment.row.end <= from)..] {
+    let mut bytes_left = bytes as f64;
+    let first = segments.partition_point(|segment| segment.row.end <= from);
+    for segment in &segments[first..] {
         let start = segment.start.max(from);
-        let offset_bytes = segment.row.bytes as f64 / (segment.row.end - segment.start).max(1) as f64;
-        let segment_bytes = offset_bytes * (segment.row.end - start) as f64;
-        if segment_bytes > left {
-            return start.saturating_add((left / offset_bytes).ceil() as Offset);
+        let bytes_per_offset = segment.row.bytes as f64 / (segment.row.end - segment.start).max(1) as f64;
+        let segment_bytes = bytes_per_offset * (segment.row.end - start) as f64;
+        if segment_bytes > bytes_left {
+            return start.saturating_add((bytes_left / bytes_per_offset).ceil() as Offset);
         }
         reached = segment.row.end;
-        left -= segment_bytes;
+        bytes_left -= segment_bytes;
     }
     reached
 }
@@ -192,7 +206,8 @@ pub(crate) fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offse
         let home = segment.row.home;
         let prefix = segment.row.prefix;
         match ranges.last_mut() {
-            // A loan still has the batches of a segment that compaction has emptied.
+            // A scan of another shard must not span a skipped segment: that shard still has the batches that compaction has
+            // removed here.
             Some(last) if last.home == home && last.prefix == prefix && (home.is_none() || last.until == from) => {
                 last.until = until;
             }

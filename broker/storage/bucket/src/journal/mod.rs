@@ -1,10 +1,13 @@
 //! The shard's side of a journal: brokers that keep its newest writes until the bucket has them.
 //!
-//! The cluster decides which brokers these are. The row with their names is part of the shard's database, and its content
-//! belongs to the cluster.
+//! The cluster chooses these brokers, the journal's *members*. Their names are stored in a row of the shard's database, whose
+//! content only the cluster interprets.
 //!
-//! Order of a takeover: open the database, which fences the old owner; read the row; read the writes that the bucket lacks
-//! from a member, and meanwhile the headers; repeat the writes with their numbers; and remove the row.
+//! A new owner takes over in this order:
+//!
+//! 1. It opens the database, which fences the old owner, and reads the row with the members.
+//! 2. It fetches from a member the writes that never reached the bucket, and meanwhile reads the shard's headers.
+//! 3. It replays these writes with their sequence numbers, and removes the row.
 
 mod packing;
 
@@ -26,8 +29,8 @@ use super::shard::Shard;
 use super::writer::{WriteCallback, WriteOp, WriteRoute};
 use super::{corrupt, unknown};
 
-/// Journal members acknowledge only while the bucket lacks nothing older than this. Otherwise a slow bucket would turn the
-/// last second, which can be lost, into hours.
+/// Journal members acknowledge only while no write has waited longer than this for the bucket. Otherwise, with a slow bucket,
+/// hours of acknowledged writes could exist only in the journal.
 pub(super) const MAX_UNDURABLE_AGE: Duration = Duration::from_secs(5);
 /// The length that stands for the value of a deleted key in an encoded write.
 const DELETED: u32 = u32::MAX;
@@ -143,7 +146,8 @@ pub(super) async fn recover(
     }
 
     let mut ops = vec![WriteOp::Delete(keys::journal_members())];
-    // The next owner learns the time of this write from the headers, where a deletion leaves none.
+    // The next owner learns the time of the last write from the timestamps of header rows. A deletion leaves no row, so the
+    // shard's row is rewritten with it.
     if let Some(row) = db.get(keys::shard()).await.map_err(read_error)? {
         ops.push(WriteOp::Put(keys::shard(), row));
     }

@@ -1,7 +1,8 @@
 //! A shorter form of a journal's writes, for the network between zones.
 //!
-//! The rows beside a small batch are as large as the batch, and repeat its offset, time and sequence number. So each number is
-//! sent as its difference from a guess. Records are copied, and not compressed: their size on the network tells nothing of them.
+//! Each append also writes the rows of its segment and its producer. For a small batch these are as large as the batch, and repeat
+//! its offset, time and sequence number. So each number is sent as its difference from a *guess*, which the receiver can make too.
+//! Records are copied uncompressed, so that their size on the network reveals nothing about their content.
 //!
 //! A packed write has its time, and for each change the index of a [`Layout`], the lengths, the differences, and the remaining
 //! bytes. Differences come in groups of eight, after a byte that marks those that are not zero. Numbers are zigzag varints.
@@ -20,6 +21,7 @@ use crate::keys::ShardKey;
 const MAX_AVERAGE_CHANGE: usize = 4 << 10;
 const FIELDS_IN_GROUP: usize = 8;
 
+/// A kind of number that occurs several times in a write.
 #[derive(Clone, Copy)]
 enum Quantity {
     Prefix,
@@ -29,6 +31,8 @@ enum Quantity {
     Producer,
     Sequence,
 }
+
+const QUANTITIES: usize = 6;
 
 #[derive(Clone, Copy)]
 enum Guess {
@@ -42,12 +46,18 @@ enum Guess {
 /// The width of a big-endian number (bytes), and its guess.
 type Field = (usize, Guess);
 
-/// The numbers at the start of a key with its value.
+/// The numbers at the start of one kind of row. A row is a key, directly followed by its value.
 struct Layout {
-    /// The length of the key, unless it is sent.
+    /// The fixed length of the key. With `None`, the length is sent with each change.
     key_len: Option<usize>,
     fields: &'static [Field],
 }
+
+// Indexes into `LAYOUTS`.
+const PLAIN_LAYOUT: usize = 0;
+const BATCH_LAYOUT: usize = 1;
+const SEGMENT_LAYOUT: usize = 2;
+const PRODUCER_STATE_LAYOUT: usize = 3;
 
 const LAYOUTS: [Layout; 4] = [
     Layout { key_len: None, fields: &[] },
@@ -127,12 +137,12 @@ const PRODUCER_STATE: &[Field] = &[
 impl Layout {
     fn index_for(key: &[u8]) -> usize {
         let index = match ShardKey::parse(key) {
-            Some(ShardKey::Batch(..)) => 1,
-            Some(ShardKey::Segment(..)) => 2,
-            Some(ShardKey::State(_)) => 3,
-            _ => 0,
+            Some(ShardKey::Batch(..)) => BATCH_LAYOUT,
+            Some(ShardKey::Segment(..)) => SEGMENT_LAYOUT,
+            Some(ShardKey::State(_)) => PRODUCER_STATE_LAYOUT,
+            _ => PLAIN_LAYOUT,
         };
-        if LAYOUTS[index].key_len == Some(key.len()) { index } else { 0 }
+        if LAYOUTS[index].key_len == Some(key.len()) { index } else { PLAIN_LAYOUT }
     }
 
     /// The fields that fit into a row of this length.
@@ -149,11 +159,11 @@ impl Layout {
 }
 
 /// The last value of each [`Quantity`] in one write.
-struct LastValues([i64; 6]);
+struct LastValues([i64; QUANTITIES]);
 
 impl LastValues {
     fn at(written_ms: i64) -> Self {
-        let mut values = [0; 6];
+        let mut values = [0; QUANTITIES];
         values[Time as usize] = written_ms;
         Self(values)
     }
@@ -218,13 +228,14 @@ fn pack_change(change: &Change<'_>, last: &mut LastValues, packed: &mut Vec<u8>)
 
     let mut row = change.row;
     for group in layout.fields_in(row.len()).chunks(FIELDS_IN_GROUP) {
-        let marks = packed.len();
+        // This byte gets one bit for each field of the group that differs from its guess.
+        let marks_position = packed.len();
         packed.put_u8(0);
         for (bit, &(width, guess)) in group.iter().enumerate() {
             let value = row.get_int(width);
             let difference = value.wrapping_sub(last.guess(guess));
             if difference != 0 {
-                packed[marks] |= 1 << bit;
+                packed[marks_position] |= 1 << bit;
                 put_number(packed, difference);
             }
             last.learn(guess, value);
@@ -244,10 +255,11 @@ pub fn unpack_write(mut packed: &[u8]) -> Option<Bytes> {
         unpack_change(&mut packed, &mut last, &mut write)?;
     }
 
-    // A member's limit counts the length of a write, so the write must not keep spare memory.
+    // The copy drops the spare capacity, which a journal member's memory limit would not count.
     Some(Bytes::copy_from_slice(&write))
 }
 
+/// Moves one change from `packed` to `write`. Returns `None` if the change is damaged.
 fn unpack_change(packed: &mut &[u8], last: &mut LastValues, write: &mut Vec<u8>) -> Option<()> {
     let layout = LAYOUTS.get(usize::from(packed.try_get_u8().ok()?))?;
     let key_len = match layout.key_len {
@@ -273,6 +285,7 @@ fn unpack_change(packed: &mut &[u8], last: &mut LastValues, write: &mut Vec<u8>)
     Some(())
 }
 
+/// Writes a zigzag varint: the sign moves to the lowest bit, and each byte has seven bits and a flag for "more follow".
 fn put_number(packed: &mut Vec<u8>, number: i64) {
     let mut rest = ((number << 1) ^ (number >> 63)) as u64;
     while rest >= 0x80 {
@@ -282,6 +295,7 @@ fn put_number(packed: &mut Vec<u8>, number: i64) {
     packed.put_u8(rest as u8);
 }
 
+/// Reads a number that [`put_number`] has written.
 fn take_number(packed: &mut &[u8]) -> Option<i64> {
     let mut zigzag = 0;
     for shift in (0..u64::BITS).step_by(7) {

@@ -1,4 +1,7 @@
-//! Chooses the files of a segment prefix that are merged next. Sizes are multiples of the size of a memtable.
+//! Chooses the files of a segment prefix that are merged next.
+//!
+//! A flushed memtable becomes an *L0 file*, and a merge writes a sorted *run*. A *cleanup* is a series of merges that rewrites
+//! all files of a prefix in order to drop deleted records.
 //!
 //! | files | are merged |
 //! | --- | --- |
@@ -24,10 +27,14 @@ const MAX_SOURCES: usize = 16;
 const MIN_SMALL_SOURCES: usize = 8;
 /// Runs of a prefix that are left as they are. A read needs a request for each.
 const MANY_RUNS: usize = 48;
-/// Sizes in memtables: below the first a run is small, above the second it is large.
+/// A run is small below this multiple of a memtable's size.
 const SMALL_RUN: u64 = 2;
+/// A run is large above this multiple of a memtable's size.
 const LARGE_RUN: u64 = 64;
-/// Deleted records that are worth a merge (bytes): two memtables, within these bounds.
+/// A merge's result should be this many times as large as its largest source. Otherwise one large run would be rewritten for
+/// every few newer ones.
+const MIN_RUN_GROWTH: u64 = 4;
+/// A cleanup has to free two memtables' worth of bytes. These are the lower and the upper bound of that threshold.
 const MIN_DELETED_BYTES: (u64, u64) = (1 << 20, 64 << 20);
 /// Merges of at most this many bytes need little memory and time.
 const SMALL_MERGE_BYTES: u64 = 4 << 20;
@@ -58,6 +65,7 @@ fn are_idle(sources: &[Source]) -> bool {
     sources.iter().all(|source| !source.is_busy)
 }
 
+/// The oldest of `sources`, as many as one merge can take.
 fn oldest(sources: &[Source]) -> &[Source] {
     &sources[sources.len().saturating_sub(MAX_SOURCES)..]
 }
@@ -90,18 +98,26 @@ pub(crate) struct Merge {
     cleanup: Option<Cleanup>,
 }
 
-/// How far the merges for the deleted records of a prefix get. They go once through all its files, so that the oldest run is not
-/// written again for each group of newer ones.
+/// The progress of a prefix's cleanup. A cleanup goes once through all files, so that the oldest run is not rewritten for each
+/// group of newer ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cleanup {
     L0Merged,
+    /// The runs up to the one with this id are merged. Newer runs have higher ids.
     MergedUpTo(u32),
     Finished,
 }
 
 impl Merge {
-    fn new(files: &PrefixFiles, sources: &[Source], is_l0: bool, cleanup: Option<Cleanup>) -> Self {
-        let replaced_run = if is_l0 { None } else { sources.last().and_then(Source::run) };
+    fn of_l0_files(files: &PrefixFiles, sources: &[Source], cleanup: Option<Cleanup>) -> Self {
+        let is_l0 = true;
+        let kind = merge_kind(files.prefix, total_bytes(sources), is_l0);
+        Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run: None, kind, cleanup }
+    }
+
+    fn of_runs(files: &PrefixFiles, sources: &[Source], cleanup: Option<Cleanup>) -> Self {
+        let replaced_run = sources.last().and_then(Source::run);
+        let is_l0 = false;
         let kind = merge_kind(files.prefix, total_bytes(sources), is_l0);
         Self { prefix: files.prefix, sources: sources.to_vec(), replaced_run, kind, cleanup }
     }
@@ -127,6 +143,7 @@ enum Urgency {
 
 /// Plans the merges of one shard.
 pub(crate) struct MergePlanner {
+    /// The size of a full memtable, and so of a full L0 file.
     l0_bytes: u64,
     cleanups: HashMap<SegmentPrefix, Cleanup>,
 }
@@ -138,28 +155,32 @@ impl MergePlanner {
 
     /// The most urgent merge of each kind. They share no files.
     pub(crate) fn plan(&mut self, prefixes: &[PrefixFiles]) -> Vec<Merge> {
-        let cleanups = std::mem::take(&mut self.cleanups);
+        // A cleanup is forgotten when its prefix is gone or no longer needs it.
+        let previous_cleanups = std::mem::take(&mut self.cleanups);
         let mut merges = Vec::new();
         for files in prefixes {
-            let has_deleted = self.has_many_deleted_bytes(files);
-            let cleanup = if has_deleted { cleanups.get(&files.prefix).copied() } else { None };
+            let needs_cleanup = self.has_many_deleted_bytes(files);
+            let cleanup = if needs_cleanup { previous_cleanups.get(&files.prefix).copied() } else { None };
             if let Some(cleanup) = cleanup {
                 self.cleanups.insert(files.prefix, cleanup);
             }
 
-            let is_starting = matches!(cleanup, None | Some(Cleanup::Finished)) || files.runs.is_empty();
-            // L0 files come first: they may hold the tombstones of the records in the runs.
-            let cleans_l0 = has_deleted && is_starting && !files.l0.is_empty();
-            if let Some(merge) = self.l0_merge(files, cleans_l0 && are_idle(&files.runs)) {
+            let is_at_start = matches!(cleanup, None | Some(Cleanup::Finished)) || files.runs.is_empty();
+            // A cleanup starts with the L0 files: they may hold the tombstones of the records in the runs.
+            let cleans_l0 = needs_cleanup && is_at_start && !files.l0.is_empty();
+            let starts_cleanup_now = cleans_l0 && are_idle(&files.runs);
+            if let Some(merge) = self.l0_merge(files, starts_cleanup_now) {
                 merges.push((Urgency::L0(files.l0.len()), merge));
             }
 
-            let cleanup_merge = if has_deleted && !cleans_l0 { cleanup_merge(files, cleanup) } else { None };
+            let cleans_runs = needs_cleanup && !cleans_l0;
+            let cleanup_merge = if cleans_runs { cleanup_merge(files, cleanup) } else { None };
             if let Some(merge) = cleanup_merge.or_else(|| self.run_merge(files)) {
                 merges.push((Urgency::Runs(files.runs.len()), merge));
             }
         }
 
+        // Put the most urgent merge of each kind first, and keep only that one.
         merges.sort_by_key(|(urgency, merge)| (merge.kind, std::cmp::Reverse(*urgency)));
         merges.dedup_by_key(|(_, merge)| merge.kind);
         merges.into_iter().map(|(_, merge)| merge).collect()
@@ -172,16 +193,18 @@ impl MergePlanner {
         }
     }
 
-    /// Whether a prefix has more deleted than live bytes. Rows are at most twice as long as the smallest batch, so this
-    /// is false after a merge of all files.
+    /// Whether a prefix has more deleted than live bytes, and enough of them for a cleanup. Even for the smallest batch, a row
+    /// is at most twice as long as the batch. So the overhead of rows alone never starts another cleanup.
     fn has_many_deleted_bytes(&self, files: &PrefixFiles) -> bool {
         if files.prefix.class == RetentionClass::META {
             return false;
         }
-        let Some(live) = files.live_bytes else { return false };
+        let Some(live_bytes) = files.live_bytes else { return false };
 
-        let min_deleted = (2 * self.l0_bytes).clamp(MIN_DELETED_BYTES.0, MIN_DELETED_BYTES.1);
-        total_bytes(&files.l0) + total_bytes(&files.runs) > live.saturating_mul(2).saturating_add(min_deleted)
+        let (lower_bound, upper_bound) = MIN_DELETED_BYTES;
+        let min_deleted_bytes = (2 * self.l0_bytes).clamp(lower_bound, upper_bound);
+        let stored_bytes = total_bytes(&files.l0) + total_bytes(&files.runs);
+        stored_bytes > live_bytes.saturating_mul(2).saturating_add(min_deleted_bytes)
     }
 
     /// The next merge of L0 files. SlateDB allows one in a prefix at a time, and it has to include the oldest file.
@@ -198,7 +221,7 @@ impl MergePlanner {
         }
 
         let cleanup = is_cleanup.then_some(Cleanup::L0Merged);
-        Some(Merge::new(files, oldest(&files.l0), true, cleanup))
+        Some(Merge::of_l0_files(files, oldest(&files.l0), cleanup))
     }
 
     /// Whether a run counts as small. Headers are overwritten, so they do not grow with the number of merges.
@@ -211,14 +234,17 @@ impl MergePlanner {
             return None;
         }
         let sources = self.small_runs(files).or_else(|| self.surplus_runs(&files.runs))?;
-        Some(Merge::new(files, sources, false, None))
+        let cleanup = None;
+        Some(Merge::of_runs(files, sources, cleanup))
     }
 
+    /// Finds enough adjacent small runs for a merge.
     fn small_runs<'a>(&self, files: &'a PrefixFiles) -> Option<&'a [Source]> {
         let min_runs = if files.is_over && files.l0.is_empty() { 2 } else { MIN_SMALL_SOURCES };
         files.runs.split(|run| !self.is_small(files, run.bytes)).find(|small| small.len() >= min_runs).map(oldest)
     }
 
+    /// Chooses adjacent runs to merge if the prefix has too many runs.
     fn surplus_runs<'a>(&self, runs: &'a [Source]) -> Option<&'a [Source]> {
         if runs.len() <= MANY_RUNS {
             return None;
@@ -227,17 +253,21 @@ impl MergePlanner {
         let is_at_limit = runs.len() > MAX_RUNS;
         let worthwhile = || runs.windows(MAX_SOURCES).filter(|sources| self.is_worthwhile(sources, is_at_limit));
         match worthwhile().map(total_bytes).min() {
-            // Among the cheap merges the oldest is taken, so that no smaller runs are left between larger ones.
-            Some(least) => worthwhile().rfind(|sources| total_bytes(sources) <= least + least / 2),
+            Some(cheapest_bytes) => {
+                // Take the oldest merge that costs at most 50% more, so that no small runs are left between larger ones.
+                let max_bytes = cheapest_bytes + cheapest_bytes / 2;
+                worthwhile().rfind(|sources| total_bytes(sources) <= max_bytes)
+            }
             None if is_at_limit => runs.windows(MAX_SOURCES).min_by_key(|sources| total_bytes(sources)),
             None => None,
         }
     }
 
-    /// Each run has to grow fourfold, or one run would be written again for every few newer ones.
+    /// Whether merging these runs is worth rewriting the largest of them.
     fn is_worthwhile(&self, sources: &[Source], is_at_limit: bool) -> bool {
-        let largest = sources.iter().map(|run| run.bytes).max().unwrap_or(0);
-        largest <= total_bytes(sources) / 4 && (is_at_limit || largest <= LARGE_RUN * self.l0_bytes)
+        let largest_bytes = sources.iter().map(|run| run.bytes).max().unwrap_or(0);
+        let grows_enough = largest_bytes <= total_bytes(sources) / MIN_RUN_GROWTH;
+        grows_enough && (is_at_limit || largest_bytes <= LARGE_RUN * self.l0_bytes)
     }
 }
 
@@ -247,18 +277,20 @@ fn cleanup_merge(files: &PrefixFiles, cleanup: Option<Cleanup>) -> Option<Merge>
         return None;
     }
 
-    let newer = match cleanup {
-        Some(Cleanup::MergedUpTo(merged)) => {
-            files.runs.iter().take_while(|source| source.run().is_some_and(|run| run > merged)).count()
+    let remaining = match cleanup {
+        Some(Cleanup::MergedUpTo(last_merged)) => {
+            let newer_runs =
+                files.runs.iter().take_while(|source| source.run().is_some_and(|run| run > last_merged)).count();
+            // Without newer runs, the cleanup starts over.
+            if newer_runs > 0 { &files.runs[..newer_runs] } else { &files.runs[..] }
         }
-        Some(Cleanup::L0Merged | Cleanup::Finished) | None => 0,
+        Some(Cleanup::L0Merged | Cleanup::Finished) | None => &files.runs[..],
     };
-    let remaining = if newer > 0 { &files.runs[..newer] } else { &files.runs[..] };
     let sources = oldest(remaining);
 
-    let newest = sources.first()?.run()?;
-    let cleanup = if sources.len() == remaining.len() { Cleanup::Finished } else { Cleanup::MergedUpTo(newest) };
-    Some(Merge::new(files, sources, false, Some(cleanup)))
+    let newest_run = sources.first()?.run()?;
+    let progress = if sources.len() == remaining.len() { Cleanup::Finished } else { Cleanup::MergedUpTo(newest_run) };
+    Some(Merge::of_runs(files, sources, Some(progress)))
 }
 
 #[cfg(test)]

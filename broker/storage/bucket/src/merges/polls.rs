@@ -17,6 +17,9 @@ use tokio::sync::Notify;
 use super::super::clock::ClusterClock;
 use super::super::settings::BucketSettings;
 
+/// After a change, a poll is delayed by at most the regular interval divided by this, so that a burst of changes shares one poll.
+const DELAY_DIVISOR: u32 = 40;
+
 /// The clock of a shard's database.
 pub(crate) struct MergePolls {
     clock: Arc<ClusterClock>,
@@ -25,15 +28,15 @@ pub(crate) struct MergePolls {
     has_new_merges: AtomicBool,
 }
 
-/// The intervals of the coordinator and the worker. SlateDB tells the clock only a ticker's interval, so these differ from all
-/// others by nanoseconds.
+/// The poll intervals of the coordinator and of the worker, in this order. The clock can recognize a ticker only by its interval,
+/// so one or two nanoseconds are added to make each unique.
 pub(crate) fn poll_intervals(settings: &BucketSettings) -> [Duration; 2] {
     [1, 2].map(|nanos| settings.compactor_poll + Duration::from_nanos(nanos))
 }
 
 impl MergePolls {
     pub(crate) fn new(clock: Arc<ClusterClock>, settings: &BucketSettings) -> Arc<Self> {
-        let delay = settings.compactor_poll.min(settings.garbage_age) / 40;
+        let delay = settings.compactor_poll.min(settings.garbage_age) / DELAY_DIVISOR;
         let [coordinator, worker] = poll_intervals(settings).map(|interval| PollClock {
             clock: clock.clone(),
             interval,
@@ -108,9 +111,10 @@ impl SystemClock for PollClock {
 
     fn sleep<'a>(&'a self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
         Box::pin(async move {
-            if tokio::time::timeout(duration, self.wake.notified()).await.is_ok() {
+            let was_woken = tokio::time::timeout(duration, self.wake.notified()).await.is_ok();
+            if was_woken {
                 tokio::time::sleep(self.delay).await;
-                // The poll also sees the changes of this time.
+                // Discard a wake-up that came during the delay: the poll that follows sees that change too.
                 std::pin::pin!(self.wake.notified()).enable();
             }
         })

@@ -1,6 +1,6 @@
 //! The slots for merges, which all shards of a broker share. Shards get them in the order in which they asked.
 //!
-//! A large merge holds 1 MiB of each of its up to 16 sources, their indexes, and a part of 10 MiB of its output.
+//! The slots limit memory. A large merge buffers 1 MiB and the index of each of its up to 16 sources, and 10 MiB of its output.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -72,6 +72,8 @@ impl ShardSlots {
     /// Replaces what the shard runs and what it waits for. Returns the wanted kinds that may start, which then count as running.
     pub(crate) fn update(&self, running: &[MergeKind], wanted: &[MergeKind]) -> Vec<MergeKind> {
         let mut state = self.slots.state.lock();
+
+        // Update this shard's requests. Those that it still has keep their place in the queue.
         state.waiting.retain(|waiting| waiting.shard != self.shard || wanted.contains(&waiting.kind));
         for &kind in wanted {
             if !state.waiting.iter().any(|waiting| waiting.shard == self.shard && waiting.kind == kind) {
@@ -79,23 +81,25 @@ impl ShardSlots {
             }
         }
 
+        // Hand out the free slots in the order of the queue.
         state.running.remove(&self.shard);
         let mut taken: Vec<_> = state.running.values().flatten().chain(running).copied().collect();
         let mut granted = Vec::new();
-        state.waiting.retain(|waiting| {
+        for waiting in std::mem::take(&mut state.waiting) {
             if !self.slots.has_room(&taken, waiting.kind) {
-                return true;
+                state.waiting.push(waiting);
+                continue;
             }
+
             taken.push(waiting.kind);
-            let is_own = waiting.shard == self.shard;
-            if is_own {
+            if waiting.shard == self.shard {
                 granted.push(waiting.kind);
             } else {
-                // The slot stays free until that shard takes it or no longer wants it.
+                // The request stays queued, and so reserves the slot until its shard takes it or no longer wants it.
                 waiting.wake.notify_one();
+                state.waiting.push(waiting);
             }
-            !is_own
-        });
+        }
 
         if !running.is_empty() || !granted.is_empty() {
             state.running.insert(self.shard, [running, &granted].concat());

@@ -18,8 +18,16 @@ use super::rules::{Step, decide_import, first_own_segment};
 use super::{MovedRow, PartitionMove, invalid_response};
 use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
 
-/// The pages of a partition so far, joined.
+/// All rows of a partition, joined into one page. `Ok(None)` means that they were not requested.
 type Fetched = Result<Option<ExportPage>, StoreError>;
+
+/// A partition whose source has more pages.
+struct UnfinishedFetch {
+    /// The index of the partition's move.
+    index: usize,
+    /// The pages so far, joined. `None` before the first one.
+    rows: Option<ExportPage>,
+}
 
 impl Shard {
     /// Imports partitions, and returns a result for each move when the bucket has them. Repeating it changes nothing. A
@@ -70,26 +78,30 @@ impl Shard {
         join_all(fetches).await.into_iter().flatten().collect()
     }
 
+    /// Fetches all pages for the moves at `indexes`. Each request asks for the next page of every unfinished partition.
     async fn fetch(&self, source: u32, moves: &[PartitionMove], indexes: &[usize]) -> Vec<(usize, Fetched)> {
-        let mut unfinished: Vec<(usize, Option<ExportPage>)> = indexes.iter().map(|index| (*index, None)).collect();
+        let mut unfinished: Vec<_> = indexes.iter().map(|&index| UnfinishedFetch { index, rows: None }).collect();
         let mut finished = Vec::new();
         while !unfinished.is_empty() {
-            let requests = unfinished.iter().map(|(index, rows)| next_request(&moves[*index], rows.as_ref())).collect();
+            let requests =
+                unfinished.iter().map(|fetch| next_request(&moves[fetch.index], fetch.rows.as_ref())).collect();
             let pages = match self.context.call(source, Request::Export(requests)).await {
                 Ok(Response::Export(pages)) if pages.len() == unfinished.len() => pages,
                 failed => {
                     let error = failed.err().unwrap_or_else(invalid_response);
-                    finished.extend(unfinished.into_iter().map(|(index, _)| (index, Err(error.clone()))));
+                    finished.extend(unfinished.into_iter().map(|fetch| (fetch.index, Err(error.clone()))));
                     break;
                 }
             };
 
-            for ((index, rows), page) in std::mem::take(&mut unfinished).into_iter().zip(pages) {
+            let answered = std::mem::take(&mut unfinished);
+            for (UnfinishedFetch { index, rows }, page) in answered.into_iter().zip(pages) {
                 let page = page
                     .map_err(|reason| rejected(format_args!("shard {source} did not export the partition: {reason}")));
                 match page.and_then(|page| add_page(rows, page)) {
-                    Ok(rows) if !rows.is_last => unfinished.push((index, Some(rows))),
-                    rows => finished.push((index, rows.map(Some))),
+                    Ok(rows) if rows.is_last => finished.push((index, Ok(Some(rows)))),
+                    Ok(rows) => unfinished.push(UnfinishedFetch { index, rows: Some(rows) }),
+                    Err(error) => finished.push((index, Err(error))),
                 }
             }
         }
@@ -105,6 +117,8 @@ impl Shard {
         decide_import(&partitions.moves_of(wanted.id), wanted.number)
     }
 
+    /// Adds the partition to the registry and its writes to `ops`, unless it is already imported. Returns the partition's last
+    /// row in this shard, with the number of the move that created the row.
     fn import_in_memory(
         &self,
         partitions: &mut ShardPartitions,

@@ -1,5 +1,8 @@
-//! Loans: the batches of a sealed row. Their home asks the partition's shard what it still needs, and moves the log start of the
-//! sealed row there. [`super::super::retention`] and the sweep then delete the rest like any expired records.
+//! Frees the batches that moved partitions have left in this shard.
+//!
+//! When a partition moves away, its row here is *sealed*, and its batches stay as a *loan* to the new shard. This shard, their
+//! *home*, regularly asks the partition's current shard from which offset on it still needs them, and moves the log start of the
+//! sealed row there. [`super::super::retention`] and the sweep then delete the earlier batches like any expired records.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -60,9 +63,12 @@ pub(crate) async fn run_loans(shard: Arc<ShardContext>, stop: CancellationToken)
     stop.run_until_cancelled(shrinking).await;
 }
 
-/// The answers that wait for `garbage_age`, because reads in progress may still need the old start. A new owner asks again.
+/// Answers that are not applied yet. Each waits for `garbage_age`, because reads in progress may still need the batches that it
+/// frees. They are not stored: a new owner asks again.
 #[derive(Default)]
-pub(crate) struct LoanAnswers(HashMap<PartitionNumber, LoanAnswer>);
+pub(crate) struct LoanAnswers {
+    waiting: HashMap<PartitionNumber, LoanAnswer>,
+}
 
 struct LoanAnswer {
     partition: Arc<BucketPartition>,
@@ -75,8 +81,9 @@ impl LoanAnswers {
     pub(crate) async fn round(&mut self, shard: &ShardContext, now: Instant) -> Result<(), StoreError> {
         let due = self.take_due(now, shard.settings.garbage_age);
         let mut results = Vec::new();
-        for due in due.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
-            results.extend(join_all(due.iter().map(|due| shard.shrink_loan(&due.partition, due.needed_from))).await);
+        for answers in due.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+            let shrinking = answers.iter().map(|answer| shard.shrink_loan(&answer.partition, answer.needed_from));
+            results.extend(join_all(shrinking).await);
         }
 
         // Each sealed row is either obsolete, or its partition's present shard may have to be asked about it.
@@ -93,25 +100,26 @@ impl LoanAnswers {
             if is_obsolete(moves, is_empty, &shard.registry.read().moves_of(partition.id)) {
                 obsolete.push((partition, moves));
             } else if !is_finished
-                && !self.0.contains_key(&partition.number)
-                && let Some(current) = store.placement.shard_of(partition.id)
+                && !self.waiting.contains_key(&partition.number)
+                && let Some(current_shard) = store.placement.shard_of(partition.id)
             {
-                questions.entry(current).or_default().push((partition, seal));
+                questions.entry(current_shard).or_default().push((partition, seal));
             }
         }
         drop(store);
 
-        for obsolete in obsolete.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
-            results.extend(join_all(obsolete.iter().map(|(row, moves)| shard.delete_row(row, *moves))).await);
+        for rows in obsolete.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+            results.extend(join_all(rows.iter().map(|(row, moves)| shard.delete_row(row, *moves))).await);
         }
 
         let mut asking = Vec::new();
-        for (current, loans) in &questions {
-            asking.extend(loans.chunks(MAX_SHARD_REQUEST_PARTITIONS).map(|loans| shard.ask_loans(*current, loans)));
+        for (current_shard, rows) in &questions {
+            asking
+                .extend(rows.chunks(MAX_SHARD_REQUEST_PARTITIONS).map(|chunk| shard.ask_loans(*current_shard, chunk)));
         }
         for answers in join_all(asking).await {
             match answers {
-                Ok(answers) => self.0.extend(answers.into_iter().map(|answer| (answer.partition.number, answer))),
+                Ok(answers) => self.waiting.extend(answers.into_iter().map(|answer| (answer.partition.number, answer))),
                 Err(error) => results.push(Err(error)),
             }
         }
@@ -119,7 +127,7 @@ impl LoanAnswers {
     }
 
     fn take_due(&mut self, now: Instant, age: Duration) -> Vec<LoanAnswer> {
-        self.0
+        self.waiting
             .extract_if(|_, answer| now.saturating_duration_since(answer.received) >= age)
             .map(|(_, answer)| answer)
             .collect()
@@ -133,7 +141,7 @@ impl ShardContext {
 
     async fn ask_loans(
         &self,
-        current: u32,
+        current_shard: u32,
         rows: &[(Arc<BucketPartition>, Seal)],
     ) -> Result<Vec<LoanAnswer>, StoreError> {
         let mut loans = Vec::with_capacity(rows.len());
@@ -142,7 +150,7 @@ impl ShardContext {
             loans.push(Loan { id: partition.id, home, sealed_by: seal.number });
         }
 
-        let needed = match self.call(current, Request::Loans(loans)).await? {
+        let needed = match self.call(current_shard, Request::Loans(loans)).await? {
             Response::Loans(needed) if needed.len() == rows.len() => needed,
             _ => return Err(invalid_response()),
         };
@@ -157,11 +165,11 @@ impl ShardContext {
         Ok(answers)
     }
 
-    /// Returns the offset from which this shard needs each loan. An answer stays true, even from a former owner: needs
-    /// only shrink.
+    /// Returns the offset from which this shard needs each loan, or `None` where it cannot tell. That offset only grows, so even
+    /// the outdated answer of a former owner is safe to apply.
     pub(super) async fn answer_loans(&self, loans: &[Loan]) -> Result<Vec<Option<Offset>>, StoreError> {
         let answers = loans.iter().map(|loan| self.answer_loan(loan)).collect();
-        // Imports, trims and replacements are in memory before the bucket has them.
+        // The answers may rest on imports, trims and replacements that are only in memory so far, and that a crash would undo.
         self.wait_durable().await?;
         Ok(answers)
     }
@@ -173,8 +181,8 @@ impl ShardContext {
         needed_from(log.moves, log.log_start, &log.segments, loan.home, loan.sealed_by)
     }
 
-    /// Moves the start of a loan to `needed_from`. It also deletes the state, because an answer shows that the move's
-    /// import is durable.
+    /// Moves the start of a loan to `needed_from`. The first call also deletes the partition's state rows here, because an
+    /// answer proves that the new shard has imported the partition durably.
     async fn shrink_loan(&self, partition: &BucketPartition, needed_from: Offset) -> Result<(), StoreError> {
         let number = partition.number;
         let is_imported = partition.log.lock().moves.seal.is_some_and(|seal| seal.is_imported);
@@ -185,7 +193,9 @@ impl ShardContext {
             let mut log = partition.log.lock();
             let start = needed_from.min(log.end()).max(log.log_start);
             // The partition's topic may have been deleted since the answer.
-            if !partitions.sealed.contains_key(&(partition.id, number)) || (is_imported && start == log.log_start) {
+            let is_deleted = !partitions.sealed.contains_key(&(partition.id, number));
+            let is_unchanged = is_imported && start == log.log_start;
+            if is_deleted || is_unchanged {
                 return Ok(());
             }
 
@@ -196,7 +206,8 @@ impl ShardContext {
             log.tail.remove_below(start);
             let removed = log.closed_below(start);
 
-            let mut ops = vec![partition.put_op(&log, false)];
+            let aside = false;
+            let mut ops = vec![partition.put_op(&log, aside)];
             ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(number, *start))));
             ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
             (start, removed, self.write_durably(ops, WriteRoute::Withheld)?)

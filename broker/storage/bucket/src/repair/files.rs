@@ -19,13 +19,14 @@ use super::super::{BucketSettings, unknown};
 
 /// Size of a file (bytes). It is in memory three times.
 const FILE_BYTES: usize = 32 << 20;
-/// SlateDB gives each thread the next seed, so files with adjacent seeds could get the same name and replace each other.
+/// The distance between the random seeds of two files. SlateDB derives file names from the seed, and increments it for each
+/// thread. With adjacent seeds, two files could get the same name and replace each other.
 const SEEDS_PER_FILE: u64 = 1 << 12;
 
 pub(crate) struct FileWriter<'a> {
     shard: &'a Snapshot,
-    /// All rows get the number and time of the shard's last write. So its journal can still follow, and the clock of the
-    /// machine that repairs has no effect.
+    /// All rows get the sequence number and time of the shard's last write. So the later writes in its journal can still be
+    /// applied, and the clock of the repairing machine has no effect.
     last_write: u64,
     last_write_ms: i64,
     /// The seed for the name of the next file.
@@ -51,6 +52,7 @@ impl<'a> FileWriter<'a> {
             shard,
             last_write,
             last_write_ms,
+            // Each writer epoch has its own range of seeds.
             seed: epoch << 32,
             max_bytes: FILE_BYTES,
             ops: Vec::new(),

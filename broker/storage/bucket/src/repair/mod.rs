@@ -68,18 +68,19 @@ pub fn repair<'a>(
             return Ok(None);
         }
 
-        let (mut manifest, lock) = retry(|| fence(bucket, number)).await?;
+        let (mut manifest, lock_manifest_id) = retry(|| fence(bucket, number)).await?;
         let moved = read_moved_rows(bucket).await?;
         let scan = retry(|| ShardScan::new(bucket, number, &moved, checksums)).await?;
         let shard = &scan.shard;
-        if shard.last_manifest != lock {
+        if shard.last_manifest != lock_manifest_id {
             return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
         }
 
         let mut report = ShardReport { shard: number, ..ShardReport::default() };
         scan.examine(only, &mut Bytes::new(), &mut report).await?;
-        // The fence hides damaged manifests and lists of compactions.
-        report.objects.remove(&shard.numbered("manifest", lock));
+        // The repair's own manifest is no damage. But fencing has superseded any damaged manifest or list of compactions, so
+        // those are taken from the check before it.
+        report.objects.remove(&shard.numbered("manifest", lock_manifest_id));
         report.objects.extend(before.objects);
 
         let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
@@ -90,7 +91,8 @@ pub fn repair<'a>(
         manifest.last_wal = shard.last_wal;
         write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal }).await?;
         let unlocked = manifest.encode(SegmentPrefixExtractor.name());
-        if !create(bucket, &shard.numbered("manifest", lock + 1), unlocked).await? {
+        let is_created = create(bucket, &shard.numbered("manifest", lock_manifest_id + 1), unlocked).await?;
+        if !is_created {
             return Err(rejected(format_args!("another repair of shard {number} has begun")));
         }
 
@@ -111,7 +113,7 @@ async fn copy_endangered(
     kept.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
     let has_damaged_file = report.objects.keys().any(|path| path.prefix_matches(&shard.folder("compacted")));
     if has_damaged_file && !shard.is_manifest_lost {
-        // The sources of a lost merge may be among them.
+        // The files that the damaged one was merged from may still exist, although the manifest no longer names them.
         kept.extend(shard.other_files.iter().cloned());
     }
 
@@ -127,7 +129,9 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
     let manifests = shard.folder("manifest");
     let is_epoch_lost = is_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
     if is_epoch_lost && number == 0 {
-        epoch = list(&*bucket.store, &bucket.path("controller")).await?.keys().filter_map(stem).fold(epoch, u64::max);
+        // The owner of shard 0 is the controller, so the names in this folder show which epochs it has had.
+        let controllers = list(&*bucket.store, &bucket.path("controller")).await?;
+        epoch = controllers.keys().filter_map(stem).fold(epoch, u64::max);
     }
     let step = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
 
@@ -165,7 +169,7 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreErr
 /// Creates the next object in a folder of numbered objects. `last` is the highest number that is known to be used.
 async fn create_next(shard: &Snapshot, folder: &str, mut last: u64, content: Bytes) -> Result<(), StoreError> {
     let bucket = &shard.bucket;
-    // The owner may have gone on, and garbage collection behind it.
+    // The owner may have written more objects since, and garbage collection may have freed the numbers just after `last`.
     let newer = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));
     let newer: Vec<_> = newer.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
     last = newer.into_iter().flatten().fold(last, u64::max);
@@ -180,7 +184,7 @@ async fn create_next(shard: &Snapshot, folder: &str, mut last: u64, content: Byt
 async fn create(bucket: &Bucket, path: &Path, content: Bytes) -> Result<bool, StoreError> {
     let store = &*bucket.store;
     match create_if_absent(store, path, || store.put_opts(path, content.clone().into(), PutMode::Create.into())).await {
-        // The fence of an owner is empty too, but that owner writes on behind it.
+        // Equal content counts as an own earlier attempt, unless it is empty: that may be the fence of an owner that is still writing.
         Err(Error::AlreadyExists { .. }) => Ok(!content.is_empty() && get(bucket, path).await? == Some(content)),
         Err(error) => Err(unknown(format_args!("writing {path} failed: {error}"))),
         Ok(_) => Ok(true),

@@ -1,4 +1,5 @@
-//! The rows of a repaired shard: those that can be read, empty batches for the others, and headers that match them.
+//! Writes the rows of a repaired shard: the batches that can still be read, empty batches in place of lost ones, and *headers*
+//! (the rows of the shard, its partitions and its segments) that match them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,15 +33,18 @@ pub(super) async fn rewrite(
     damaged: &BTreeSet<SegmentPrefix>,
     manifest: &mut Manifest,
 ) -> Result<BTreeSet<ObjectName>, StoreError> {
-    let logged = scan.shard.wal.values().map(|row| row.seq);
-    manifest.last_write = logged.fold(manifest.last_write.max(scan.headers.last_write).max(1), u64::max);
+    let last_wal_write = scan.shard.wal.values().map(|row| row.seq).max().unwrap_or(0);
+    manifest.last_write = manifest.last_write.max(scan.headers.last_write).max(last_wal_write).max(1);
     let files = FileWriter::new(&scan.shard, manifest.writer_epoch, manifest.last_write, scan.headers.last_write_ms);
     let mut rewrite = Rewrite { scan, files, sizes: BTreeMap::new(), orphans: BTreeSet::new() };
 
-    let mut run = manifest.trees.values().flat_map(|tree| &tree.runs).map(|(id, _)| *id).max().unwrap_or(0);
-    let mut prefixes = &scan.prefixes() | damaged;
-    prefixes.extend(scan.objects.keys().map(|name| name.prefix).chain([SegmentPrefix::META]));
-    // The headers come last, because they have the new sizes.
+    let mut last_run_id = manifest.trees.values().flat_map(|tree| &tree.runs).map(|(id, _)| *id).max().unwrap_or(0);
+    let mut prefixes = scan.prefixes();
+    prefixes.extend(damaged);
+    prefixes.extend(scan.objects.keys().map(|name| name.prefix));
+    prefixes.insert(SegmentPrefix::META);
+
+    // In reverse order the headers come last. They need the new sizes of the rewritten segments.
     for prefix in prefixes.into_iter().rev() {
         let tree = manifest.trees.entry(prefix.to_bytes()).or_default();
         if prefix == SegmentPrefix::META {
@@ -48,17 +52,19 @@ pub(super) async fn rewrite(
         } else if scan.shard.is_manifest_lost || damaged.contains(&prefix) {
             rewrite.write_records(prefix).await?;
         } else {
+            // An intact prefix keeps its files. Its rows from the write-ahead log become its newest L0 files.
             rewrite.write_wal(prefix).await?;
             let files = rewrite.files.finish().await?;
             tree.l0.splice(..0, files);
             continue;
         }
 
+        // The new files replace all old ones, as one sorted run.
         let files = rewrite.files.finish().await?;
-        run += 1;
+        last_run_id += 1;
         *tree = Tree::default();
         if !files.is_empty() {
-            tree.runs.push((run, files));
+            tree.runs.push((last_run_id, files));
         }
     }
     Ok(rewrite.orphans)
@@ -74,12 +80,13 @@ impl Rewrite<'_> {
             self.files.add(op).await?;
         }
         if self.scan.lacks_headers {
+            // This is called only to note the orphans.
             self.object_rows(prefix).await?;
         }
         Ok(())
     }
 
-    /// The rows of the data objects that exist. Those without one are orphans.
+    /// Returns the rows of the prefix's data objects that exist in the bucket, and adds the objects without a row to `orphans`.
     async fn object_rows(&mut self, prefix: SegmentPrefix) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
         let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
         let keys = keys::object(first)..key_range(prefix).end;
@@ -99,6 +106,7 @@ impl Rewrite<'_> {
         Ok(found)
     }
 
+    /// Rewrites all batches of a prefix with the gaps filled, and rebuilds the rows of the data objects that they point to.
     async fn write_records(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
         let mut cursor = Cursor::new(&self.scan.shard, prefix, Bytes::new());
         let mut runs = BTreeMap::<_, Vec<ObjectRun>>::new();
@@ -110,14 +118,15 @@ impl Rewrite<'_> {
                 gap_ends.insert((number, gap.start), gap.end);
                 rows.extend(lost_batches(gap, &aborted, segment.row.max_timestamp));
             }
-            rows.sort_by_key(|(last, _)| *last);
+            rows.sort_by_key(|(last_offset, _)| *last_offset);
             self.sizes.insert((number, segment.start), rows.iter().map(|(_, value)| batch_len(value)).sum());
 
-            for (last, value) in rows {
+            for (last_offset, value) in rows {
                 if let Some(BatchPointer { object, len, .. }) = BatchPointer::decode(&value) {
-                    add_to_runs(runs.entry(ObjectName { prefix, id: object }).or_default(), number, last, len);
+                    let object_runs = runs.entry(ObjectName { prefix, id: object }).or_default();
+                    add_to_runs(object_runs, number, last_offset, len);
                 }
-                self.files.add(WriteOp::Put(keys::batch(prefix, number, last), value)).await?;
+                self.files.add(WriteOp::Put(keys::batch(prefix, number, last_offset), value)).await?;
             }
         }
 
@@ -174,6 +183,8 @@ fn add_to_runs(runs: &mut Vec<ObjectRun>, partition: PartitionNumber, last_offse
 
 /// Whether a run overlaps a gap. `gap_ends` has the end of each gap, by its partition and start.
 fn has_gap(run: &ObjectRun, gap_ends: &BTreeMap<(PartitionNumber, Offset), Offset>) -> bool {
-    let before = gap_ends.range(..=(run.partition, run.last_offset)).next_back();
-    before.is_some_and(|((number, _), end)| *number == run.partition && run.first_offset < *end)
+    // Gaps do not overlap each other, so only the last one that starts before the run's end has to be checked.
+    let nearest_gap = gap_ends.range(..=(run.partition, run.last_offset)).next_back();
+    let Some((&(gap_partition, _gap_start), &gap_end)) = nearest_gap else { return false };
+    gap_partition == run.partition && run.first_offset < gap_end
 }

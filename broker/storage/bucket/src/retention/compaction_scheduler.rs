@@ -1,5 +1,7 @@
 //! Decides what a shard's compactor does next: it drains segment prefixes without live records, and starts the merges of
 //! [`super::super::merges`] for which the broker has a slot.
+//!
+//! A *drain* removes a prefix's files from the manifest without reading them. SlateDB calls both drains and merges *compactions*.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -48,28 +50,32 @@ impl CompactionScheduler for RetentionScheduler {
             Some(compactions) => compactions.recent_compactions().collect(),
             None => Vec::new(),
         };
-        let unfinished = compactions.iter().copied().filter(|one| one.active());
-        let active: Vec<_> = unfinished.clone().map(|one| one.spec()).collect();
+        let unfinished = compactions.iter().copied().filter(|compaction| compaction.active());
+        let active: Vec<_> = unfinished.clone().map(|compaction| compaction.spec()).collect();
         let live_bytes = self.retention.live_bytes(state.manifest().writer_epoch());
         let prefixes = self.files_by_prefix(state, &active, live_bytes.as_ref());
 
-        // A merge that fails would keep its slot from all other shards.
-        let working = self.retention.registry.failing_merges.update(unfinished, self.start_time);
-        let running: Vec<_> = working.iter().filter_map(|one| running_kind(one.spec(), &prefixes)).collect();
+        // A merge that keeps failing does not count as running, or it would hold a slot that other shards need.
+        let not_failing = self.retention.registry.failing_merges.update(unfinished, self.start_time);
+        let running_kinds: Vec<_> =
+            not_failing.iter().filter_map(|compaction| running_kind(compaction.spec(), &prefixes)).collect();
 
         // Prefixes that are about to be drained are not merged.
         let (empty, kept): (Vec<_>, Vec<_>) =
             prefixes.into_iter().partition(|files| can_be_drained(files.prefix, live_bytes.as_ref()));
         let mut planner = self.planner.lock();
         let merges = planner.plan(&kept);
-        let granted = self.slots.update(&running, &merges.iter().map(|merge| merge.kind).collect::<Vec<_>>());
-        // SlateDB submits the merges that the last owner has left.
-        let has_submitted = compactions.iter().any(|one| one.status() == CompactionStatus::Submitted);
+        let wanted_kinds: Vec<_> = merges.iter().map(|merge| merge.kind).collect();
+        let granted = self.slots.update(&running_kinds, &wanted_kinds);
+
+        // SlateDB itself resubmits the merges that the last owner has left unfinished. Its worker has to be woken for those too.
+        let has_submitted = compactions.iter().any(|compaction| compaction.status() == CompactionStatus::Submitted);
         self.polls.set_has_new_merges(has_submitted || !granted.is_empty());
 
         let starting = merges.iter().filter(|merge| granted.contains(&merge.kind));
         let mut proposed = Vec::new();
-        for (merge, new_run) in starting.zip(first_unused_run(state, &active)..) {
+        let unused_run_ids = first_unused_run(state, &active)..;
+        for (merge, new_run) in starting.zip(unused_run_ids) {
             planner.start(merge);
             let sources = merge.sources.iter().map(|source| source.id).collect();
             let run = merge.replaced_run.unwrap_or(new_run);
@@ -123,7 +129,10 @@ fn running_kind(spec: &CompactionSpec, prefixes: &[PrefixFiles]) -> Option<Merge
     let prefix = SegmentPrefix::parse(spec.segment())?;
     let files = prefixes.iter().find(|files| files.prefix == prefix)?;
     let sources = files.l0.iter().chain(&files.runs).filter(|source| spec.sources().contains(&source.id));
-    Some(merge_kind(prefix, sources.map(|source| source.bytes).sum(), !spec.has_sr_sources()))
+    let bytes = sources.map(|source| source.bytes).sum();
+    let has_sorted_runs = spec.has_sr_sources();
+    let is_l0 = !has_sorted_runs;
+    Some(merge_kind(prefix, bytes, is_l0))
 }
 
 /// The number for the next run, which has to be higher than all others in the shard.

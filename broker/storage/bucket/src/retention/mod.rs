@@ -72,7 +72,8 @@ impl ShardRetention {
             let log_start = partition.durable_log_start();
             let log = partition.log.lock();
 
-            // Each poll of the compactor comes here, and an old shard has millions of segments.
+            // One map lookup serves all adjacent segments of a prefix: this runs at every poll of the compactor, and an old shard
+            // has millions of segments.
             for segments in log.segments.chunk_by(|one, next| one.row.prefix == next.row.prefix) {
                 let own = segments.iter().filter(|segment| segment.row.end > log_start && segment.row.home.is_none());
                 let bytes: u64 = own.map(|segment| segment.row.bytes).sum();
@@ -82,7 +83,8 @@ impl ShardRetention {
             }
         }
 
-        // This is read last: a log start may have moved after a hold that began meanwhile.
+        // A restore point that is being taken may need records below the log starts that were just read. This is checked
+        // last, because it may have begun during the loop.
         if self.registry.read().pending_checkpoints > 0 {
             return None;
         }

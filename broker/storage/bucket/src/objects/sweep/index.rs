@@ -1,7 +1,7 @@
 //! The live data objects of a shard, in memory.
 //!
-//! Their rows would need too much memory, so objects with adjacent names form a *block*, which keeps only a summary of their runs.
-//! That tells without a request whether one of the runs has died.
+//! A *run* is an object's batches of one partition. Keeping all runs would need too much memory, so objects with adjacent names
+//! form a *block*, which keeps one summary for each partition. The summary tells without a request whether a run may have died.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -53,7 +53,7 @@ impl OffsetRanges {
 /// The live runs of one partition in a block.
 struct LiveRuns {
     offsets: RangeInclusive<Offset>,
-    /// Last offset of the run that a trim deletes first.
+    /// The lowest last offset among the runs. No run is trimmed away until the log start has passed it.
     first_end: Offset,
 }
 
@@ -62,7 +62,7 @@ struct IndexedObject {
     bytes: u32,
 }
 
-/// A shard may have millions of objects, and lists need less than half the memory of maps.
+/// Objects with adjacent names. It uses lists, which need less than half the memory of maps: a shard may have millions of objects.
 #[derive(Default)]
 struct Block {
     /// The objects, sorted by their counters.
@@ -90,12 +90,13 @@ impl Block {
     fn set_live_runs(&mut self, objects: &[(ObjectName, Vec<ObjectRun>)]) {
         let mut by_partition = BTreeMap::new();
         for (name, runs) in objects {
-            let bytes = self.position(*name).map_or(0, |index| u64::from(self.objects[index].bytes));
-            self.dead_bytes += bytes.saturating_sub(runs.iter().map(|run| u64::from(run.bytes)).sum());
+            let object_bytes = self.position(*name).map_or(0, |index| u64::from(self.objects[index].bytes));
+            let live_bytes = runs.iter().map(|run| u64::from(run.bytes)).sum();
+            self.dead_bytes += object_bytes.saturating_sub(live_bytes);
 
             for run in runs {
-                let first = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
-                let live = by_partition.entry(run.partition).or_insert(first);
+                let only_this_run = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
+                let live = by_partition.entry(run.partition).or_insert(only_this_run);
                 live.offsets = run.first_offset.min(*live.offsets.start())..=run.last_offset.max(*live.offsets.end());
                 live.first_end = live.first_end.min(run.last_offset);
             }
@@ -175,19 +176,22 @@ impl ObjectIndex {
             .collect()
     }
 
-    /// Takes the live runs of all objects in a range of whole blocks, sorted by their names.
+    /// Rebuilds the summaries of a range of whole blocks. `objects` has all their objects with the live runs, sorted by name.
     pub(super) fn set_live_runs(
         &mut self,
         blocks: &RangeInclusive<ObjectName>,
         objects: Vec<(ObjectName, Vec<ObjectRun>)>,
     ) {
         for (_, block) in self.blocks.range_mut(blocks.clone()) {
-            *block = Block { objects: std::mem::take(&mut block.objects), ..Block::default() };
+            block.has_new_objects = false;
+            block.live = Vec::new();
+            block.dead_bytes = 0;
         }
 
-        for objects in objects.chunk_by(|(one, _), (other, _)| block_start(*one) == block_start(*other)) {
-            if let Some(block) = self.blocks.get_mut(&block_start(objects[0].0)) {
-                block.set_live_runs(objects);
+        for block_objects in objects.chunk_by(|(one, _), (other, _)| block_start(*one) == block_start(*other)) {
+            let (first_name, _) = block_objects[0];
+            if let Some(block) = self.blocks.get_mut(&block_start(first_name)) {
+                block.set_live_runs(block_objects);
             }
         }
     }

@@ -1,5 +1,7 @@
 //! The sweep: finds the dead data objects of a shard, and deletes them. [`task`] connects it to the shard.
 //!
+//! Each data object has a *row* in SlateDB, which lists its *runs*. A run is the object's batches of one partition.
+//!
 //! An object is dead if it has no row, or if no run in its row has a batch above the durable log start of an existing partition.
 //! It has no row if its owner ended between upload and rows, if its segment prefix was drained, or if a sweep removed the row.
 //!
@@ -10,7 +12,8 @@
 //! 3. It reads the shard's last durable object, and ignores all later ones. Their rows may be on their way, or belong to a later
 //!    owner. Fencing does not stop a deletion, so this bound is all that protects them.
 //! 4. It reads the rows of the [blocks](index) in which something has changed.
-//! 5. It removes the rows of dead objects. They count as dead when that write is durable, and with it all that the round has seen.
+//! 5. It removes the rows of dead objects. The objects count as dead only when that write is durable, because all changes that
+//!    the round has read are then durable too.
 
 mod index;
 #[cfg(test)]
@@ -30,7 +33,8 @@ use self::index::{ObjectIndex, OffsetRanges};
 use super::super::keys::{PartitionNumber, SegmentPrefix};
 use super::layout::{ObjectId, ObjectName, ObjectRow, ObjectRun};
 
-/// Listings happen in the rounds 1, 4, 16 and so on: a paused owner can upload an object at any time, but ever less likely.
+/// The bucket is listed in the rounds 1, 4, 16 and so on. A former owner that was paused can still upload an object at any time,
+/// but that becomes ever less likely.
 const LISTING_BACKOFF: u64 = 4;
 const CONCURRENT_DELETIONS: usize = 32;
 /// A round stops deleting when this many deletions in a row have failed.
@@ -81,7 +85,7 @@ trait SweptShard {
         offsets: RangeInclusive<Offset>,
     ) -> Result<BTreeMap<Offset, ObjectId>, StoreError>;
 
-    /// Replaces or removes rows, and waits until the bucket has them and all earlier writes.
+    /// Replaces rows, or removes those given as `None`. Waits until this write and all earlier ones are durable.
     async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError>;
 
     /// Returns the objects among the sorted `dead` ones that no restore point needs.
@@ -111,9 +115,9 @@ struct Sweeper {
     may_have_objects: bool,
     round: u64,
     next_listing: u64,
-    /// Uploads after the last durable object.
+    /// Uploaded objects that are not in the index yet, because they come after the last durable object.
     uploaded: Vec<SizedObject>,
-    /// Replacements that not all blocks were checked for.
+    /// Offsets that Kafka's compaction has replaced. They are kept until a round has checked all blocks against them.
     replaced: OffsetRanges,
     index: ObjectIndex,
     dead: BTreeMap<ObjectName, DeadObject>,
@@ -136,7 +140,9 @@ impl Sweeper {
 
     async fn sweep(&mut self, shard: &impl SweptShard) -> RoundErrors {
         self.round += 1;
-        RoundErrors { deleting: self.delete_dead(shard).await.err(), searching: self.find_dead(shard).await.err() }
+        let deleting = self.delete_dead(shard).await.err();
+        let searching = self.find_dead(shard).await.err();
+        RoundErrors { deleting, searching }
     }
 
     fn usage(&self) -> DataObjectUsage {
@@ -149,11 +155,12 @@ impl Sweeper {
         }
     }
 
+    /// Step 1 of a round. It goes on after a failed deletion, and returns the first error.
     async fn delete_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         let now = shard.now();
-        let due = self.dead.iter().filter(|(_, dead)| dead.since + self.garbage_age <= now);
-        let due = shard.unpinned(due.map(|(name, _)| *name).collect()).await?;
-        let deletions = stream::iter(due).map(|name| async move { (name, shard.delete(name).await) });
+        let old_enough = self.dead.iter().filter(|(_, dead)| dead.since + self.garbage_age <= now);
+        let deletable = shard.unpinned(old_enough.map(|(name, _)| *name).collect()).await?;
+        let deletions = stream::iter(deletable).map(|name| async move { (name, shard.delete(name).await) });
         let mut deletions = deletions.buffered(CONCURRENT_DELETIONS);
 
         let mut outcome = Ok(());
@@ -172,6 +179,7 @@ impl Sweeper {
         outcome
     }
 
+    /// Steps 2 to 5 of a round.
     async fn find_dead(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
         // Replacements are taken before uploads, so that the objects of all replaced batches are known.
         self.replaced.extend(shard.take_replaced());
@@ -201,7 +209,7 @@ impl Sweeper {
             return outcome;
         }
         for names in self.index.changed(&self.replaced, |partition, offset| shard.is_deleted(partition, offset)) {
-            // A damaged row must not keep the objects of other blocks.
+            // Go on after an error: a damaged row must not prevent the deletion of objects in other blocks.
             let examined = self.examine(shard, names).await;
             outcome = outcome.and(examined);
         }
@@ -227,13 +235,13 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Decides about the known objects of adjacent blocks.
+    /// Reads the rows of adjacent blocks, updates them, and moves the dead objects from the index to `self.dead`.
     async fn examine(&mut self, shard: &impl SweptShard, names: RangeInclusive<ObjectName>) -> Result<(), StoreError> {
-        let mut stored = shard.rows(names.clone()).await?;
+        let mut stored_rows = shard.rows(names.clone()).await?;
         let mut rows = Vec::new();
         let mut dead = Vec::new();
         for name in self.index.names(&names) {
-            match stored.remove(&name) {
+            match stored_rows.remove(&name) {
                 Some(row) => rows.push((name, row)),
                 None => dead.push(name),
             }
@@ -242,8 +250,8 @@ impl Sweeper {
         let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
         let mut live = Vec::new();
         let mut writes = Vec::new();
-        for (name, stored) in rows {
-            let mut row = stored.clone();
+        for (name, stored_row) in rows {
+            let mut row = stored_row.clone();
             for run in row.runs.iter_mut().filter(|run| self.replaced.overlaps_run(run)) {
                 if let Some(pointers) = pointers.get(&run.partition) {
                     shrink_run(run, name.id, pointers);
@@ -255,7 +263,7 @@ impl Sweeper {
                 writes.push((name, None));
                 dead.push(name);
             } else {
-                if row != stored {
+                if row != stored_row {
                     writes.push((name, Some(row)));
                 }
                 live.push((name, runs));
@@ -263,7 +271,7 @@ impl Sweeper {
         }
 
         if !writes.is_empty() || !dead.is_empty() {
-            // Scans also see replacements that a crash would undo.
+            // Even without rows to write, wait for durability: the reads above may have seen replacements that a crash would undo.
             shard.write_rows(writes).await?;
         }
 
