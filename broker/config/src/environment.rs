@@ -30,8 +30,9 @@ pub(super) fn apply_environment(
 
     for (name, value) in variables {
         let path: Vec<String> = name[ENV_PREFIX.len()..].split("__").map(str::to_ascii_lowercase).collect();
-        // Variables of the command line have the same prefix. Only known settings are used.
-        if path.len() == 1 && (!settings.contains_key(&path[0]) || name == COMMAND_LINE_CLUSTER) {
+        // The command line's variables have the same prefix, so an unknown name without a section is no error.
+        let is_unknown_without_section = path.len() == 1 && !settings.contains_key(&path[0]);
+        if is_unknown_without_section || name == COMMAND_LINE_CLUSTER {
             continue;
         }
 
@@ -48,7 +49,8 @@ pub(super) fn apply_environment(
     }
 }
 
-/// Sets a value from the environment. Returns its key.
+/// Sets the value at `path`, such as `["listeners", "0", "bind"]`, in the file's `table`. `settings` has all known keys.
+/// Returns the full key.
 fn set_from_variable(
     mut table: &mut Table,
     mut settings: &Table,

@@ -202,7 +202,8 @@ pub fn is_fixed(name: &str) -> bool {
 /// The setting of the config file that a fixed config reports, as its documentation names it.
 pub fn setting_of(name: &str) -> Option<&'static str> {
     let (.., doc) = FIXED.iter().find(|(known, ..)| *known == name)?;
-    doc.split_once("(setting `")?.1.strip_suffix("`).")
+    let (_, after_marker) = doc.split_once("(setting `")?;
+    after_marker.strip_suffix("`).")
 }
 
 /// The first of Kafka's keys in a text that has the form of `server.properties`, which has no sections.

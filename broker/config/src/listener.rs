@@ -101,7 +101,8 @@ impl Default for ListenerSettings {
 impl ListenerSettings {
     /// With `*.DOMAIN:port` as `advertised`, all brokers share one address, and each has the name `b<id>.DOMAIN`.
     pub fn domain(&self) -> Option<&str> {
-        Some(self.advertised.as_deref()?.strip_prefix("*.")?.rsplit_once(':')?.0)
+        let (domain, _port) = self.advertised.as_deref()?.strip_prefix("*.")?.rsplit_once(':')?;
+        Some(domain)
     }
 
     /// Whether clients can log in with this mechanism.

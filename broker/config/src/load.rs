@@ -103,7 +103,8 @@ fn read_table(path: &Path) -> Result<Table, ConfigError> {
     })
 }
 
-/// A table with all settings, to look up keys and the types of their values.
+/// A table with all settings, to look up keys and the types of their values. Optional settings get arbitrary values,
+/// because TOML would leave them out otherwise.
 pub(super) fn all_settings() -> Table {
     let file = || Some(PathBuf::from("file"));
     let listener = ListenerSettings {
@@ -266,24 +267,28 @@ fn into_config(table: Table, origin: &SettingOrigins) -> Result<Config, ConfigEr
 /// for a single key.
 fn for_each_value(prefix: &str, table: &Table, each: &mut dyn FnMut(&str, Table)) {
     for (key, value) in table {
-        let full = join(prefix, key);
-        let single = |value: Value| Table::from_iter([(key.clone(), value)]);
+        let full_key = join(prefix, key);
+        // Each level of the recursion wraps the value in its own key, which rebuilds the path from the root.
+        let under_key = |value: Value| Table::from_iter([(key.clone(), value)]);
+
         match value {
-            Value::Table(inner) => {
-                for_each_value(&full, inner, &mut |key, inner| each(key, single(Value::Table(inner))))
+            Value::Table(section) => {
+                for_each_value(&full_key, section, &mut |leaf_key, single| {
+                    each(leaf_key, under_key(Value::Table(single)))
+                });
             }
             Value::Array(items) if items.iter().any(Value::is_table) => {
                 for (index, item) in items.iter().enumerate() {
-                    let full = join(&full, &index.to_string());
+                    let item_key = join(&full_key, &index.to_string());
                     match item.as_table() {
-                        Some(item) => for_each_value(&full, item, &mut |key, inner| {
-                            each(key, single(Value::Array(vec![Value::Table(inner)])));
+                        Some(section) => for_each_value(&item_key, section, &mut |leaf_key, single| {
+                            each(leaf_key, under_key(Value::Array(vec![Value::Table(single)])));
                         }),
-                        None => each(&full, single(Value::Array(vec![item.clone()]))),
+                        None => each(&item_key, under_key(Value::Array(vec![item.clone()]))),
                     }
                 }
             }
-            value => each(&full, single(value.clone())),
+            value => each(&full_key, under_key(value.clone())),
         }
     }
 }

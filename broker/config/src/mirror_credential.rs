@@ -154,60 +154,81 @@ impl MirrorCredential {
             problems.push((section.clone(), "must have a name of a-z, 0-9, '-' and '_'".to_owned()));
         }
 
-        let mut require = |is_valid: bool, key: &str, sentence: &str| {
-            if !is_valid {
-                problems.push((format!("{section}.{key}"), sentence.to_owned()));
-            }
-        };
+        let mut report = |key: &str, sentence: &str| problems.push((format!("{section}.{key}"), sentence.to_owned()));
+        self.check_connection(&mut report);
+        self.check_login(&mut report);
+        self.check_unused(&mut report);
+        self.check_token_request(&mut report);
+        problems
+    }
 
+    fn check_connection(&self, report: &mut impl FnMut(&str, &str)) {
         let servers = &self.bootstrap_servers;
-        let has_servers = !servers.is_empty() && servers.iter().all(|server| host_and_port(server).is_ok());
-        require(has_servers, "bootstrap_servers", "must be a list of at least one host:port");
+        if servers.is_empty() || servers.iter().any(|server| host_and_port(server).is_err()) {
+            report("bootstrap_servers", "must be a list of at least one host:port");
+        }
 
-        let certificate = self.certificate_file.is_some();
-        let key = self.key_file.is_some();
-        require(!certificate || key, "key_file", "is missing; certificate_file needs its private key");
-        require(certificate || !key, "certificate_file", "is missing; key_file needs its certificate");
-        require(
-            self.tls || (!certificate && self.ca_file.is_none()),
-            "tls",
-            "must be true for ca_file and certificate_file",
-        );
+        match (&self.certificate_file, &self.key_file) {
+            (Some(_), None) => report("key_file", "is missing; certificate_file needs its private key"),
+            (None, Some(_)) => report("certificate_file", "is missing; key_file needs its certificate"),
+            (Some(_), Some(_)) | (None, None) => {}
+        }
 
+        let has_tls_files = self.certificate_file.is_some() || self.ca_file.is_some();
+        if has_tls_files && !self.tls {
+            report("tls", "must be true for ca_file and certificate_file");
+        }
+    }
+
+    /// Checks that the mechanism has the settings that it needs.
+    fn check_login(&self, report: &mut impl FnMut(&str, &str)) {
+        let token_sources = self.token_sources();
+        if self.mechanism == Some(MirrorMechanism::OauthBearer) && token_sources.is_empty() {
+            report(
+                "token_endpoint",
+                "is missing; OAUTHBEARER needs it, or token_file, token_command or cloud_identity",
+            );
+        }
+        if let [first, second, ..] = token_sources[..] {
+            report(second, &format!("cannot be combined with {first}"));
+        }
+
+        if self.needs_password() && self.username.is_none() {
+            report("username", "is missing; the mechanism needs it");
+        }
+        if self.needs_password() && self.password_file.is_none() {
+            report("password_file", "is missing; the mechanism needs it");
+        }
+
+        if let Some(cloud) = self.cloud_identity.as_deref() {
+            if self.audience.is_none() {
+                report("audience", "is missing; cloud_identity needs it");
+            }
+            if !matches!(cloud, "aws" | "azure" | "gcp") {
+                report("cloud_identity", "must be aws, azure or gcp");
+            }
+        }
+    }
+
+    /// Reports the settings that have no effect with the chosen mechanism.
+    fn check_unused(&self, report: &mut impl FnMut(&str, &str)) {
         let has_tokens = self.mechanism == Some(MirrorMechanism::OauthBearer);
         let is_kerberos = self.mechanism == Some(MirrorMechanism::Gssapi);
         let has_endpoint = self.token_endpoint.is_some();
         let has_cloud = self.cloud_identity.is_some();
+        let needs_password = self.needs_password();
+        let is_aws =
+            self.cloud_identity.as_deref() == Some("aws") || self.mechanism == Some(MirrorMechanism::AwsMskIam);
 
-        let origins = [
-            ("token_endpoint", has_endpoint),
-            ("token_file", self.token_file.is_some()),
-            ("token_command", self.token_command.is_some()),
-            ("cloud_identity", has_cloud),
-        ];
-        let given: Vec<_> = origins.iter().filter(|(_, is_set)| *is_set).map(|(key, _)| *key).collect();
-        let sentence = "is missing; OAUTHBEARER needs it, or token_file, token_command or cloud_identity";
-        require(!given.is_empty() || !has_tokens, "token_endpoint", sentence);
-        if let [first, second, ..] = given[..] {
-            require(false, second, &format!("cannot be combined with {first}"));
+        if !has_tokens && let Some(source) = self.token_sources().first() {
+            report(source, "has no effect without OAUTHBEARER");
         }
 
-        let needs_password = has_endpoint || self.mechanism.is_some_and(MirrorMechanism::has_password);
-        for (key, is_set) in [("username", self.username.is_some()), ("password_file", self.password_file.is_some())] {
-            require(is_set || !needs_password, key, "is missing; the mechanism needs it");
-        }
-
-        require(self.audience.is_some() || !has_cloud, "audience", "is missing; cloud_identity needs it");
-        let cloud = self.cloud_identity.as_deref();
-        require(matches!(cloud, None | Some("aws" | "azure" | "gcp")), "cloud_identity", "must be aws, azure or gcp");
-
-        let is_aws = cloud == Some("aws") || self.mechanism == Some(MirrorMechanism::AwsMskIam);
         let mut require_use = |key: &str, is_set: bool, is_used: bool, needed: &str| {
-            require(is_used || !is_set, key, &format!("has no effect without {needed}"));
+            if is_set && !is_used {
+                report(key, &format!("has no effect without {needed}"));
+            }
         };
-        if let Some(origin) = given.first() {
-            require_use(origin, true, has_tokens, "OAUTHBEARER");
-        }
         require_use("extensions", !self.extensions.is_empty(), has_tokens, "OAUTHBEARER");
         require_use(
             "username",
@@ -223,13 +244,36 @@ impl MirrorCredential {
         require_use("aws_role_arn", self.aws_role_arn.is_some(), is_aws, "AWS_MSK_IAM or the cloud identity aws");
         require_use("keytab_file", self.keytab_file.is_some(), is_kerberos, "GSSAPI");
         require_use("service_name", self.service_name.is_some(), is_kerberos, "GSSAPI");
+    }
 
+    fn check_token_request(&self, report: &mut impl FnMut(&str, &str)) {
         if let Some(url) = &self.token_endpoint {
-            let sentence = "must be an https:// URL without a user name or password; only loopback may have http://";
-            require(token::is_url(url) && token::url_problem(url).is_none(), "token_endpoint", sentence);
+            let is_safe = token::is_url(url) && token::url_problem(url).is_none();
+            if !is_safe {
+                let sentence =
+                    "must be an https:// URL without a user name or password; only loopback may have http://";
+                report("token_endpoint", sentence);
+            }
         }
-        require(self.extensions.iter().all(|pair| pair.contains('=')), "extensions", "must be a list of name=value");
-        problems
+
+        if !self.extensions.iter().all(|pair| pair.contains('=')) {
+            report("extensions", "must be a list of name=value");
+        }
+    }
+
+    /// The keys that are set, of those that say where a token comes from.
+    fn token_sources(&self) -> Vec<&'static str> {
+        let sources = [
+            ("token_endpoint", self.token_endpoint.is_some()),
+            ("token_file", self.token_file.is_some()),
+            ("token_command", self.token_command.is_some()),
+            ("cloud_identity", self.cloud_identity.is_some()),
+        ];
+        sources.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key).collect()
+    }
+
+    fn needs_password(&self) -> bool {
+        self.token_endpoint.is_some() || self.mechanism.is_some_and(MirrorMechanism::has_password)
     }
 }
 

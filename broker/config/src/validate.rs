@@ -36,11 +36,11 @@ pub(super) fn find_problems(config: &Config, origin: &SettingOrigins) -> Vec<Str
     check_schema_registry(config, &mut found);
 
     for (key, sentence) in super::kerberos::problems(config) {
-        found.require(false, key, sentence);
+        found.report(key, sentence);
     }
     for (name, credential) in &config.mirror_credentials {
         for (key, sentence) in credential.problems(name) {
-            found.require(false, &key, sentence);
+            found.report(&key, sentence);
         }
     }
 
@@ -57,9 +57,14 @@ pub(super) struct ConfigProblems<'a> {
 }
 
 impl ConfigProblems<'_> {
+    /// Adds a problem. `sentence` continues after the setting's key.
+    fn report(&mut self, key: &str, sentence: impl AsRef<str>) {
+        self.sentences.push(format!("{} {}", self.origin.describe(key), sentence.as_ref()));
+    }
+
     pub(super) fn require(&mut self, is_valid: bool, key: &str, sentence: impl AsRef<str>) {
         if !is_valid {
-            self.sentences.push(format!("{} {}", self.origin.describe(key), sentence.as_ref()));
+            self.report(key, sentence);
         }
     }
 }
@@ -83,6 +88,7 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
     found.require(config.machine.len() <= limits::HOST_NAME, "machine", sentence);
 
     for name in &config.certificate_names {
+        // A host name is checked with an arbitrary port.
         let is_name =
             name.parse::<IpAddr>().is_ok() || host_and_port(&format!("{}:1", name.trim_start_matches("*."))).is_ok();
         found.require(
@@ -113,10 +119,10 @@ fn check_general(config: &Config, found: &mut ConfigProblems) {
 
     let filter = EnvFilter::builder().parse(&config.log.level);
     if let Err(error) = filter {
-        found.require(false, "log.level", format!("is not a valid level or filter: {error}"));
+        found.report("log.level", format!("is not a valid level or filter: {error}"));
     }
     for (key, sentence) in super::log::bucket_problems(config) {
-        found.require(false, key, sentence);
+        found.report(key, sentence);
     }
 }
 
@@ -126,49 +132,48 @@ fn check_security(section: &str, listener: &ListenerSettings, found: &mut Config
         && listener.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
     found.require(named, &key("name"), "must consist of ASCII letters, digits, '-' and '_'");
 
-    let tls = listener.protocol.tls();
-    let sasl = listener.protocol.sasl();
-    found.require(
-        !sasl || !listener.mechanisms.is_empty(),
-        &key("mechanisms"),
-        "must not be empty on a listener with SASL",
-    );
+    if listener.protocol.sasl() && listener.mechanisms.is_empty() {
+        found.report(&key("mechanisms"), "must not be empty on a listener with SASL");
+    }
     let repeated =
         (1..listener.mechanisms.len()).any(|at| listener.mechanisms[..at].contains(&listener.mechanisms[at]));
     found.require(!repeated, &key("mechanisms"), "contains a duplicate mechanism");
 
-    let certificates = listener.client_certificates != ClientCertificates::None;
-    found.require(tls || !certificates, &key("client_certificates"), "needs a protocol with TLS: SASL_SSL or SSL");
-    let authority = listener.client_ca_file.is_some();
-    found.require(
-        !certificates || authority,
-        &key("client_ca_file"),
-        "is missing; client certificates need the authorities that sign them",
-    );
-    found.require(
-        certificates || !authority,
-        &key("client_ca_file"),
-        "has no effect unless client_certificates is \"optional\" or \"required\"",
-    );
-
-    let has_list = listener.client_crl_file.is_some();
-    found.require(authority || !has_list, &key("client_crl_file"), "has no effect without client_ca_file");
-    if let Err(error) = MappingRules::parse(&listener.principal_mapping_rules) {
-        found.require(false, &key("principal_mapping_rules"), format!("cannot be used: {error}"));
+    let has_tls = listener.protocol.tls();
+    let has_ca_file = listener.client_ca_file.is_some();
+    if listener.client_certificates != ClientCertificates::None {
+        found.require(has_tls, &key("client_certificates"), "needs a protocol with TLS: SASL_SSL or SSL");
+        found.require(
+            has_ca_file,
+            &key("client_ca_file"),
+            "is missing; client certificates need the authorities that sign them",
+        );
+    } else if has_ca_file {
+        found
+            .report(&key("client_ca_file"), "has no effect unless client_certificates is \"optional\" or \"required\"");
     }
 
-    let certificate = listener.certificate_file.is_some();
-    let private_key = listener.key_file.is_some();
-    found.require(!certificate || private_key, &key("key_file"), "is missing; certificate_file needs its private key");
-    found.require(certificate || !private_key, &key("certificate_file"), "is missing; key_file needs its certificate");
-    found.require(tls || !certificate, &key("certificate_file"), "needs a protocol with TLS: SASL_SSL or SSL");
+    if listener.client_crl_file.is_some() {
+        found.require(has_ca_file, &key("client_crl_file"), "has no effect without client_ca_file");
+    }
+    if let Err(error) = MappingRules::parse(&listener.principal_mapping_rules) {
+        found.report(&key("principal_mapping_rules"), format!("cannot be used: {error}"));
+    }
+
+    let has_key_file = listener.key_file.is_some();
+    if listener.certificate_file.is_some() {
+        found.require(has_key_file, &key("key_file"), "is missing; certificate_file needs its private key");
+        found.require(has_tls, &key("certificate_file"), "needs a protocol with TLS: SASL_SSL or SSL");
+    } else if has_key_file {
+        found.report(&key("certificate_file"), "is missing; key_file needs its certificate");
+    }
 }
 
 fn check_zone_subnets(config: &Config, found: &mut ConfigProblems) {
     let subnets = &config.cluster.zone_subnets;
     let key = "cluster.zone_subnets";
     if subnets.len() > MAX_ZONE_SUBNETS {
-        return found.require(false, key, format!("has {} entries; the limit is {MAX_ZONE_SUBNETS}", subnets.len()));
+        return found.report(key, format!("has {} entries; the limit is {MAX_ZONE_SUBNETS}", subnets.len()));
     }
 
     let zones = subnets.iter().map(|subnet| &subnet.zone).collect::<HashSet<_>>().len();
@@ -176,7 +181,7 @@ fn check_zone_subnets(config: &Config, found: &mut ConfigProblems) {
 
     for (index, subnet) in subnets.iter().enumerate() {
         if let Some(other) = subnets[..index].iter().find(|other| other.conflicts_with(subnet)) {
-            found.require(false, key, format!("has a subnet in two zones: {other} and {subnet}"));
+            found.report(key, format!("has a subnet in two zones: {other} and {subnet}"));
         }
     }
 }
@@ -185,7 +190,7 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
     let cluster = &config.cluster;
     let Some(url) = &cluster.url else { return };
     if let Err(error) = url.parse::<ClusterUrl>() {
-        found.require(false, "cluster.url", format!("cannot be used: {error}"));
+        found.report("cluster.url", format!("cannot be used: {error}"));
     }
 
     check_cluster_address(config, url, found);
@@ -198,8 +203,7 @@ fn check_cluster(config: &Config, found: &mut ConfigProblems) {
 fn check_cluster_address(config: &Config, url: &str, found: &mut ConfigProblems) {
     let cluster = &config.cluster;
     match &cluster.advertised {
-        None if cluster.bind.ip().is_loopback() && !url.starts_with("file:") => found.require(
-            false,
+        None if cluster.bind.ip().is_loopback() && !url.starts_with("file:") => found.report(
             "cluster.advertised",
             format!(
                 "is missing; brokers on other machines cannot connect to {}, so set `bind`, too",
@@ -211,7 +215,7 @@ fn check_cluster_address(config: &Config, url: &str, found: &mut ConfigProblems)
         }
         Some(advertised) => {
             if let Err(problem) = host_and_port(advertised) {
-                found.require(false, "cluster.advertised", problem);
+                found.report("cluster.advertised", problem);
             }
         }
         None => found.require(
@@ -303,7 +307,7 @@ fn check_addresses(
     let key = |name: &str| format!("listeners.{index}.{name}");
     if let Some(advertised) = listener.advertised.as_deref().filter(|advertised| *advertised != AUTO) {
         if let Err(problem) = host_and_port(advertised.strip_prefix("*.").unwrap_or(advertised)) {
-            found.require(false, &key("advertised"), problem);
+            found.report(&key("advertised"), problem);
         }
     } else {
         found.require(
@@ -379,8 +383,13 @@ fn check_http(config: &Config, found: &mut ConfigProblems) {
 
     if !http.bind.ip().is_loopback() {
         found.require(http.tls, "http.tls", format!("must be true, since {} is not loopback", http.bind));
-        let token = http.token_file.is_some() || config.cluster.url.is_some();
-        found.require(token, "http.token_file", format!("is missing, and needed since {} is not loopback", http.bind));
+        // A cluster has a token in its bucket.
+        let has_token = http.token_file.is_some() || config.cluster.url.is_some();
+        found.require(
+            has_token,
+            "http.token_file",
+            format!("is missing, and needed since {} is not loopback", http.bind),
+        );
     }
 
     for listener in &config.listeners {
@@ -424,8 +433,11 @@ fn check_limits(config: &Config, found: &mut ConfigProblems) {
 
     let least = limits::FRAME_BEFORE_AUTHENTICATION;
     let most = limits::REQUEST_BYTES_CEILING;
-    let frame = (least..=most).contains(&limits.request_bytes);
-    found.require(frame, "limits.request_bytes", format!("must be from {least} to {most}"));
+    found.require(
+        (least..=most).contains(&limits.request_bytes),
+        "limits.request_bytes",
+        format!("must be from {least} to {most}"),
+    );
     found.require(
         limits.in_flight_bytes >= limits.request_bytes,
         "limits.in_flight_bytes",
@@ -465,8 +477,8 @@ fn check_consumer_groups(config: &Config, found: &mut ConfigProblems) {
         "must be below groups.consumer_session_timeout_ms, or sessions time out between heartbeats",
     );
 
-    let refresh = groups.consumer_regex_refresh_interval_ms >= 10_000;
-    found.require(refresh, "groups.consumer_regex_refresh_interval_ms", "must be at least 10000");
+    let refresh_ms = groups.consumer_regex_refresh_interval_ms;
+    found.require(refresh_ms >= 10_000, "groups.consumer_regex_refresh_interval_ms", "must be at least 10000");
 
     let assignors = &groups.consumer_assignors;
     found.require(!assignors.is_empty(), "groups.consumer_assignors", "must not be empty: groups need an assignor");
@@ -482,17 +494,17 @@ fn check_topic_defaults(config: &Config, found: &mut ConfigProblems) {
         let nearest = TOPIC_CONFIGS.iter().min_by_key(|known| strsim::osa_distance(known.name, name));
         if topic_config::find(name).is_none() {
             let hint = nearest.map(|known| format!("; did you mean `{}`?", known.name)).unwrap_or_default();
-            found.require(false, &key, format!("is not a topic config{hint}"));
+            found.report(&key, format!("is not a topic config{hint}"));
         } else if name == topic_config::acknowledge::NAME {
-            found.require(false, &key, "cannot be set here; set `cluster.acknowledge` instead");
+            found.report(&key, "cannot be set here; set `cluster.acknowledge` instead");
         } else if let Err(message) = topic_config::validate(name, value) {
-            found.require(false, &key, format!("is refused: {message}"));
+            found.report(&key, format!("is refused: {message}"));
         }
     }
 
     let none = Default::default();
     let defaults = TopicDefaults { file: &config.topic_defaults, dynamic: &none };
     if let Err(message) = topic_config::validate_together(&none, &defaults) {
-        found.require(false, "topic_defaults", format!("is refused: {message}"));
+        found.report("topic_defaults", format!("is refused: {message}"));
     }
 }

@@ -64,6 +64,7 @@ fn bits(address: IpAddr) -> u128 {
     }
 }
 
+/// A mask whose highest `prefix` bits are set.
 fn mask(prefix: u32) -> u128 {
     !u128::MAX.checked_shr(prefix).unwrap_or(0)
 }

@@ -40,8 +40,11 @@ impl Config {
     /// A warning if `[oauthbearer]` lets everyone log in.
     pub fn token_warning(&self) -> Option<String> {
         let settings = &self.oauthbearer;
-        let issuer = settings.issuer.as_deref().filter(|issuer| PUBLIC_ISSUERS.contains(issuer))?;
-        settings.jwks.as_ref()?;
+        let is_in_use = settings.jwks.is_some();
+        let issuer = settings.issuer.as_deref()?;
+        if !is_in_use || !PUBLIC_ISSUERS.contains(&issuer) {
+            return None;
+        }
 
         Some(format!(
             "`oauthbearer.issuer` is {issuer}, which gives tokens to everyone, so everyone can log in; use \
@@ -69,6 +72,7 @@ pub(super) fn check(config: &Config, found: &mut ConfigProblems) {
         found.require(settings.jwks.is_none(), "oauthbearer.jwks", unused);
         found.require(config.issuers.is_empty(), "issuers", unused);
     } else if config.issuers.is_empty() || *settings != OauthBearerSettings::default() {
+        // `[oauthbearer]` has to be complete if it is the only issuer, or if any of its settings is set.
         let has_keys = settings.jwks.as_ref().is_some_and(|jwks| !jwks.is_empty());
         found.require(has_keys, "oauthbearer.jwks", "is missing; OAUTHBEARER needs the issuer's key set");
         check_common("oauthbearer", settings, settings.jwks.as_deref().is_some_and(token::is_url), found);
@@ -105,10 +109,15 @@ fn check_common(section: &str, settings: &OauthBearerSettings, fetches_keys: boo
     let uses_tls = fetches_keys || settings.console_token_url.is_some();
     require(settings.ca_file.is_none() || uses_tls, "ca_file", "has no effect unless jwks is an https:// URL");
 
-    let issuer = settings.issuer.as_ref().is_some_and(|issuer| !issuer.is_empty());
-    require(issuer, "issuer", "is missing; without it any issuer with these keys would be accepted");
-    let audience = !settings.audiences.is_empty() && settings.audiences.iter().all(|audience| !audience.is_empty());
-    require(audience, "audiences", "is empty or contains an empty name; tokens for other services would be accepted");
+    let has_issuer = settings.issuer.as_ref().is_some_and(|issuer| !issuer.is_empty());
+    require(has_issuer, "issuer", "is missing; without it any issuer with these keys would be accepted");
+    let has_audiences =
+        !settings.audiences.is_empty() && settings.audiences.iter().all(|audience| !audience.is_empty());
+    require(
+        has_audiences,
+        "audiences",
+        "is empty or contains an empty name; tokens for other services would be accepted",
+    );
 
     let are_words =
         settings.scopes.iter().all(|scope| !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic()));
@@ -155,11 +164,15 @@ fn check_issuer(section: &str, settings: &IssuerSettings, super_users: &[String]
         |is_valid, key: &str, sentence: &str| found.require(is_valid, &format!("{section}.{key}"), sentence);
 
     let IssuerSettings { issuer, prefix, .. } = settings;
-    require(
-        settings.jwks.is_some() || issuer.is_empty() || (is_safe_url(issuer) && !issuer.contains(['?', '#'])),
-        "issuer",
-        "must be an https:// URL without a user name or query for the discovery of its keys; otherwise set jwks",
-    );
+    // An empty issuer is reported by `check_common`.
+    let uses_discovery = settings.jwks.is_none() && !issuer.is_empty();
+    if uses_discovery {
+        require(
+            is_safe_url(issuer) && !issuer.contains(['?', '#']),
+            "issuer",
+            "must be an https:// URL without a user name or query for the discovery of its keys; otherwise set jwks",
+        );
+    }
     require(settings.jwks.as_deref() != Some(""), "jwks", "must not be empty; leave it out for discovery");
 
     if let Err(error) = RequiredClaims::parse(&settings.required_claims) {
@@ -169,8 +182,10 @@ fn check_issuer(section: &str, settings: &IssuerSettings, super_users: &[String]
         require(false, "principal_mapping_rules", &format!("is invalid: {error}"));
     }
 
+    let has_prefix = !prefix.is_empty();
+    let rules_replace_prefix = !settings.principal_mapping_rules.is_empty() && settings.groups_claim.is_none();
     require(
-        !prefix.is_empty() || (!settings.principal_mapping_rules.is_empty() && settings.groups_claim.is_none()),
+        has_prefix || rules_replace_prefix,
         "prefix",
         "is missing; it keeps this issuer's names apart from others, as in \"aws:\". Without groups_claim, \
          principal_mapping_rules may replace it",
@@ -206,8 +221,9 @@ fn check_conflicts(
     let others = earlier.iter().enumerate().map(|(index, other)| (format!("issuers.{index}"), other.common()));
     for (name, other) in others.chain([("oauthbearer".to_owned(), oauthbearer.clone())]) {
         let shares_audience = own.audiences.iter().any(|audience| other.audiences.contains(audience));
+        let takes_same_tokens = other.issuer.as_ref() == Some(&own.issuer) && shares_audience;
         require(
-            other.issuer.as_ref() != Some(&own.issuer) || !shares_audience,
+            !takes_same_tokens,
             "audiences",
             format!("has an audience of `{name}`, which has the same issuer and would get its tokens"),
         );
