@@ -74,11 +74,11 @@ pub(crate) fn run_on_shards<'a>(
     audit: Audit<'a>,
 ) -> BoxFuture<'a, Result<DamageReport, DamageError>> {
     Box::pin(async move {
-        let (shards, found, catalog) = find(bucket, task.checksums, scope).await?;
+        let FoundDamage { shard_count, reports, catalog } = find(bucket, task.checksums, scope).await?;
 
         let mut damaged = Vec::new();
-        // The catalog comes last, because brokers accept no logins without it.
-        for report in found.iter().rev() {
+        // Shard 0, which has the catalog, is repaired last, because brokers accept no logins while it is offline.
+        for report in reports.iter().rev() {
             let described = describe(bucket, report, &catalog);
             if !task.repair {
                 damaged.push(described);
@@ -97,31 +97,35 @@ pub(crate) fn run_on_shards<'a>(
         }
         damaged.reverse();
 
-        // Headers that were rebuilt can name loans that other shards have given up.
-        if task.repair
-            && found.iter().any(|report| report.lacks_writes)
-            && damaged.iter().all(|shard| shard.error.is_none())
-        {
+        // The repair of a shard that lacks writes rebuilds partition headers. These can refer to loans that other shards
+        // have given up since, so all shards are checked again.
+        let has_rebuilt_headers = task.repair && reports.iter().any(|report| report.lacks_writes);
+        if has_rebuilt_headers && damaged.iter().all(|shard| shard.error.is_none()) {
             let error = Some("it lacks records that a repaired shard needs; repeat the command".to_owned());
-            let (_, left, catalog) = find(bucket, false, Scope::default()).await?;
-            for report in &left {
-                damaged.push(DamagedShard { error: error.clone(), ..describe(bucket, report, &catalog) });
+            let verify_checksums = false;
+            let remaining = find(bucket, verify_checksums, Scope::default()).await?;
+            for report in &remaining.reports {
+                damaged.push(DamagedShard { error: error.clone(), ..describe(bucket, report, &remaining.catalog) });
             }
         }
 
-        Ok(DamageReport { shards, damaged, ..DamageReport::default() })
+        Ok(DamageReport { shards: shard_count, damaged, ..DamageReport::default() })
     })
 }
 
-/// Returns the number of shards, the damaged ones, and the catalog. The catalog is read only if there is damage.
-async fn find(
-    bucket: &Bucket,
-    checksums: bool,
-    scope: Scope,
-) -> Result<(usize, Vec<ShardReport>, CatalogImage), DamageError> {
+struct FoundDamage {
+    /// The number of checked shards.
+    shard_count: usize,
+    /// One report for each damaged shard.
+    reports: Vec<ShardReport>,
+    /// The catalog is read only if there is damage, and is empty otherwise.
+    catalog: CatalogImage,
+}
+
+async fn find(bucket: &Bucket, checksums: bool, scope: Scope) -> Result<FoundDamage, DamageError> {
     let mut reports = check_scope(bucket, checksums, scope).await?;
-    let shards = reports.len();
-    if shards == 0 {
+    let shard_count = reports.len();
+    if shard_count == 0 {
         return Err(DamageError::NoShards(bucket.object_url("shards/")));
     }
 
@@ -129,12 +133,12 @@ async fn find(
     let catalog = if has_damage { read_catalog(bucket).await? } else { CatalogImage::default() };
 
     for report in &mut reports {
-        // Shards delete their parts of a topic one after the other.
+        // Shards delete their parts of a topic one after the other, so missing records of a deleted topic are no damage.
         report.lost.retain(|lost| !catalog.deleted_topics.contains(&lost.id.topic));
         report.offline.retain(|offline| !catalog.deleted_topics.contains(&offline.id.topic));
     }
     reports.retain(ShardReport::is_damaged);
-    Ok((shards, reports, catalog))
+    Ok(FoundDamage { shard_count, reports, catalog })
 }
 
 /// Builds the catalog from those of its records that can still be read.

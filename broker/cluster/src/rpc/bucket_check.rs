@@ -38,16 +38,30 @@ pub(super) enum BucketCheckError {
     Failed(#[from] io::Error),
 }
 
-/// This process's probe, and what it knows of others.
+/// This process's probe, and the results of its checks of other brokers.
 pub struct BucketCheck {
     bucket: Bucket,
     pub(super) own: Incarnation,
     /// Brokers whose probes were found, so that reconnecting works while the bucket is unavailable.
     found: Mutex<HashSet<Incarnation>>,
-    /// Brokers on other buckets that are in the log already.
+    /// Brokers on other buckets about which a warning was logged already.
     reported: Mutex<HashSet<Incarnation>>,
     is_required: AtomicBool,
     is_on_copy: AtomicBool,
+}
+
+/// The result of one round in which each end of a connection looks for the other end's probe.
+struct ProbeLookups {
+    /// The peer's probe is in this broker's bucket.
+    sees_peer: bool,
+    /// This broker's probe is in the peer's bucket.
+    is_seen_by_peer: bool,
+}
+
+impl ProbeLookups {
+    fn is_same_bucket(&self) -> bool {
+        self.sees_peer && self.is_seen_by_peer
+    }
 }
 
 impl BucketCheck {
@@ -81,8 +95,10 @@ impl BucketCheck {
         }
     }
 
-    /// Records that all brokers of the cluster have this check. Others can only send heartbeats from now on, and are
-    /// refused in the answer. Without an answer they would replace the controller.
+    /// Records that all brokers of the cluster run a release with this check.
+    ///
+    /// From now on, a broker without the check can only send heartbeats, and the answer tells it that it is refused. Its
+    /// heartbeats are still answered, because it would otherwise try to replace the controller.
     pub fn require(&self) {
         self.is_required.store(true, Ordering::Release);
     }
@@ -103,27 +119,29 @@ impl BucketCheck {
         peer: Incarnation,
         address: &str,
     ) -> Result<(), BucketCheckError> {
-        let (found, was_found) = self.compare(stream, peer).await?;
-        if found && was_found {
+        let first_round = self.compare(stream, peer).await?;
+        if first_round.is_same_bucket() {
             return Ok(());
         }
 
-        // A probe may have been deleted. Journals count as lost on another bucket, so the result has to be certain.
-        if !was_found && !self.has_probe(self.own).await? {
+        // The bucket may be the same, and a probe deleted. A journal member on another bucket counts as lost, so a wrong
+        // result could lose writes. Each end therefore restores its probe if necessary, and both look again.
+        if !first_round.is_seen_by_peer && !self.has_probe(self.own).await? {
             self.write_probe().await?;
         }
-        // Both ends wait for each other here, so that neither looks before the other has written its probe.
-        swap(stream, true).await?;
-        let (found, was_found) = self.compare(stream, peer).await?;
-        if found && was_found {
+        wait_for_peer(stream).await?;
+        let second_round = self.compare(stream, peer).await?;
+        if second_round.is_same_bucket() {
             return Ok(());
         }
 
-        // Only the copy has probes of the other bucket's brokers.
-        if found {
+        // The peer writes its probe to another bucket, so the probe can be in this bucket only because it was copied.
+        if second_round.sees_peer {
             self.is_on_copy.store(true, Ordering::Release);
         }
-        if remember(&self.reported, peer) {
+
+        let is_first_refusal = remember(&self.reported, peer);
+        if is_first_refusal {
             tracing::warn!(
                 address,
                 own_bucket = self.bucket.url,
@@ -133,24 +151,31 @@ impl BucketCheck {
         Err(BucketCheckError::OtherBucket)
     }
 
-    /// Whether this end finds the other's probe, and the reverse.
+    /// Looks for the peer's probe, and exchanges the result with the peer.
     async fn compare(
         self: &Arc<Self>,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         peer: Incarnation,
-    ) -> io::Result<(bool, bool)> {
+    ) -> io::Result<ProbeLookups> {
         let is_known = self.found.lock().contains(&peer);
-        let check = self.clone();
-        // The lookup runs in a task, so that the next attempt has the result if a slow bucket makes this one time out.
-        let lookup = async move {
-            let exists = check.has_probe(peer).await?;
-            if exists {
-                remember(&check.found, peer);
-            }
-            io::Result::Ok(exists)
+        let sees_peer = if is_known {
+            true
+        } else {
+            // The lookup runs in a task, so that the next attempt has the result if a slow bucket makes this one time out.
+            tokio::spawn(self.clone().find_and_remember(peer)).await??
         };
-        let found = is_known || tokio::spawn(lookup).await??;
-        Ok((found, swap(stream, found).await?))
+
+        let is_seen_by_peer = swap(stream, sees_peer).await?;
+        Ok(ProbeLookups { sees_peer, is_seen_by_peer })
+    }
+
+    /// Returns whether the peer's probe exists, and remembers the peer if it does.
+    async fn find_and_remember(self: Arc<Self>, peer: Incarnation) -> io::Result<bool> {
+        let exists = self.has_probe(peer).await?;
+        if exists {
+            remember(&self.found, peer);
+        }
+        Ok(exists)
     }
 
     async fn has_probe(&self, broker: Incarnation) -> io::Result<bool> {
@@ -171,6 +196,13 @@ impl BucketCheck {
     fn path(&self, broker: Incarnation) -> Path {
         self.bucket.path(&format!("probe/broker-{}", broker.0))
     }
+}
+
+/// Returns when the other end has called this too, so that neither end looks for a probe that is not written yet.
+async fn wait_for_peer(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
+    let is_ready = true;
+    swap(stream, is_ready).await?;
+    Ok(())
 }
 
 /// Sends one flag, and returns that of the other end.

@@ -52,8 +52,10 @@ impl PeerConnector {
 
     /// Notifies `closed` when the connection has ended.
     async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
-        let PeerSocket { stream, trusted } = self.open(address, None).await?;
-        let running = checked_peer(stream.get_ref().1);
+        let extra_protocol = None;
+        let PeerSocket { stream, trusted: trust_ended } = self.open(address, extra_protocol).await?;
+        let (_, tls_session) = stream.get_ref();
+        let peer_incarnation = checked_peer(tls_session);
 
         // This only writes to the socket's empty buffer, so it needs no time limit.
         let handshake = http2::Builder::new(TokioExecutor::new())
@@ -68,12 +70,20 @@ impl PeerConnector {
         let address = address.clone();
         let (sender, connection) = match handshake.await {
             Ok(started) => started,
-            Err(error) => return Err(PeerError::Unreachable { address, reason: format!("HTTP/2: {error}"), running }),
+            Err(error) => {
+                return Err(PeerError::Unreachable {
+                    address,
+                    reason: format!("HTTP/2: {error}"),
+                    running: peer_incarnation,
+                });
+            }
         };
 
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
-            if let Some(Some(Err(error))) = stop.run_until_cancelled(trusted.run_until_cancelled(connection)).await {
+            let while_trusted = trust_ended.run_until_cancelled(connection);
+            let outcome = stop.run_until_cancelled(while_trusted).await.flatten();
+            if let Some(Err(error)) = outcome {
                 tracing::debug!(%address, %error, "peer connection closed");
             }
             closed.notify_one();
@@ -83,25 +93,28 @@ impl PeerConnector {
 
     /// Connects with TLS, and checks the bucket. `protocol` is offered beside HTTP/2.
     pub(super) async fn open(&self, address: &Address, protocol: Option<&[u8]>) -> Result<PeerSocket, PeerError> {
-        let mut running = None;
-        let reason = match timeout(self.timeout, self.dial(address, protocol, &mut running)).await {
+        let mut peer_incarnation = None;
+        let reason = match timeout(self.timeout, self.dial(address, protocol, &mut peer_incarnation)).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(DialError::Bucket(BucketCheckError::OtherBucket))) => {
                 return Err(PeerError::OtherBucket { address: address.clone() });
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) if running.is_some() => format!("bucket check: timed out after {} ms", self.timeout.as_millis()),
+            Err(_) if peer_incarnation.is_some() => {
+                format!("bucket check: timed out after {} ms", self.timeout.as_millis())
+            }
             Err(_) => format!("timed out after {} ms", self.timeout.as_millis()),
         };
-        Err(PeerError::Unreachable { address: address.clone(), reason, running })
+        Err(PeerError::Unreachable { address: address.clone(), reason, running: peer_incarnation })
     }
 
-    /// Sets `running` as soon as TLS has shown which process is at the address, so that the caller knows it after a timeout too.
+    /// Does the work of [`Self::open`], without a time limit. It sets `peer_incarnation` as soon as TLS has shown which
+    /// process is at the address, so that the caller knows the process after a timeout too.
     async fn dial(
         &self,
         address: &Address,
         protocol: Option<&[u8]>,
-        running: &mut Option<Incarnation>,
+        peer_incarnation: &mut Option<Incarnation>,
     ) -> Result<PeerSocket, DialError> {
         let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
@@ -113,9 +126,11 @@ impl PeerConnector {
         let mut stream =
             TlsConnector::from(config).with_alpn(protocols).connect(name, stream).await.map_err(DialError::Tls)?;
 
-        *running = checked_peer(stream.get_ref().1);
-        match *running {
+        let (_, tls_session) = stream.get_ref();
+        *peer_incarnation = checked_peer(tls_session);
+        match *peer_incarnation {
             Some(peer) => self.tls.bucket_check.exchange(&mut stream, peer, address).await?,
+            // The peer's release has no bucket check. If this bucket is a copy, the peer may be using the original.
             None if self.tls.bucket_check.is_on_copy() => return Err(BucketCheckError::OtherBucket.into()),
             None => {}
         }
@@ -188,7 +203,8 @@ impl Service<Request<Body>> for PeerConnection {
     type Future = BoxFuture<'static, Result<Response<Incoming>, SendError>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), SendError>> {
-        // A closed connection returns the request, which shows that it was not sent. An error here would not.
+        // Always ready, so that a closed connection fails in `call`. There hyper hands the request back, which proves that
+        // it was not sent.
         Poll::Ready(Ok(()))
     }
 

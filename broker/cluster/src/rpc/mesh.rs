@@ -24,8 +24,13 @@ use super::refusals::report_refusals;
 use super::tls::PeerTls;
 use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError, wire};
 
-/// For this time after a slow delivery, the next ones may take longer: new handshakes would starve a broker with little CPU.
+/// For this time after a slow delivery, messages get a longer time limit. Each timeout leads to a new connection, and the
+/// handshakes would starve a broker with little CPU.
 const SLOW_DELIVERY_TIME: Duration = Duration::from_secs(30);
+/// A delivery is slow if it takes the usual time limit divided by this number, or longer.
+const SLOW_DELIVERY_DIVISOR: u32 = 3;
+/// How often [`PeerMesh::flush`] looks whether all messages are delivered.
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Time limits for messages and requests.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +135,7 @@ impl PeerMesh {
         self.shared.peers.lock().get(to)?.last_delivery.lock().clone()
     }
 
-    /// The addresses of brokers that got messages, and whose connection has closed while new ones are refused.
+    /// Subscribes to the addresses of brokers whose connection for messages has closed, and that refuse a new connection.
     pub fn refusals(&self) -> broadcast::Receiver<Address> {
         self.shared.refusals.subscribe()
     }
@@ -162,10 +167,10 @@ impl PeerMesh {
     pub async fn flush(&self, time_limit: Duration) {
         let delivered = async {
             while !self.shared.is_quiet() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                tokio::time::sleep(FLUSH_POLL_INTERVAL).await;
             }
         };
-        // The others notice by themselves that this broker has left.
+        // A timeout does no harm: without the last messages, the other brokers still notice that this broker has left.
         let _ = timeout(time_limit, delivered).await;
     }
 
@@ -231,7 +236,7 @@ impl Shared {
         self.peers.lock().values().all(|peer| peer.queue.is_empty() && !peer.is_sending.load(Ordering::Acquire))
     }
 
-    /// Removes the connections unless they were used again.
+    /// Removes the connections unless they were used again. Returns whether they were removed.
     fn forget_if_unused(&self, peer: &RemoteBroker) -> bool {
         let mut peers = self.peers.lock();
         let unused = peer.queue.is_empty() && peer.used.lock().elapsed() >= self.timeouts.unused;
@@ -247,7 +252,8 @@ impl Shared {
         let mut outage = PeerOutage::default();
         loop {
             if timeout(self.timeouts.unused, peer.queue.filled()).await.is_err() {
-                if self.forget_if_unused(peer) {
+                let is_removed = self.forget_if_unused(peer);
+                if is_removed {
                     return;
                 }
                 continue;
@@ -257,7 +263,7 @@ impl Shared {
             let began = Instant::now();
             let limit = if began < slow_until { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell };
             let delivered = self.deliver_next(peer, limit).await;
-            if began.elapsed() >= self.timeouts.tell / 3 {
+            if began.elapsed() >= self.timeouts.tell / SLOW_DELIVERY_DIVISOR {
                 slow_until = Instant::now() + SLOW_DELIVERY_TIME;
             }
             peer.is_sending.store(false, Ordering::Release);
@@ -307,7 +313,7 @@ impl Shared {
 /// Whether the other broker has refused the request, and so has not carried it out.
 pub(super) fn refused(status: &Status) -> bool {
     // A status with a source comes from this side's transport, not from the other broker.
-    let is_refusal = std::error::Error::source(status).is_none();
+    let is_from_peer = std::error::Error::source(status).is_none();
     let refusals = [
         Code::InvalidArgument,
         Code::FailedPrecondition,
@@ -315,7 +321,7 @@ pub(super) fn refused(status: &Status) -> bool {
         Code::ResourceExhausted,
         Code::Unimplemented,
     ];
-    is_refusal && refusals.contains(&status.code())
+    is_from_peer && refusals.contains(&status.code())
 }
 
 pub(super) fn failed(address: &Address, status: &Status) -> PeerError {

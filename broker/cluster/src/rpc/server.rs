@@ -69,35 +69,42 @@ pub async fn serve(
         };
 
         // Limits unfinished handshakes, so that other machines cannot block brokers by holding connections open.
-        handshakes.retain(|place| !place.is_cancelled());
+        handshakes.retain(|handshake_ended| !handshake_ended.is_cancelled());
         if handshakes.len() >= limits::PEER_HANDSHAKES
             && let Some(oldest) = handshakes.pop_front()
         {
             oldest.cancel();
         }
-        let place = stop.child_token();
-        handshakes.push_back(place.clone());
+        let handshake_ended = stop.child_token();
+        handshakes.push_back(handshake_ended.clone());
 
-        tasks.spawn(admit_and_serve(stream, place, tls.clone(), service.clone(), connections.clone(), stop.clone()));
+        tasks.spawn(admit_and_serve(
+            stream,
+            handshake_ended,
+            tls.clone(),
+            service.clone(),
+            connections.clone(),
+            stop.clone(),
+        ));
     }
 
     tasks.close();
     tasks.wait().await;
 }
 
-/// Authenticates a new connection and serves it. `place` is its place among the unfinished handshakes: the listener
-/// cancels it to end the handshake, and this function cancels it to free the place.
+/// Authenticates a new connection and serves it. The listener cancels `handshake_ended` to abort the handshake. This function
+/// cancels it after the handshake, so that the listener no longer counts that as unfinished.
 async fn admit_and_serve(
     stream: TcpStream,
-    place: CancellationToken,
+    handshake_ended: CancellationToken,
     tls: Arc<PeerTls>,
     mut service: PeerService,
     connections: Arc<Semaphore>,
     stop: CancellationToken,
 ) {
-    let ConnectionTls { config, trusted } = tls.server();
-    let handshake_result = place.run_until_cancelled(handshake(stream, config)).await;
-    place.cancel();
+    let ConnectionTls { config, trusted: trust_ended } = tls.server();
+    let handshake_result = handshake_ended.run_until_cancelled(handshake(stream, config)).await;
+    handshake_ended.cancel();
     let Some(Ok(mut stream)) = handshake_result else { return };
 
     let Ok(permit) = connections.try_acquire_owned() else {
@@ -105,10 +112,12 @@ async fn admit_and_serve(
         return;
     };
     let checking = timeout(HANDSHAKE_TIMEOUT, check_bucket(&mut stream, &tls.bucket_check));
-    let Some(Ok(Some(admission))) = stop.run_until_cancelled(checking).await else { return };
+    let Some(checked_in_time) = stop.run_until_cancelled(checking).await else { return };
+    let Ok(verdict) = checked_in_time else { return };
+    let Some(admission) = verdict else { return };
 
     service.heartbeats_only = admission == Admission::Heartbeats;
-    trusted.run_until_cancelled(serve_connection(stream, service, stop, permit)).await;
+    trust_ended.run_until_cancelled(serve_connection(stream, service, stop, permit)).await;
 }
 
 /// Accepts a TLS connection. Failures are logged, because a refused broker has to be visible in the log.
@@ -147,6 +156,7 @@ async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Opti
             checked.inspect_err(|error| tracing::debug!(address, %error, "peer connection closed")).ok()?;
             Some(Admission::Everything)
         }
+        // The caller's release has no bucket check.
         None if check.is_on_copy() => None,
         None if check.is_required() => Some(Admission::Heartbeats),
         None => Some(Admission::Everything),
@@ -159,7 +169,9 @@ async fn serve_connection(
     stop: CancellationToken,
     _permit: OwnedSemaphorePermit,
 ) {
-    if !service.heartbeats_only && stream.get_ref().1.alpn_protocol() == Some(JOURNAL_FRAMES) {
+    let (_, tls_session) = stream.get_ref();
+    let is_for_journals = tls_session.alpn_protocol() == Some(JOURNAL_FRAMES);
+    if is_for_journals && !service.heartbeats_only {
         let serving = run_member(stream, service.handler.journal_keeper());
         if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
             tracing::debug!(%error, "peer connection closed");
@@ -170,9 +182,9 @@ async fn serve_connection(
     let heartbeats_only = service.heartbeats_only;
     let moves = TowerToHyperService::new(MoveService::server(service.handler.moves(), stop.clone()));
     let balancer = TowerToHyperService::new(BalancerService::server(service.handler.balancer()));
-    let service = ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES);
-    let service = TowerToHyperService::new(service);
-    let service = service_fn(move |request: hyper::Request<Incoming>| {
+    let cluster =
+        TowerToHyperService::new(ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES));
+    let router = service_fn(move |request: hyper::Request<Incoming>| {
         // Each branch has its own type of future, and `Either` makes one type of them.
         let path = request.uri().path();
         if heartbeats_only && path != TELL_PATH {
@@ -183,7 +195,7 @@ async fn serve_connection(
         } else if path.starts_with(BALANCER_PATH) {
             Either::Right(Either::Left(balancer.call(request)))
         } else {
-            Either::Right(Either::Right(service.call(request)))
+            Either::Right(Either::Right(cluster.call(request)))
         }
     });
 
@@ -195,7 +207,7 @@ async fn serve_connection(
         .initial_stream_window_size(limits::PEER_STREAM_WINDOW)
         .initial_connection_window_size(limits::PEER_CONNECTION_WINDOW)
         .max_frame_size(limits::PEER_FRAME_BYTES)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(stream), router);
 
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {

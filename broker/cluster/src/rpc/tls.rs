@@ -26,9 +26,9 @@ use super::verifier::{BrokerVerifier, incarnation_of};
 /// Interval for comparing the certificate's validity with the clock. Short, because a broker that started while its
 /// clock was ahead is refused by all others until it has a new certificate.
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// HTTP/2 after a [`BucketCheck`]. Brokers of earlier releases offer only HTTP/2.
+/// The ALPN name for HTTP/2 after a [`BucketCheck`]. Brokers of earlier releases offer only plain HTTP/2.
 const CHECKED_HTTP2: &[u8] = b"lockgate-bucket-check";
-/// The frames of journals after a [`BucketCheck`]. A caller offers them only when it connects for journals.
+/// The ALPN name for journal frames after a [`BucketCheck`]. A caller offers it only when it connects for journals.
 pub(super) const JOURNAL_FRAMES: &[u8] = b"lockgate-journal";
 const PROTOCOLS: [&[u8]; 2] = [CHECKED_HTTP2, b"h2"];
 
@@ -59,7 +59,7 @@ struct PeerTlsState {
     signer: CertificateDer<'static>,
     /// This token is cancelled when an authority is removed.
     trusted: CancellationToken,
-    /// When the current certificate is in use (ms since 1970).
+    /// The period in which the current certificate needs no renewal (ms since 1970).
     use_ms: Range<i64>,
     expires_at_ms: i64,
 }
@@ -67,8 +67,8 @@ struct PeerTlsState {
 /// TLS configuration for one connection.
 pub(super) struct ConnectionTls<C> {
     pub(super) config: Arc<C>,
-    /// Closes the connection when an authority is removed from the bundle. It is unknown which authority the other
-    /// broker's certificate depends on, and reconnecting is fast.
+    /// This token is cancelled when any authority is removed from the bundle, and the connection then has to close. It is
+    /// unknown which authority the other broker's certificate depends on, and reconnecting is fast.
     pub(super) trusted: CancellationToken,
 }
 
@@ -129,8 +129,9 @@ impl PeerTls {
 
         let authorities = self.trust.trusted_authorities().await?;
         let current = self.current.load();
-        let same = current.authorities == authorities && current.signer == self.trust.authority_certificate();
-        if same && current.use_ms.contains(&self.clock.now_ms()) {
+        let has_same_authorities =
+            current.authorities == authorities && current.signer == self.trust.authority_certificate();
+        if has_same_authorities && current.use_ms.contains(&self.clock.now_ms()) {
             return Ok(false);
         }
 
@@ -154,23 +155,31 @@ impl PeerTls {
         Ok(())
     }
 
+    /// Calls [`Self::renew`] if the certificate is outside its period of use. Returns whether it did.
+    fn renew_if_due(&self) -> Result<bool, PeerTlsError> {
+        if self.current.load().use_ms.contains(&self.clock.now_ms()) {
+            return Ok(false);
+        }
+        self.renew()?;
+        Ok(true)
+    }
+
     /// Renews the certificate until cancelled.
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
-        let mut looked = Instant::now();
+        let mut last_authority_check = Instant::now();
         while stop.run_until_cancelled(sleep_about(RENEWAL_CHECK_INTERVAL)).await.is_some() {
-            let reloaded = if looked.elapsed() >= ClusterTrust::authority_check_interval() {
-                looked = Instant::now();
-                stop.run_until_cancelled(self.reload_if_stale()).await
-            } else if self.current.load().use_ms.contains(&self.clock.now_ms()) {
-                None
+            let was_renewed = if last_authority_check.elapsed() >= ClusterTrust::authority_check_interval() {
+                last_authority_check = Instant::now();
+                let Some(reloaded) = stop.run_until_cancelled(self.reload_if_stale()).await else { return };
+                reloaded
             } else {
-                Some(self.renew().map(|()| true))
+                self.renew_if_due()
             };
 
-            match reloaded {
-                Some(Ok(false)) | None => {}
-                Some(Ok(true)) => tracing::info!("peer certificate renewed"),
-                Some(Err(error)) => {
+            match was_renewed {
+                Ok(false) => {}
+                Ok(true) => tracing::info!("peer certificate renewed"),
+                Err(error) => {
                     tracing::error!(%error, "peer certificate renewal failed: the current certificate stays in use");
                 }
             }

@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use kafka_protocol::ResponseError;
 use lockgate_cluster_state::journal::AwaitedMember;
-use lockgate_cluster_state::{Address, BrokerId, Event};
+use lockgate_cluster_state::{Address, BrokerId, Event, Incarnation};
 use lockgate_common::extensions::{
     BackupRequest, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation,
 };
@@ -51,12 +51,16 @@ impl ClusterAdmin {
         let mut described = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.view();
 
-        let awaited = self.journal_reader.waits.keep_time(None);
+        // Without a new report, this only lists the journal members that shards wait for.
+        let new_report = None;
+        let awaited_members = self.journal_reader.waits.keep_time(new_report);
         for shard in &mut described.shards {
-            let members = awaited.iter().filter(|awaited| awaited.report.shard == shard.shard);
+            let members = awaited_members.iter().filter(|awaited| awaited.report.shard == shard.shard);
             shard.waits_for = members.map(AwaitedMember::describe).collect();
         }
 
+        // Shards save their memory only before a repair.
+        let saves_memory = false;
         let status = ClusterStatus {
             cluster_id: self.trust.cluster_id().to_owned(),
             controller: view.controller_id,
@@ -66,7 +70,7 @@ impl ClusterAdmin {
             brokers: described.brokers,
             shards: described.shards,
             balancer: Some(self.balancing.status(&view)),
-            damage: self.damage.ask_all(false).await,
+            damage: self.damage.ask_all(saves_memory).await,
             differing_settings: settings::differences(&image, &view),
             held_features: self.cluster.held_features(),
             remembered_defaults: remembered_defaults::in_force(&image, &image.broker_settings.topic_defaults()),
@@ -98,26 +102,23 @@ impl ClusterAdmin {
         tracing::info!(drain, "drain state changed by an administrator");
         self.handle.send_event(if drain { Event::Drain } else { Event::Resume });
 
-        let visible = status.wait_for(|status| {
-            let itself = status.id.and_then(|id| status.view.brokers.get(&id));
-            itself.is_some_and(|broker| broker.draining == drain)
+        let change_in_view = status.wait_for(|status| {
+            let own_entry = status.id.and_then(|id| status.view.brokers.get(&id));
+            own_entry.is_some_and(|broker| broker.draining == drain)
         });
         // Without a controller the change takes effect later, so a timeout is not an error.
-        let _ = tokio::time::timeout(DRAIN_VISIBLE_TIMEOUT, visible).await;
+        let _ = tokio::time::timeout(DRAIN_VISIBLE_TIMEOUT, change_in_view).await;
         Ok(())
     }
 
-    /// Tells all registered brokers, because any of them may open a shard that waits for the lost one.
+    /// Answers `lockgate broker forget`: declares the processes at `address` lost, so that no shard waits for their
+    /// journals any longer. A process that is registered at the address now is not affected.
     async fn declare_lost(&self, address: Address) -> Result<(), ControlError> {
         let view = self.handle.view();
-        let running = view.brokers.values().find(|broker| broker.address == address).map(|broker| broker.incarnation);
-        if let Some(running) = running {
-            let awaited =
-                self.journal_reader.waits.ask(None).await.map_err(|error| no_controller(error.to_string()))?;
-            let awaits_earlier_process = awaited
-                .iter()
-                .map(|awaited| &awaited.report.member)
-                .any(|member| member.address == address && member.incarnation != running);
+        let registered_broker = view.brokers.values().find(|broker| broker.address == address);
+        let live_incarnation = registered_broker.map(|broker| broker.incarnation);
+        if let Some(live_incarnation) = live_incarnation {
+            let awaits_earlier_process = self.awaits_earlier_process(&address, live_incarnation).await?;
             if !awaits_earlier_process {
                 return Err(refused(format!(
                     "the broker at {address} is registered, so it is not lost, and no shard waits for an earlier process at \
@@ -126,11 +127,16 @@ impl ClusterAdmin {
             }
         }
 
-        let own = self.handle.status().borrow().id;
+        // All registered brokers are told, because any of them may open a shard that waits for the lost process.
+        let own_id = self.handle.status().borrow().id;
         for (id, broker) in &view.brokers {
-            if Some(*id) == own {
-                self.journal_reader.waits.forget(address.clone(), running);
-            } else if let Err(error) = self.mesh.forget_broker(&broker.address, &address, running).await {
+            if Some(*id) == own_id {
+                self.journal_reader.waits.forget(address.clone(), live_incarnation);
+                continue;
+            }
+
+            let notified = self.mesh.forget_broker(&broker.address, &address, live_incarnation).await;
+            if let Err(error) = notified {
                 let reason = format!("not all brokers were notified, repeat the command: {error}");
                 return Err(ControlError { code: ResponseError::RequestTimedOut, reason });
             }
@@ -138,13 +144,29 @@ impl ClusterAdmin {
         Ok(())
     }
 
+    /// Asks the controller whether a shard waits for a journal member that ran at `address` before `live_incarnation`.
+    async fn awaits_earlier_process(
+        &self,
+        address: &Address,
+        live_incarnation: Incarnation,
+    ) -> Result<bool, ControlError> {
+        let new_report = None;
+        let answer = self.journal_reader.waits.ask(new_report).await;
+        let awaited_members = answer.map_err(|error| no_controller(error.to_string()))?;
+
+        let mut members = awaited_members.iter().map(|awaited| &awaited.report.member);
+        Ok(members.any(|member| member.address == *address && member.incarnation != live_incarnation))
+    }
+
+    /// Calls [`Self::set_draining`] on the given broker, which may be this one.
     async fn drain_broker(&self, broker: BrokerId, drain: bool) -> Result<(), ControlError> {
-        let (own, address) = {
-            let status = self.handle.status();
-            let status = status.borrow();
-            (status.id, status.view.brokers.get(&broker).map(|broker| broker.address.clone()))
+        let (own_id, address) = {
+            let receiver = self.handle.status();
+            let status = receiver.borrow();
+            let address = status.view.brokers.get(&broker).map(|entry| entry.address.clone());
+            (status.id, address)
         };
-        if own == Some(broker) {
+        if own_id == Some(broker) {
             return self.set_draining(drain).await.map_err(refused);
         }
 
@@ -160,6 +182,7 @@ impl ClusterAdmin {
     }
 }
 
+/// Whether another broker is registered and not draining, and so can take this broker's shards.
 fn has_other_taker(status: &DriverStatus) -> bool {
     status.view.brokers.iter().any(|(id, broker)| Some(*id) != status.id && !broker.draining)
 }
@@ -210,8 +233,10 @@ impl ClusterControl for ClusterAdmin {
     }
 
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {
-        // This broker's clock would date the step, and decide whether the others have had the time for the previous one.
-        if !matches!(rotation, Rotation::Password(_)) && !self.handle.status().borrow().clock_trusted {
+        // Except for passwords, a rotation has several steps. This broker's clock gives each step its timestamp, and decides
+        // whether the other brokers have had enough time to apply the previous step. So the clock has to be right.
+        let depends_on_clock = !matches!(rotation, Rotation::Password(_));
+        if depends_on_clock && !self.handle.status().borrow().clock_trusted {
             let reason = "this broker has a wrong clock; correct it, or name another broker with --bootstrap-servers";
             return ready(Err(refused(reason.to_owned()))).boxed();
         }

@@ -40,7 +40,7 @@ use super::peers::PeerClient;
 use super::restore_points::{RestorePoints, ask_before_join};
 use crate::rpc::{HeldFiles, JournalFolder, JournalKeeper, PeerError, PeerMesh, PeerTls};
 
-/// An opening without progress fails after this time, so that another broker can try.
+/// Opening a shard fails after this time without progress, so that another broker can try.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How clients and monitoring reach this broker.
@@ -59,7 +59,7 @@ pub struct AdvertisedListeners {
 pub struct ClusterBootstrap {
     bucket: Bucket,
     requests: Arc<RequestStats>,
-    /// The same bucket, whose requests do not affect readiness.
+    /// The same bucket, for requests whose failures must not affect readiness.
     pub uncounted_bucket: Bucket,
     listener: TcpListener,
     address: Address,
@@ -95,6 +95,8 @@ impl ClusterBootstrap {
             request_restore_point(config, &address, &access).await;
             anyhow::Ok(access)
         };
+
+        // Until the bucket is open, the listener only tells new owners of shards that this broker has journal files.
         let BucketAccess { bucket, requests, uncounted_bucket, trust, tls } = tokio::select! {
             opened = opening => opened?,
             never = held_files.serve(&listener), if !held_files.is_empty() => match never {},
@@ -254,11 +256,11 @@ fn advertised_address(configured: Option<&str>, bound: SocketAddr) -> Address {
     }
 }
 
-/// Fails if another broker answers at this one's address. This broker would take it for its own earlier process, and
-/// replace it.
+/// Fails if another broker answers at the address that this broker advertises. This broker would otherwise mistake the
+/// other one for its own earlier process, and replace it in the cluster.
 async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: Arc<PeerTls>) -> anyhow::Result<()> {
     let disconnect = CancellationToken::new();
-    let _disconnect = disconnect.clone().drop_guard();
+    let _disconnect_on_return = disconnect.clone().drop_guard();
     let mesh = PeerMesh::new(address.clone(), tls, disconnect);
 
     // With a correct address the connection arrives here, and is closed so that it need not time out.
@@ -275,14 +277,15 @@ async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: A
     Ok(())
 }
 
-/// With a schedule, the first broker of a rollout has a restore point created before it joins.
+/// If restore points are scheduled, tells the controller this broker's version before the broker joins. The controller
+/// creates a restore point if no broker has that version yet.
 async fn request_restore_point(config: &Config, address: &Address, access: &BucketAccess) {
     if config.cluster.backup_interval_ms > 0
         && let Some(controller) = driver::last_controller(&access.bucket).await
         && controller != *address
     {
         let disconnect = CancellationToken::new();
-        let _disconnect = disconnect.clone().drop_guard();
+        let _disconnect_on_return = disconnect.clone().drop_guard();
         let version = (env!("CARGO_PKG_VERSION").to_owned(), config.revision.clone());
         ask_before_join(&PeerMesh::new(address.clone(), access.tls.clone(), disconnect), &controller, version).await;
     }
@@ -345,8 +348,8 @@ fn bucket_store(catalog: Arc<Catalog>) -> Arc<BucketStore> {
 }
 
 fn membership(handle: DriverHandle) -> Arc<Membership> {
-    let late = Arc::new(handle.clone());
-    Membership::with_late_leases(Arc::new(move |shard| handle.has_lease(shard)), Some(late))
+    let late_leases = Arc::new(handle.clone());
+    Membership::with_late_leases(Arc::new(move |shard| handle.has_lease(shard)), Some(late_leases))
 }
 
 /// The clock for timestamps and retention of records: the cluster's time, which does not follow jumps of this machine's

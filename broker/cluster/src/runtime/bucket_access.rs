@@ -1,7 +1,7 @@
 //! The first requests of a starting broker to its bucket.
 //!
-//! If they fail, the broker exits, unless it has journal files. The other brokers would then count it as silent, and give up
-//! records that it still has.
+//! If they fail, a broker without journal files exits. A broker with such files keeps retrying: if it exited, the other
+//! brokers would count it as silent, and give up records that it still has.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use crate::damage::reason;
 use crate::rpc::{BucketCheck, HeldFiles, PeerTls};
 
-/// Pause between two attempts. The service unit has the same between two starts.
+/// Pause between two attempts. The systemd unit waits equally long before it restarts the broker.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Interval of the log message about failed attempts.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
@@ -66,7 +66,7 @@ impl BucketOpener<'_> {
         check_start(&bucket, self.config.cluster.create).await.map_err(refused)?;
         let trust = Arc::new(trust::open_in_bucket(&bucket, self.certificate_names, self.clock.clone()).await?);
         if trust.is_first_start() {
-            // A restore that begins after this finds the CA.
+            // A restore into this bucket may have begun since `check_start`. One that begins later finds the new CA there.
             check_no_restore(&bucket).await.map_err(refused)?;
         }
         self.held_files.check_cluster(trust.cluster_id())?;

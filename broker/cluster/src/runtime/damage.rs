@@ -14,6 +14,7 @@ use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, D
 use lockgate_services::control::{ControlError, RepairAudit};
 use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied, last_restore};
 use parking_lot::Mutex;
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
 use super::driver::DriverHandle;
@@ -28,6 +29,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 const MAX_RUNNING_JOBS: usize = 2;
 /// The status waits this long for a broker, which may be dead.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limit for a shard to save its memory to the bucket before a repair.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a broker checks that its bucket was not emptied. Each check is a paid request.
 const WATCH_INTERVAL: Duration = Duration::from_secs(15);
@@ -56,6 +58,12 @@ pub(super) struct PolledJob {
     polled_at: Instant,
 }
 
+impl PolledJob {
+    fn is_running(&self) -> bool {
+        self.job.clone().now_or_never().is_none()
+    }
+}
+
 impl DamageService {
     /// Forgets why shards were offline as soon as any broker serves them, and watches the bucket. Ends with the driver.
     pub(super) async fn follow_view(self: Arc<Self>) {
@@ -78,7 +86,7 @@ impl DamageService {
         _ = self.handle.status().wait_for(|status| status.view.controller_id.is_some()).await;
 
         let interval = WATCH_INTERVAL.min(self.environment.settings.garbage_age);
-        let own_restore = loop {
+        let restore_at_start = loop {
             match last_restore(&self.bucket).await {
                 Ok(restore) => break restore,
                 Err(_) => tokio::time::sleep(interval).await,
@@ -91,18 +99,23 @@ impl DamageService {
             // An error of the bucket says nothing about its objects, and is reported as an outage.
             let Ok(is_emptied) = is_emptied(&self.bucket).await else { continue };
             if is_emptied {
-                if !offline.is_emptied.swap(true, Ordering::Relaxed) {
+                let was_emptied = offline.is_emptied.swap(true, Ordering::Relaxed);
+                if !was_emptied {
                     tracing::error!(url = self.bucket.url, "bucket emptied: {EMPTIED}");
                 }
                 // Further writes would be acknowledged and lost, and would damage what is restored here.
                 for shard in self.store.shards() {
                     shard.abort();
                 }
-            } else if offline.is_emptied.load(Ordering::Relaxed)
+                continue;
+            }
+
+            // The alarm ends only if the cluster's own objects were put back. A repair fills the bucket too, but leaves the
+            // catalog lost, and a restore brings another catalog than the one that this process knows.
+            let are_own_objects_back = offline.is_emptied.load(Ordering::Relaxed)
                 && matches!(has_lost_catalog(&self.bucket).await, Ok(false))
-                && last_restore(&self.bucket).await.is_ok_and(|restore| restore == own_restore)
-            {
-                // A repair and a restore write objects too, but not those of the catalog that this process knows.
+                && last_restore(&self.bucket).await.is_ok_and(|restore| restore == restore_at_start);
+            if are_own_objects_back {
                 offline.is_emptied.store(false, Ordering::Relaxed);
             }
         }
@@ -116,6 +129,7 @@ impl DamageService {
         self.store.shard(CATALOG_SHARD)?.has_lost_catalog().then_some(EMPTY_CATALOG)
     }
 
+    /// Forgets the offline shards that a broker serves again, and returns the others with their reasons.
     pub(super) fn offline_shards(&self) -> BTreeMap<ShardId, Arc<str>> {
         let view = self.handle.view();
         self.environment.offline.without(|shard| match shard {
@@ -191,8 +205,8 @@ impl DamageService {
         request: DamageRequest,
         audit: RepairAudit,
     ) -> Result<DamageProgress, ControlError> {
-        if let Some(meant) = request.bucket
-            && meant != bucket_fingerprint(&self.bucket).await.map_err(failed)?
+        if let Some(expected_fingerprint) = request.bucket
+            && expected_fingerprint != bucket_fingerprint(&self.bucket).await.map_err(failed)?
         {
             return Ok(DamageProgress::OtherBucket);
         }
@@ -212,7 +226,7 @@ impl DamageService {
         audit: RepairAudit,
     ) -> Result<Job, ControlError> {
         let mut jobs = self.jobs.lock();
-        let running = jobs.values().filter(|polled| polled.job.clone().now_or_never().is_none()).count();
+        let running_jobs = jobs.values().filter(|polled| polled.is_running()).count();
         if let Some(polled) = jobs.get_mut(&id) {
             polled.polled_at = Instant::now();
             return Ok(polled.job.clone());
@@ -221,8 +235,10 @@ impl DamageService {
         let Some(task) = task else {
             return Err(failed("outcome unknown: the connection to the broker was lost; run `lockgate cluster check`"));
         };
-        if running >= MAX_RUNNING_JOBS {
-            return Err(failed(format_args!("this broker already runs {running} checks or repairs; try again later")));
+        if running_jobs >= MAX_RUNNING_JOBS {
+            return Err(failed(format_args!(
+                "this broker already runs {running_jobs} checks or repairs; try again later"
+            )));
         }
 
         let job = self.start(id, task, audit);
@@ -235,30 +251,39 @@ impl DamageService {
     }
 
     fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> Job {
-        let this = self.clone();
-        let work = tokio::spawn(async move {
-            if task.repair {
-                this.ask_all(true).await;
-            }
-            let audit = move |resource: String| {
-                audit(&resource);
-                ready(Ok(())).boxed()
-            };
-            damage::run(&this.bucket, task, &audit).await.map_err(failed)
-        });
-
-        let this = self.clone();
-        let running = work.abort_handle();
-        tokio::spawn(async move {
-            // A repair goes on without its client, because its shard is offline until the end.
-            while !this.is_abandoned(id) || (task.repair && !running.is_finished()) {
-                tokio::time::sleep(POLL_TIME).await;
-            }
-            running.abort();
-            this.jobs.lock().remove(&id);
-        });
-
+        let work = tokio::spawn(self.clone().run_job(task, audit));
+        tokio::spawn(self.clone().remove_when_abandoned(id, task, work.abort_handle()));
         work.map(|ended| ended.map_err(failed)?).boxed().shared()
+    }
+
+    async fn run_job(self: Arc<Self>, task: DamageTask, audit: RepairAudit) -> Result<DamageReport, ControlError> {
+        if task.repair {
+            let saves_memory = true;
+            self.ask_all(saves_memory).await;
+        }
+
+        let audit = move |resource: String| {
+            audit(&resource);
+            ready(Ok(())).boxed()
+        };
+        damage::run(&self.bucket, task, &audit).await.map_err(failed)
+    }
+
+    /// Aborts and removes a job when its client has stopped polling.
+    async fn remove_when_abandoned(self: Arc<Self>, id: u64, task: DamageTask, work: AbortHandle) {
+        loop {
+            if self.is_abandoned(id) {
+                // A repair goes on without its client, because its shard is offline until the end.
+                let is_repairing = task.repair && !work.is_finished();
+                if !is_repairing {
+                    break;
+                }
+            }
+            tokio::time::sleep(POLL_TIME).await;
+        }
+
+        work.abort();
+        self.jobs.lock().remove(&id);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Ends the transactions that a lost journal or a repair has left open, by asking their coordinators.
 //!
-//! Every broker checks its partitions regularly, not only the one that noticed a loss: the lost writes may have been a
-//! coordinator's, and the broker that noticed may fail too.
+//! Every broker checks its partitions regularly. It would not be enough for the broker that noticed a loss to do so: the
+//! lost writes may have been a coordinator's, and that broker may fail too.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -57,14 +57,18 @@ impl HangingTransactionCheck {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let membership = &self.services.cluster.membership;
             // Either feature shows that all brokers know the request FindTransactions.
-            if !membership.is_active(Feature::Journal) && !membership.is_active(Feature::DataObjects) {
+            let can_ask_all_brokers =
+                membership.is_active(Feature::Journal) || membership.is_active(Feature::DataObjects);
+            if !can_ask_all_brokers {
                 continue;
             }
 
             let current = self.open_transactions();
             // Only transactions that have not changed since the last round are checked.
             earlier.retain(|key, open| current.get(key).is_some_and(|now| now.producer == open.producer));
-            let unchanged: Vec<_> = std::mem::replace(&mut earlier, current).into_values().collect();
+            let unchanged: Vec<_> = earlier.into_values().collect();
+            earlier = current;
+
             for transactions in unchanged.chunks(TRANSACTIONS_PER_REQUEST) {
                 self.check(transactions).await;
             }
@@ -98,20 +102,21 @@ impl HangingTransactionCheck {
         let producer_ids = transactions.iter().map(|open| open.producer.producer_id).collect();
         let Some(known) = self.ask_coordinators(producer_ids).await else { return };
 
-        let mut ends = Vec::new();
+        let mut marker_writes = Vec::new();
         for open in transactions {
             let state = known.iter().find(|state| state.producer_ids().any(|id| id == open.producer.producer_id));
             let action = match state {
                 Some(state) => state.action_for(open.topic.name.as_str(), open.index, &open.producer),
                 None => OpenTransactionAction::Abort,
             };
-            match action {
-                OpenTransactionAction::Wait => {}
-                OpenTransactionAction::Commit => ends.push(self.end(open, true)),
-                OpenTransactionAction::Abort => ends.push(self.end(open, false)),
-            }
+            let commit = match action {
+                OpenTransactionAction::Wait => continue,
+                OpenTransactionAction::Commit => true,
+                OpenTransactionAction::Abort => false,
+            };
+            marker_writes.push(self.end(open, commit));
         }
-        join_all(ends).await;
+        join_all(marker_writes).await;
     }
 
     /// Returns the transactions of these producers, or `None` unless all coordinators have answered.
@@ -133,6 +138,7 @@ impl HangingTransactionCheck {
         Some(answers.into_iter().flat_map(|answer| answer.transactions).collect())
     }
 
+    /// Writes the commit or abort marker of a hanging transaction.
     async fn end(&self, open: &OpenTransaction, commit: bool) {
         let leased = self.services.cluster.confirm_lease(&open.topic, open.index).await;
         // The transaction may have ended in the usual way while the coordinators were asked.

@@ -1,4 +1,7 @@
 //! The recovery of journals: a new owner reads the writes that the bucket lacks from a member.
+//!
+//! The shard stays offline until a member returns the writes, or all members count as *lost*. A member that cannot be
+//! reached is *silent*. It counts as lost when an operator says so, or after a configured time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,7 +59,7 @@ impl JournalReader for PeerJournalReader {
                 StoreError::Corrupt(reason.into())
             })?;
 
-            // This broker's own memory needs no request.
+            // This broker sorts first (`false` before `true`), because reading its own memory needs no request.
             row.members.sort_by_key(|member| member.incarnation != self.own);
             self.search(shard, epoch, &row, last).await
         }
@@ -136,7 +139,10 @@ impl PeerJournalReader {
             };
 
             // If the controller cannot say how long the member has been silent, the wait goes on.
-            let awaited = self.waits.ask(Some(report(state))).await.ok().and_then(|mut members| members.pop());
+            let awaited = match self.waits.ask(Some(report(state))).await {
+                Ok(mut reported_members) => reported_members.pop(),
+                Err(_) => None,
+            };
             if let Some(awaited) = &awaited
                 && awaited.is_overdue()
             {
@@ -159,8 +165,8 @@ impl PeerJournalReader {
             tokio::time::sleep(RETRY_PAUSE).await;
         };
 
-        // The wait is reported as over, so that a later opening does not count this silence. This opening does not wait
-        // for the report.
+        // The controller is told that the wait is over, so that it does not add this silence to that of a later opening of
+        // the shard. The report runs in a task, so that it does not delay this opening.
         let waits = self.waits.clone();
         let settled = report(MemberState::Settled);
         tokio::spawn(async move { waits.ask(Some(settled)).await });
@@ -208,8 +214,8 @@ impl PeerJournalReader {
         None
     }
 
-    /// Tells a silent member from a restarted one that cannot use the bucket. That one may have the writes in its journal
-    /// folder, so it must not be lost by time.
+    /// Returns `Unreachable` for a silent member, and `Interrupted` for a restarted member that cannot use the bucket. The
+    /// latter may have the writes in its journal folder, so the time limit for silent members must not apply to it.
     async fn explain_unreachable(&self, member: &JournalMember, shard: ShardId, error: PeerError) -> TailError {
         // A broker that completes TLS has lost the bucket after its start, and cannot be asked for its files.
         if matches!(error, PeerError::Unreachable { running: Some(_), .. }) {
@@ -232,7 +238,7 @@ impl PeerJournalReader {
         let until = match error {
             TailError::Lost => format!("`lockgate broker forget {}`", member.address),
             TailError::Interrupted(_) => format!("it answers. {}", JournalMemberStatus::WAY_OUT),
-            _ => match awaited.and_then(AwaitedMember::lost_in_ms) {
+            TailError::Unreachable(_) | TailError::NewerOwner => match awaited.and_then(AwaitedMember::lost_in_ms) {
                 Some(left_ms) => format!("it answers, or {} s have passed", left_ms.div_ceil(1_000)),
                 None => format!("it answers, or `lockgate broker forget {}`", member.address),
             },

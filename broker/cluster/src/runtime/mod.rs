@@ -108,8 +108,10 @@ impl ClusterRuntime {
         }
     }
 
-    /// Checks that the other brokers use this bucket. A controller of an earlier release admits a broker on a copy, so
-    /// until all brokers have the check, a new one asks the others, and leaves before it gets a shard.
+    /// Checks that the other brokers use this bucket, and not one of which it is a copy.
+    ///
+    /// A controller of an earlier release admits a broker that runs on a copy. So until all brokers have the bucket check, a
+    /// joining broker connects to each of the others, and leaves before it gets a shard if one uses another bucket.
     async fn check_buckets(&self) -> anyhow::Result<()> {
         let status = self.handle.status().borrow().clone();
         if status.view.is_active(Feature::BucketCheck) {
@@ -146,7 +148,8 @@ impl ClusterRuntime {
     pub async fn drain(&self, time_limit: Duration) {
         let began = Instant::now();
         self.admin.stopping.store(true, Ordering::Release);
-        // Writes that are obsolete can be recognized only while their owner runs, and it may be stopping, too.
+        // This call is made for its side effect: it forgets the memberships whose writes are flushed. That can be recognized
+        // only while their owners run, and these may be about to stop too.
         self.shards_that_need_this_member();
 
         self.handle.send_event(Event::Drain);
@@ -172,13 +175,14 @@ impl ClusterRuntime {
         }
     }
 
+    /// The shards of which this broker keeps journal writes that the bucket may lack.
     fn shards_that_need_this_member(&self) -> Vec<ShardId> {
         let view = self.handle.view();
         let current_view = if self.handle.has_catalog_lease() { Some(&*view) } else { None };
         self.observer.journal_keeper.needed_by(current_view, Instant::now())
     }
 
-    /// Leaves the cluster and ends all tasks. The bucket has `time_limit` to store what only a journal has.
+    /// Leaves the cluster and ends all tasks. `time_limit` is for flushing the writes that only journals have so far.
     pub async fn leave(self, time_limit: Duration) {
         let shards = self.observer.store.shards();
         let has_journals = self.handle.view().is_active(Feature::Journal);

@@ -1,6 +1,7 @@
-//! Tells the cluster this broker's settings, and learns those of the others, so that no broker deletes what another keeps.
+//! Tells the cluster this broker's settings, and learns those of the others, so that no broker deletes records that another
+//! broker's retention would keep.
 //!
-//! The reports are in the catalog, so they also outlast a restart of all brokers.
+//! Each broker stores its settings as a *report* in the catalog, so they also outlast a restart of all brokers.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -53,13 +54,14 @@ impl SettingsExchange {
             let image = self.catalog.image();
             let view = self.handle.status().borrow().view.clone();
             let settings = &image.broker_settings;
-            // A new cluster gets its first records from the controller, and has data shards after them.
+            // In a new cluster, the controller has to write the catalog's first records. It adds the data shards last.
             if image.data_shards > 0 && is_registered(&view, self.report.incarnation) {
                 defaults_log.observe(&image, &self.own_defaults);
 
                 // The whole report is compared, because a controller of an earlier release may have dropped a field.
                 if settings.report_of(&self.address, self.report.incarnation) != Some(&self.report) {
-                    self.store(|_| vec![CatalogRecord::settings_of(&self.address, Some(&self.report))]).await;
+                    let own_report = Some(&self.report);
+                    self.store(|_| vec![CatalogRecord::settings_of(&self.address, own_report)]).await;
                 } else {
                     let waited = first_reported.get_or_insert_with(Instant::now).elapsed();
                     self.publish_defaults(settings, &view, waited);
@@ -72,7 +74,8 @@ impl SettingsExchange {
         }
     }
 
-    /// Passes the topic defaults of all brokers on to the shards, from the moment at which they are complete.
+    /// Passes the topic defaults of all brokers on to the shards. The first time, it waits until all brokers have reported, or
+    /// until the time since this broker's own report (`waited`) reaches [`REPORT_TIMEOUT`].
     fn publish_defaults(&self, settings: &BrokerSettings, view: &View, waited: Duration) {
         let all_have_reported =
             view.brokers.values().all(|broker| settings.report_of(&broker.address, broker.incarnation.0).is_some());
@@ -121,7 +124,7 @@ impl SettingsExchange {
         .await;
     }
 
-    /// Changes reports, and updates the remembered defaults in the same step.
+    /// Writes the records that `reports` returns to the catalog, and updates the [`remembered`] defaults in the same change.
     async fn store(&self, reports: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync) {
         let changed =
             self.catalog.change(|image| Ok::<_, Infallible>((with_remembered_defaults(image, reports(image)), ())));
@@ -145,7 +148,7 @@ pub(super) fn settings_report(config: &Config, incarnation: Uuid) -> SettingsRep
 
 /// Adds the records of the remembered defaults to a change of reports.
 fn with_remembered_defaults(image: &CatalogImage, reports: Vec<CatalogRecord>) -> Vec<CatalogRecord> {
-    // A report that is replaced may be from release 0.4.0, which has not remembered its values.
+    // Defaults are remembered before the change too: a replaced report may be from release 0.4.0, which did not do that.
     let mut records = remembered::records(image, &image.broker_settings.topic_defaults());
     records.extend(reports);
 
@@ -162,12 +165,12 @@ pub(super) fn differences(image: &CatalogImage, view: &View) -> Vec<SettingValue
 }
 
 /// The log settings of a topic, changed so that they keep all records that any broker would keep.
-pub(super) fn agreed_log_config(topic: &Topic, own: &TopicDefaults, all: &FileDefaults) -> LogConfig {
-    let mut config = topic.log_config(own);
-    let Some(all) = all else { return keep_everything(config) };
+pub(super) fn agreed_log_config(topic: &Topic, own_defaults: &TopicDefaults, all_defaults: &FileDefaults) -> LogConfig {
+    let mut config = topic.log_config(own_defaults);
+    let Some(sections) = all_defaults else { return keep_everything(config) };
 
-    for file in all {
-        let other = topic_config::log_config(&topic.configs, &TopicDefaults { file, ..*own }, false);
+    for file in sections {
+        let other = topic_config::log_config(&topic.configs, &TopicDefaults { file, ..*own_defaults }, false);
         if other.cleanup != config.cleanup {
             return keep_everything(config);
         }

@@ -1,4 +1,7 @@
 //! The journal of a shard that this broker owns: names the members, and streams the shard's writes to them.
+//!
+//! The owner *names* members by writing a *row* with their list to the shard, where the next owner finds it. A *follower*
+//! is a member to which writes are being streamed. A write is *durable* when the bucket has it.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,8 +21,8 @@ use tokio_util::sync::CancellationToken;
 use super::driver::DriverHandle;
 use crate::rpc::{JournalMembership, JournalPart, PeerMesh};
 
-/// If the members have not acknowledged a write after this time, the bucket gets it. The next write or tick notices that,
-/// because a timer for each write would wake the broker as often as the writes do.
+/// If the members have not acknowledged a write after this time, it is flushed to the bucket. The time is checked at the
+/// next write or tick, because a timer for each write would wake the broker as often as the writes do.
 const MEMBER_ACK_WAIT: Duration = Duration::from_millis(10);
 /// A member that has not acknowledged a write after this time has failed.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,13 +59,13 @@ struct JournalState {
     proposed: Option<Vec<JournalMember>>,
     followers: Vec<Follower>,
     failed: Vec<FailedFollower>,
+    /// The shard's newest write.
     last: Sequence,
-    /// The newest write that the members do not get, because it or the bucket's backlog is too large. They get what follows
-    /// when the bucket has it.
+    /// The newest write that was not sent to the members, because the write or the unflushed backlog was too large.
     skipped: Sequence,
+    /// The writes after `skipped`. They are sent when `skipped` is durable, so that the members' writes have no gap.
     deferred: Vec<(Sequence, Bytes)>,
-    /// A write that is not acknowledged yet, and since when.
-    unacknowledged: Option<(Sequence, Instant)>,
+    unacknowledged: Option<WaitingWrite>,
     /// Members that have failed a short time ago.
     backing_off: Vec<(Incarnation, Instant)>,
     /// The shard has a partition that the journal acknowledges.
@@ -70,18 +73,34 @@ struct JournalState {
     closed: bool,
 }
 
+/// A write that is not acknowledged yet. Its age shows whether the members are late.
+#[derive(Clone, Copy)]
+struct WaitingWrite {
+    sequence: Sequence,
+    since: Instant,
+}
+
+impl WaitingWrite {
+    fn starting_now(sequence: Sequence) -> Self {
+        Self { sequence, since: Instant::now() }
+    }
+}
+
 /// A member that gets the writes.
 struct Follower {
     member: Incarnation,
     address: Address,
+    /// The write with the row that named the member. The member gets all later writes.
     joined: Sequence,
     /// A member that is tried again may refuse at once, so it counts as a copy only after its first answer.
     has_answered: bool,
     parts: mpsc::UnboundedSender<JournalPart>,
 }
 
-/// A member that gets no more writes. It may be stopping, and then waits to hear that the bucket has those that it got.
+/// A member that gets no more writes. Its stream stays open, because a stopping broker waits to hear that the writes which
+/// it keeps are durable.
 struct FailedFollower {
+    /// The shard's newest write when the member failed.
     last: Sequence,
     parts: mpsc::UnboundedSender<JournalPart>,
 }
@@ -100,9 +119,11 @@ impl OwnedJournal {
         })
     }
 
-    /// Sets whether the shard needs members. It has none otherwise, so that no failure of one can delay its next owner.
+    /// Sets whether the shard needs members. Needless members are dismissed, because a failed member can delay the shard's
+    /// next owner.
     pub(super) fn set_needed(&self, is_needed: bool) {
-        if std::mem::replace(&mut self.state.lock().is_needed, is_needed) != is_needed {
+        let was_needed = std::mem::replace(&mut self.state.lock().is_needed, is_needed);
+        if was_needed != is_needed {
             self.changed.notify_one();
         }
     }
@@ -161,14 +182,17 @@ impl OwnedJournal {
             }
             sleep_about(TICK).await;
 
-            let Some((sequence, since)) = self.state.lock().unacknowledged else { continue };
+            let Some(WaitingWrite { sequence, since }) = self.state.lock().unacknowledged else { continue };
             if since.elapsed() >= MEMBER_ACK_WAIT
                 && let Some(shard) = self.shard.upgrade()
             {
                 shard.request_flush();
             }
-            if since.elapsed() >= MEMBER_TIMEOUT && self.fail_lagging(sequence) {
-                return;
+            if since.elapsed() >= MEMBER_TIMEOUT {
+                let has_member_failed = self.fail_lagging(sequence);
+                if has_member_failed {
+                    return;
+                }
             }
         }
     }
@@ -217,6 +241,7 @@ impl OwnedJournal {
         }
     }
 
+    /// Handles a member's answer that it has all writes up to `held`.
     fn held(&self, member: Incarnation, joined: Sequence, held: Sequence) {
         let acknowledged = {
             let mut state = self.state.lock();
@@ -291,7 +316,8 @@ impl JournalState {
         }
     }
 
-    /// Lets the members that the durable row does not name forget all writes: no new owner will ask them.
+    /// Ends the streams of the members that the durable row no longer names. They are told that all writes are durable, so
+    /// that they forget them: no new owner will ask these members.
     fn dismiss_replaced(&mut self) {
         let replaced =
             self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined));
@@ -303,19 +329,20 @@ impl JournalState {
     /// Returns the number of the last acknowledged write, and notes if later ones still wait.
     fn acknowledged(&mut self) -> Sequence {
         let acknowledged = self.owner.acknowledged();
-        if self.unacknowledged.is_some_and(|(sequence, _)| sequence <= acknowledged) {
-            self.unacknowledged = if acknowledged < self.last { Some((self.last, Instant::now())) } else { None };
+        if self.unacknowledged.is_some_and(|waiting| waiting.sequence <= acknowledged) {
+            self.unacknowledged =
+                if acknowledged < self.last { Some(WaitingWrite::starting_now(self.last)) } else { None };
         }
         acknowledged
     }
 
-    /// Whether the members get nothing until the bucket has a write that they lack.
+    /// Whether new writes are held back from the members, because a skipped write is not durable yet.
     fn is_deferring(&self) -> bool {
         self.owner.durable_sequence() < self.skipped
     }
 
     fn are_members_late(&self) -> bool {
-        self.unacknowledged.is_some_and(|(_, since)| since.elapsed() >= MEMBER_ACK_WAIT)
+        self.unacknowledged.is_some_and(|waiting| waiting.since.elapsed() >= MEMBER_ACK_WAIT)
     }
 
     fn is_following(&self, member: Incarnation, joined: Sequence) -> bool {
@@ -360,12 +387,12 @@ impl ShardJournal for OwnedJournal {
                 Some(write) => state.send(&[(sequence, write)]),
                 None => {
                     state.skipped = sequence;
-                    // The bucket has these before the members could get them.
+                    // Sending resumes when this write is durable. By then the deferred writes before it are durable too.
                     state.deferred.clear();
                 }
             }
             if state.unacknowledged.is_none() {
-                state.unacknowledged = Some((sequence, Instant::now()));
+                state.unacknowledged = Some(WaitingWrite::starting_now(sequence));
                 self.waiting.notify_one();
             }
         }
@@ -401,7 +428,7 @@ impl ShardJournal for OwnedJournal {
             state.owner.durable(sequence);
             state.dismiss_failed();
             if state.closed {
-                // A member that is stopping waits for this.
+                // A member that is stopping waits to hear which writes are durable.
                 state.send(&[]);
                 return;
             }
@@ -410,7 +437,7 @@ impl ShardJournal for OwnedJournal {
             let deferred = if state.is_deferring() { Vec::new() } else { std::mem::take(&mut state.deferred) };
             if !deferred.is_empty() {
                 // The members' time to answer begins now.
-                state.unacknowledged = Some((state.last, Instant::now()));
+                state.unacknowledged = Some(WaitingWrite::starting_now(state.last));
             }
             // Members forget what the bucket has, also without new writes.
             state.send(&deferred);

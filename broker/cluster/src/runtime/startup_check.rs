@@ -37,13 +37,14 @@ pub struct StartupCheck {
 }
 
 impl StartupCheck {
-    /// Waits until nothing is missing, and reports what is. No check depends on the readiness of other brokers, which
-    /// would block a start of all.
+    /// Waits until all checks pass, and meanwhile calls `report` with what is still missing. No check depends on the readiness
+    /// of other brokers, because brokers that start together would then wait for each other.
     pub async fn wait_until_complete(self, report: impl Fn(String)) {
         let mut since = Instant::now();
         while let Some(missing) = self.missing().await {
             if let Some(reason) = self.awaited_running_member().await {
-                // The time starts again, because a new controller learns of the wait only with the next opening.
+                // The timeout starts again. A new controller learns of this wait only at the next attempt to open the shard, and
+                // the timeout must not end in that gap.
                 since = Instant::now();
                 report(reason);
                 tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
@@ -59,16 +60,18 @@ impl StartupCheck {
         }
     }
 
-    /// With journals, the time has to last until an opening has asked the members.
+    /// With journals, the timeout is extended by the time to open a shard: only then is it known whether the shard waits for a
+    /// journal member.
     fn timeout(&self) -> Duration {
         let has_journals = self.handle.view().is_active(Feature::Journal);
         if has_journals { TIMEOUT + Duration::from_millis(OPENING_REQUESTS * self.handle.bucket_ms()) } else { TIMEOUT }
     }
 
-    /// Returns a message if a shard waits, or may wait, for a running journal member. No timeout ends this wait: a rollout
-    /// would go on to that member, and lose its records.
+    /// Returns a message if a shard waits, or may wait, for a running journal member. The broker must not report ready then:
+    /// a rollout would go on to restart that member, and lose the records that only the member has.
     async fn awaited_running_member(&self) -> Option<String> {
-        let mut members = match self.admin.journal_reader.waits.ask(None).await {
+        let new_report = None;
+        let mut members = match self.admin.journal_reader.waits.ask(new_report).await {
             Ok(members) => members,
             Err(error) => return Some(format!("the controller does not answer: {error}")),
         };
@@ -77,16 +80,15 @@ impl StartupCheck {
             return None;
         }
 
-        // The members of a damaged shard are not asked any more, so their last state stays.
-        let damage = self.admin.damage.ask_all(false).await;
-        let report = members
-            .iter()
-            .map(|awaited| &awaited.report)
-            .find(|report| !damage.iter().any(|one| one.shard == report.shard && one.kind == NoticedDamage::OFFLINE))?;
+        // Shards that are offline because of damage are skipped: their members are not asked any more, so the state is stale.
+        let saves_memory = false;
+        let damage = self.admin.damage.ask_all(saves_memory).await;
+        let report = members.iter().map(|awaited| &awaited.report).find(|report| !is_offline(&damage, report.shard))?;
         let way_out = JournalMemberStatus::WAY_OUT;
         Some(format!("shard {} waits for the journal member {}. {way_out}", report.shard, report.member.address))
     }
 
+    /// Describes the first check that fails, or returns `None` if all pass.
     async fn missing(&self) -> Option<&'static str> {
         let id = self.membership.id();
         if id < 0 || !self.membership.ids().contains(&id) {
@@ -131,4 +133,8 @@ impl StartupCheck {
             .into_iter()
             .any(|(id, _)| self.logs.get(id).is_err() && !image.moves.running.contains_key(&id))
     }
+}
+
+fn is_offline(damage: &[NoticedDamage], shard: ShardId) -> bool {
+    damage.iter().any(|noticed| noticed.shard == shard && noticed.kind == NoticedDamage::OFFLINE)
 }

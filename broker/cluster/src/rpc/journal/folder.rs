@@ -1,7 +1,8 @@
 //! The journal folder: a copy of a member's writes that outlives its process.
 //!
-//! Nothing is synced, so files count only in the boot that wrote them. Each membership has a folder
-//! `<shard>-<incarnation>`. Those of earlier processes are read once, at the start, and are never changed.
+//! Nothing is synced, so files are valid only until the machine reboots. Their *origin* is a text that names the boot, the
+//! cluster and the bucket. Each membership has a folder `<shard>-<incarnation>`. The folders of earlier processes are
+//! *inherited*: they are read once, at the start, and are never changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions, TryLockError};
@@ -25,7 +26,7 @@ use crate::rpc::wire::proto::JournalWrite;
 /// The broker's own folder inside the configured one, which may be open to all, as an `emptyDir` is.
 pub(super) const PRIVATE_FOLDER: &str = "lockgate-journal";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// An object that is written once. In a copy of the bucket it has another time, also if the copy has the same URL.
+/// An object that is written once. Its modification time tells the bucket from a copy, even if both have the same URL.
 const STAMP: &str = "shards/stamp";
 
 /// Why a broker cannot start with its journal folder.
@@ -138,7 +139,7 @@ impl JournalFolder {
         Ok(())
     }
 
-    /// Forgets the writes up to `durable`, and keeps these. Returns the last write in the files.
+    /// Forgets the writes up to `durable`, and appends `writes`. Returns the sequence number of the last write in the files.
     pub(super) fn keep(&mut self, shard: ShardId, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
         let (membership, files) = self.writable_files(shard)?;
 
@@ -162,7 +163,7 @@ impl JournalFolder {
         }
     }
 
-    /// The owner `epoch` serves the shard, so the files for earlier ones are not needed any more.
+    /// Deletes the files that were kept for owners before `epoch`. Call it when the owner with that epoch serves the shard.
     pub(super) fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         self.unrecovered.remove(&shard);
 

@@ -1,6 +1,11 @@
-//! The journals from one broker to another, as Protobuf messages with a length on a TLS connection of their own.
+//! The transport of journals from one broker to another: length-prefixed Protobuf messages (*frames*) on a TLS
+//! connection of their own.
 //!
-//! One task at each end has the connection and all its memberships. With gRPC, each write would pass through six.
+//! The connection carries one numbered *stream* for each membership. A single task at each end serves all streams,
+//! whereas with gRPC each write would pass through six tasks.
+//!
+//! A member announces in its first frame that it can unpack writes. From then on, the owner sends them in the form of
+//! [`pack_write`] where it can.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,10 +43,13 @@ pub(in crate::rpc) struct NewStream {
 
 /// Gets the answers of a member.
 pub(super) struct Listener {
+    /// Called with the sequence number up to which the member has all writes.
     pub(super) on_held: Box<dyn Fn(Sequence) + Send>,
+    /// Gets the reason why the stream has ended.
     pub(super) ended: oneshot::Sender<String>,
 }
 
+/// The listener of each open stream, by the stream's id.
 type Listeners = Mutex<BTreeMap<u64, Listener>>;
 
 /// Runs the owner's end, until the connection breaks or `new_streams` is closed.
@@ -89,6 +97,8 @@ async fn send_requests(
             }
             Some(first) = frames.next() => {
                 put_frame(&mut output, &first);
+
+                // Frames that are ready now share one write to the socket.
                 while output.len() < PEER_FRAME_BYTES as usize
                     && let Some(Some(next)) = frames.next().now_or_never()
                 {
@@ -101,7 +111,12 @@ async fn send_requests(
 }
 
 fn owner_frame(id: u64, mut request: Option<KeepWritesRequest>, member_unpacks: &AtomicBool) -> OwnerFrame {
-    let is_packed = member_unpacks.load(Ordering::Relaxed) && request.as_mut().is_some_and(pack);
+    let mut is_packed = false;
+    if member_unpacks.load(Ordering::Relaxed)
+        && let Some(request) = &mut request
+    {
+        is_packed = pack(request);
+    }
     OwnerFrame { id, request, is_packed }
 }
 
@@ -158,7 +173,7 @@ pub(in crate::rpc) async fn run_member(
 
     let mut input = FrameReader::new();
     let mut timer = pin!(sleep(PING_TIMEOUT));
-    let mut shrunk = Instant::now();
+    let mut last_shrink = Instant::now();
     loop {
         let exchange = async {
             send(&mut socket, &mut member.output).await?;
@@ -175,9 +190,9 @@ pub(in crate::rpc) async fn run_member(
             }
         }
 
-        // Pings lead here, so the owner of an idle shard learns of a failed folder too.
-        if shrunk.elapsed() >= SHRINK_INTERVAL {
-            shrunk = Instant::now();
+        // Pings also run this loop, so the owner of an idle shard learns of a failed journal folder too.
+        if last_shrink.elapsed() >= SHRINK_INTERVAL {
+            last_shrink = Instant::now();
             member.shrink();
         }
     }
@@ -202,6 +217,7 @@ impl Member {
         Ok(())
     }
 
+    /// Frees space in the journal folder, and ends the streams whose files have failed.
     fn shrink(&mut self) {
         let mut failed = Vec::new();
         for (id, stream) in &self.streams {
@@ -242,7 +258,9 @@ impl FrameReader {
         }
     }
 
-    /// Writes are copied. As slices of the buffer, they would keep the writes of other shards in memory.
+    /// Decodes the next frame, or returns `None` if the buffer has no complete one.
+    ///
+    /// The frame's writes are copied. As slices of the buffer, they would keep the writes of other shards in memory.
     fn next<M: Message + Default>(&mut self) -> io::Result<Option<M>> {
         let Some(frame) = self.codec.decode(&mut self.buffer)? else { return Ok(None) };
         Ok(Some(M::decode(&frame[..])?))
@@ -260,7 +278,8 @@ async fn send(socket: &mut (impl AsyncWrite + Unpin), output: &mut Vec<u8>) -> i
     socket.flush().await
 }
 
-/// Fails if a ping or its answer is overdue. Moving a timer to a later time costs less than a new one.
+/// Runs `step`, and fails if it takes so long that a ping or its answer is overdue. The caller keeps the timer, because
+/// resetting a timer costs less than creating one.
 async fn in_time(mut timer: Pin<&mut Sleep>, step: impl Future<Output = io::Result<()>>) -> io::Result<()> {
     timer.as_mut().reset(Instant::now() + PING_INTERVAL + PING_TIMEOUT);
     tokio::select! {

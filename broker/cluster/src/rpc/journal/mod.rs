@@ -30,8 +30,9 @@ pub(super) use self::owner::JournalLink;
 use super::PeerError;
 use super::wire::{self, JournalMembership, WireFormat, proto};
 
-/// If an owner still has its shard this long after it stopped sending to a member, the member's writes are durable: it
-/// would have lost the shard otherwise. A view with a lease also shows a failed owner for less than this time.
+/// If an owner still has its shard this long after it stopped sending to a member, the bucket has the writes that the
+/// member keeps: an owner that cannot flush loses its shard sooner. A failed owner also disappears sooner from the view
+/// of a broker that has a lease.
 const OWNER_FLUSH_TIME: Duration = Duration::from_secs(12);
 /// Files whose writes the bucket has are reused for this long at most, and are then deleted.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
@@ -166,14 +167,16 @@ impl JournalKeeper {
 
     /// Returns the shards of which this broker keeps writes that the bucket may lack. Pass a view only if it is current.
     ///
-    /// A member that has lost its connection, or whose owner is of an earlier release, does not learn that the bucket has its last writes.
+    /// A member is not told that its last writes are flushed if it has lost its connection, or if the owner runs an earlier
+    /// release. Such a membership is removed here after [`OWNER_FLUSH_TIME`].
     pub fn needed_by(&self, view: Option<&View>, now: Instant) -> Vec<ShardId> {
         let mut memberships = self.memberships.lock();
         memberships.retain(|shard, NewestMembership { membership, ended }| {
             let served = view.and_then(|view| view.shards.get(shard));
             let has_same_owner = served.is_some_and(|served| served.epoch == membership.epoch);
             let had_time_to_flush = ended.is_some_and(|ended| now >= ended + OWNER_FLUSH_TIME);
-            !(has_same_owner && had_time_to_flush)
+            let is_flushed = has_same_owner && had_time_to_flush;
+            !is_flushed
         });
 
         let tails = self.tails.lock();
@@ -191,7 +194,8 @@ impl JournalKeeper {
         }
     }
 
-    /// Returns the writes of an earlier process, or those of this one, which refuses earlier owners from now on.
+    /// Returns the writes that the process `member` has kept, for a new owner. If `member` is this process, it refuses
+    /// earlier owners from now on. The writes of an earlier process come from the journal folder.
     pub fn read(&self, member: Incarnation, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
         let TailRequest { shard, epoch, owner, after } = request;
         if member != self.own {
@@ -232,7 +236,7 @@ impl JournalKeeper {
         Ok(OwnerStream { keeper: self, membership })
     }
 
-    /// Keeps writes, and returns the last one that is kept.
+    /// Keeps the request's writes, and returns the sequence number of the last kept write.
     fn keep(&self, membership: &JournalMembership, request: proto::KeepWritesRequest) -> Result<Sequence, Status> {
         let JournalMembership { shard, epoch, joined, .. } = *membership;
         let mut tails = self.tails.lock();

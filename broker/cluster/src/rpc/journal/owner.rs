@@ -25,15 +25,16 @@ impl RemoteBroker {
         let mut current = self.journal_frames.lock().await;
         if current.as_ref().is_none_or(JournalLink::is_closed) {
             let PeerLink { address, connector, .. } = &self.journals;
-            let PeerSocket { stream, trusted } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
-            if stream.get_ref().1.alpn_protocol() != Some(JOURNAL_FRAMES) {
+            let PeerSocket { stream, trusted: trust_ended } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
+            let (_, tls_session) = stream.get_ref();
+            if tls_session.alpn_protocol() != Some(JOURNAL_FRAMES) {
                 return Ok(None);
             }
 
             let (link, new_streams) = mpsc::unbounded_channel();
-            let running = trusted.run_until_cancelled_owned(run_owner(stream, new_streams));
-            let running = connector.stop.clone().run_until_cancelled_owned(running);
-            connector.tasks.spawn(essential("journal connection", running));
+            let while_trusted = trust_ended.run_until_cancelled_owned(run_owner(stream, new_streams));
+            let until_stop = connector.stop.clone().run_until_cancelled_owned(while_trusted);
+            connector.tasks.spawn(essential("journal connection", until_stop));
             *current = Some(link);
         }
         Ok(current.clone())
@@ -41,7 +42,8 @@ impl RemoteBroker {
 }
 
 impl PeerMesh {
-    /// Has a member keep writes, and returns why that has ended. `on_held` gets the write up to which the member has all.
+    /// Streams writes to a member, and returns the reason why the stream has ended. `on_held` is called with the sequence
+    /// number up to which the member has all writes.
     pub async fn keep_writes(
         &self,
         to: &JournalMember,
@@ -114,7 +116,8 @@ impl PeerMesh {
         let connection = self.connect(&from.address).await.map_err(|error| match error {
             // Another process has the address, or this is a copy of the bucket that the member works for.
             PeerError::OtherBucket { .. } => TailError::Lost,
-            // Only its bucket check has failed, as when its keys have expired. It still has the writes, so it must not be lost by time.
+            // The member runs, and only its bucket check has failed, as when its credentials have expired. It still has the
+            // writes, so it is not reported as unreachable: an unreachable member counts as lost after some time.
             PeerError::Unreachable { running: Some(process), .. } if process == from.incarnation => {
                 TailError::Interrupted(error)
             }

@@ -1,4 +1,7 @@
 //! The files of one membership in the journal folder: `header`, and the stream of records in segments of equal size.
+//!
+//! The *stream* is all records in a row, one for each write. Segment file `n` has the bytes from `n * SEGMENT_BYTES` on.
+//! The header says which range of the stream, `start..end`, has the writes that the bucket may still lack.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -40,17 +43,19 @@ pub(super) struct TailFiles {
 
 struct Segments {
     folder: PathBuf,
+    /// The position in the stream at which the next byte is written.
     position: u64,
     current: Option<File>,
-    /// Segments from `oldest` on exist. Those before `first_needed` are reused, which takes a third of the CPU time of
-    /// new pages.
+    /// The number of the oldest segment file that exists.
     oldest: u64,
+    /// The number of the first segment that the stored header refers to. Earlier files are renamed and overwritten, which
+    /// takes a third of the CPU time of filling a new file.
     first_needed: u64,
 }
 
 impl TailFiles {
     pub(super) fn create(folder: PathBuf, header: TailHeader) -> io::Result<Self> {
-        // Otherwise a full folder would count as a copy until its first write.
+        // Without this check, a member with a full folder would count as a copy of the journal until its first write fails.
         check_space(folder.parent().unwrap_or(&folder))?;
         fs::create_dir(&folder)?;
         let header_file = File::create_new(folder.join(HEADER))?;
@@ -94,9 +99,10 @@ impl TailFiles {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the files were deleted"));
         }
 
-        let count = (durable.min(self.last()) - self.header.durable) as usize;
-        if let Some(end) = self.ends.drain(..count).next_back() {
-            self.header.start = end;
+        let flushed_records = (durable.min(self.last()) - self.header.durable) as usize;
+        let end_of_flushed = self.ends.drain(..flushed_records).next_back();
+        if let Some(position) = end_of_flushed {
+            self.header.start = position;
         }
         self.header.durable = durable;
         self.write_header()
@@ -105,7 +111,8 @@ impl TailFiles {
     /// Deletes the segments that wait for reuse, and checks that the folder can take new ones.
     pub(super) fn shrink(&mut self) -> io::Result<()> {
         // Without kept writes, the stream skips to the next segment, so that the current one can be deleted too.
-        if self.ends.is_empty() && self.stream.get_mut().current.take().is_some() {
+        if self.ends.is_empty() && self.stream.get_ref().current.is_some() {
+            self.stream.get_mut().current = None;
             let next = self.header.end.next_multiple_of(SEGMENT_BYTES);
             self.header.start = next;
             self.header.end = next;

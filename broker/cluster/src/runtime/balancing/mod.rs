@@ -50,7 +50,15 @@ struct State {
     balancer: Balancer,
     /// The controller epoch in which the balancer has measured loads; `None` while it does not measure.
     epoch: Option<Epoch>,
+    /// How many of the [`POLLS_AFTER_COMMAND`] are left.
     polls_for_command: u32,
+}
+
+/// The result of one poll of all brokers.
+struct PolledLoads {
+    /// The time since the previous poll.
+    elapsed: Duration,
+    reports: LoadReports,
 }
 
 impl Balancing {
@@ -119,15 +127,16 @@ impl Balancing {
 
             let mut poll = None;
             if is_poll_due {
-                let elapsed = std::mem::replace(&mut last_poll, Instant::now()).elapsed();
-                poll = Some((elapsed, self.poll().await));
+                let previous_poll = last_poll;
+                last_poll = Instant::now();
+                poll = Some(PolledLoads { elapsed: previous_poll.elapsed(), reports: self.poll().await });
             }
             self.decide(poll).await;
         }
     }
 
-    /// Whether the balancer has work. Its state is dropped when it pauses, or when another broker was the controller in
-    /// between.
+    /// Updates the state for a new round, and returns whether the balancer has work in it. The balancer starts afresh
+    /// after a pause, and after another broker was the controller.
     async fn has_work(&self, is_poll_due: bool) -> bool {
         let mut state = self.state.lock().await;
         let is_wanted = self.is_enabled || state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
@@ -151,6 +160,7 @@ impl Balancing {
         self.handle.status().borrow().controller_epoch
     }
 
+    /// Collects the loads of all brokers. A broker that does not answer is left out.
     async fn poll(&self) -> LoadReports {
         let view = self.handle.view();
         let reports = view.brokers.iter().map(|(&id, broker)| async move {
@@ -168,10 +178,10 @@ impl Balancing {
         reports
     }
 
-    async fn decide(&self, poll: Option<(Duration, LoadReports)>) {
+    async fn decide(&self, poll: Option<PolledLoads>) {
         let is_automatic = self.is_enabled;
         let decided = self.with_cluster(move |state, cluster| {
-            if let Some((elapsed, reports)) = &poll {
+            if let Some(PolledLoads { elapsed, reports }) = &poll {
                 state.balancer.record(cluster, *elapsed, reports);
             }
             state.balancer.decide(cluster, is_automatic)
@@ -192,8 +202,10 @@ impl Balancing {
         self.activity.lock().set_state(wait, state.balancer.planned_moves());
     }
 
-    /// Calls the balancer with the cluster as it is now; `None` unless this broker is the controller. A large cluster takes
-    /// too long for the threads that serve clients.
+    /// Runs `call` with the current cluster, and returns its result with the state still locked. Returns `None` unless this
+    /// broker is the controller.
+    ///
+    /// `call` runs on a blocking thread, because planning for a large cluster would stall the threads that serve clients.
     async fn with_cluster<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut State, &Cluster) -> T + Send + 'static,

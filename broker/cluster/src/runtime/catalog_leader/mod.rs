@@ -76,21 +76,28 @@ impl CatalogLeader {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
 
-        let mark_later = async {
-            for feature in Feature::ALL {
-                if feature.format() > Feature::PartitionMoves.format() {
-                    self.mark_format(shard, *feature).await;
-                }
-            }
-        };
         let moves = async {
             self.mark_format(shard, Feature::PartitionMoves).await;
             self.mover.run().await;
         };
-        tokio::join!(self.switch_format_when_active(shard), mark_later, self.publish_addresses(), moves);
+        tokio::join!(
+            self.switch_format_when_active(shard),
+            self.mark_later_formats(shard),
+            self.publish_addresses(),
+            moves
+        );
     }
 
-    /// Waits until the catalog has the feature's format, and switches its shard.
+    /// Runs [`Self::mark_format`] for each feature whose format is newer than that of partition moves.
+    async fn mark_later_formats(&self, shard: &Shard) {
+        for feature in Feature::ALL {
+            if feature.format() > Feature::PartitionMoves.format() {
+                self.mark_format(shard, *feature).await;
+            }
+        }
+    }
+
+    /// Waits until the catalog has the feature's format, and then switches shard 0 to that format too.
     async fn mark_format(&self, shard: &Shard, feature: Feature) {
         // The sender lives as long as the catalog.
         _ = self.catalog.watch().wait_for(|_| self.catalog.image().has_format(feature)).await;
@@ -104,7 +111,8 @@ impl CatalogLeader {
         if self.handle.status().wait_for(|status| status.view.is_active(Feature::DataObjects)).await.is_err() {
             return;
         }
-        while let Err(error) = switch_format(&self.catalog, shard, true).await {
+        let is_feature_active = true;
+        while let Err(error) = switch_format(&self.catalog, shard, is_feature_active).await {
             tracing::warn!(%error, "format not switched, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -136,14 +144,14 @@ impl CatalogLeader {
 
     async fn open_catalog(&self, shard: &Shard, may_create: bool) -> anyhow::Result<()> {
         // Only an empty shard gets a new catalog.
-        let first = shard.partitions().is_empty();
-        if first && !may_create && shard.check_for_lost_catalog().await? {
+        let is_new_catalog = shard.partitions().is_empty();
+        if is_new_catalog && !may_create && shard.check_for_lost_catalog().await? {
             tracing::error!("catalog not created: {EMPTY_CATALOG}");
             // No retry would help. The broker keeps the shard, so that `/readyz` shows the reason.
             return std::future::pending().await;
         }
 
-        self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first).await?;
+        self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), is_new_catalog).await?;
         let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));
         let version = self.catalog.lead(log, self.replication.clone()).await?;
 
@@ -154,7 +162,8 @@ impl CatalogLeader {
 
         mask_in_new_catalog(&self.catalog).await?;
         // Brokers accept clients as soon as there are data shards, so the format and the first users come before.
-        switch_format(&self.catalog, shard, false).await?;
+        let is_feature_active = false;
+        switch_format(&self.catalog, shard, is_feature_active).await?;
         self.trust.install_users(&self.catalog).await?;
         identify_new_catalog(&self.catalog).await?;
         self.catalog.add_data_shards(self.data_shards).await?;

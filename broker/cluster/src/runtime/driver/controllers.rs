@@ -21,6 +21,9 @@ const MAX_OBJECT_BYTES: u64 = 4 << 10;
 /// Digits of an epoch in an object's name, so that names sort by epoch.
 const DIGITS: usize = 20;
 
+/// The `store` of the errors that this module makes itself, which tells them from failed requests.
+const CONTENT_ERROR: &str = "controller";
+
 /// Age at which leftover probe objects are deleted. A probe takes seconds.
 const PROBE_RETENTION: Duration = Duration::from_secs(3600);
 
@@ -32,18 +35,19 @@ struct ControllerObject {
     address: String,
 }
 
-/// Reads the newest objects.
+/// Reads the newest objects in a task, and reports them to the state machine.
 pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
     let bucket = bucket.clone();
     let handle = handle.clone();
     tokio::spawn(async move {
         let event = match timeout(handle.bucket_timeout(), newest(&bucket)).await {
             Ok(Ok(found)) => Event::ControllersListed(found),
-            Ok(Err(error @ Error::Generic { store: "controller", .. })) => {
+            Ok(Err(error @ Error::Generic { store: CONTENT_ERROR, .. })) => {
                 tracing::warn!(%error, "controller objects not listed");
                 Event::ControllerListFailed
             }
-            // Requests are retried several times a second, and count in the summary "bucket requests failed".
+            // Failed requests are not logged here: they are retried several times a second, and the log has the summary
+            // "bucket requests failed".
             Ok(Err(_)) | Err(_) => Event::ControllerListFailed,
         };
         handle.send_event(event);
@@ -73,7 +77,7 @@ async fn newest(bucket: &Bucket) -> Result<Vec<ControllerRef>, Error> {
 async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, Error> {
     let path = path_of(bucket, epoch);
     let found = bucket.store.get(&path).await?;
-    let damaged = |reason: String| Error::Generic { store: "controller", source: format!("{path}: {reason}").into() };
+    let damaged = |reason: String| Error::Generic { store: CONTENT_ERROR, source: format!("{path}: {reason}").into() };
     if found.meta.size > MAX_OBJECT_BYTES {
         return Err(damaged("the object is too large".into()));
     }
@@ -107,9 +111,9 @@ pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerR
             Err(_) => Event::ControllerCreateFailed { epoch },
         };
 
-        let created = matches!(event, Event::ControllerCreated { .. });
+        let object_exists = matches!(event, Event::ControllerCreated { .. });
         handle.send_event(event);
-        if !created {
+        if !object_exists {
             return;
         }
 
@@ -142,11 +146,12 @@ async fn delete_old_probes(bucket: &Bucket, age: Duration) -> Result<(), Error> 
     Ok(())
 }
 
+/// Creates the object of an epoch, and returns it. If the epoch has an object already, that one is returned.
 async fn created(bucket: &Bucket, object: ControllerRef) -> Result<ControllerRef, Error> {
     let stored =
         ControllerObject { broker: object.id, incarnation: object.incarnation.0, address: object.address.to_string() };
     let bytes =
-        serde_json::to_vec(&stored).map_err(|error| Error::Generic { store: "controller", source: error.into() })?;
+        serde_json::to_vec(&stored).map_err(|error| Error::Generic { store: CONTENT_ERROR, source: error.into() })?;
 
     let path = path_of(bucket, object.epoch);
     match bucket.store.put_opts(&path, PutPayload::from(bytes), PutMode::Create.into()).await {
@@ -177,8 +182,8 @@ pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: In
         };
         handle.send_event(Event::StoreClockRead { wall_ms });
 
-        // Some stores allow one change of an object per second. An object that stays is overwritten later, or deleted
-        // as an old probe.
+        // A failed deletion is expected, because some stores allow only one change of an object per second. The object is
+        // then overwritten later, or deleted as an old probe.
         if wall_ms.is_some()
             && let Err(error) = bucket.store.delete(&path).await
         {

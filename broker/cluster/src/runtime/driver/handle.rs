@@ -1,4 +1,7 @@
 //! The driver's interface for the rest of the broker: events go in, and copies of leases and status come out.
+//!
+//! On a slow bucket, leases may have expired by the time they arrive. Such a [`LateLease`] still covers the requests that
+//! arrived before its end, so requests wait for the next one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,7 +106,7 @@ impl DriverHandle {
         self.send(DriverInput::Event(event));
     }
 
-    /// Passes on the addresses that refuse connections.
+    /// Reports each address that refuses connections to the state machine, which then suspects the broker there.
     pub async fn suspect(self, mut refusals: broadcast::Receiver<Address>) {
         loop {
             match refusals.recv().await {
@@ -217,9 +220,10 @@ impl LateLeases for DriverHandle {
 
                     // A shard without a late lease is given up. The others wait until a lease covers the request.
                     waiting.retain(|key| late.contains_key(key));
-                    confirmed.extend(waiting.extract_if(.., |&mut (shard, epoch)| {
+                    let covered = waiting.extract_if(.., |&mut (shard, epoch)| {
                         self.has_lease(shard) || late[&(shard, epoch)].covers(arrived)
-                    }));
+                    });
+                    confirmed.extend(covered);
                     if waiting.is_empty() {
                         return;
                     }

@@ -41,12 +41,15 @@ use self::handle::{DriverInboxes, StatusPublisher};
 use self::isolation::Isolation;
 use self::shards::OpenShards;
 
-/// Latencies are rounded down to this, so that those of a healthy bucket change no time limit (ms).
+/// The bucket's latency is rounded down to a multiple of this, so that a healthy bucket changes no time limit (ms).
 const LATENCY_STEP_MS: u64 = 100;
 /// Time limits grow with the bucket's latency up to this one (ms). Beyond it, the controller's proofs are too old to count.
 const MAX_LATENCY_MS: u64 = 5_000;
-/// A request needs about this many turns of the scheduler. If they explain its latency, the cause is not the bucket.
+/// A request to the bucket waits for the scheduler about this many times. If these waits explain its latency, the cause is a
+/// lack of CPU and not the bucket.
 const TURNS_PER_REQUEST: u32 = 16;
+/// The newest tick counts as one of this many in the moving average of the ticks' delays.
+const AVERAGED_TICKS: u32 = 8;
 const SLOW_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Sends messages to other brokers. Messages may be lost.
@@ -159,7 +162,8 @@ impl Driver {
                 Some(input) = inboxes.inputs.recv() => self.handle_input(input),
                 Some((from, message)) = inboxes.messages.recv() => self.handle(Event::Received { from, message }),
                 () = &mut tick => {
-                    self.tick_delay = (7 * self.tick_delay + tick.deadline().elapsed()) / 8;
+                    let newest_delay = tick.deadline().elapsed();
+                    self.tick_delay = ((AVERAGED_TICKS - 1) * self.tick_delay + newest_delay) / AVERAGED_TICKS;
                     tick.set(sleep_about(TICK));
                     self.tick();
                 }
@@ -197,14 +201,16 @@ impl Driver {
 
     fn check_latency(&mut self) {
         let latency_ms = self.config.requests.latency().as_millis() as u64;
-        let ms = (latency_ms - latency_ms % LATENCY_STEP_MS).min(MAX_LATENCY_MS);
-        let previous_ms = self.handle.set_bucket_ms(ms);
-        if ms != previous_ms {
-            self.handle(Event::BucketLatency { ms });
+        let rounded_ms = (latency_ms - latency_ms % LATENCY_STEP_MS).min(MAX_LATENCY_MS);
+        let previous_ms = self.handle.set_bucket_ms(rounded_ms);
+        if rounded_ms != previous_ms {
+            self.handle(Event::BucketLatency { ms: rounded_ms });
         }
 
-        self.shards.lacks_cpu = ms > 0 && TURNS_PER_REQUEST * self.tick_delay >= Duration::from_millis(latency_ms);
-        if ms >= SLOW_BUCKET_MS && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL) {
+        self.shards.lacks_cpu =
+            rounded_ms > 0 && TURNS_PER_REQUEST * self.tick_delay >= Duration::from_millis(latency_ms);
+        if rounded_ms >= SLOW_BUCKET_MS && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL)
+        {
             self.warned_of_latency = Some(Instant::now());
             let cause = if self.shards.lacks_cpu { "broker short of CPU" } else { "bucket slow" };
             let scheduling_delay_ms = self.tick_delay.as_millis() as u64;

@@ -1,4 +1,7 @@
 //! The shards that this broker has open, and the slow operations on them.
+//!
+//! Slow operations run in tasks, and report their results to the state machine as events. A *proof* is a request to the
+//! bucket which shows that no other broker had opened the shard when the request began.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,11 +21,13 @@ use super::handle::DriverHandle;
 /// Limit for flushing memory before a move; the next owner replays the rest. Well below the failover time, after which
 /// the controller stops waiting.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause before each proof. The state machine confirms the opening of a shard only with a proof from a later millisecond.
 const PROOF_DELAY: Duration = Duration::from_millis(2);
-/// While proofs are slow, further ones start at these intervals (ms): reads wait for one that began late enough. All leases
-/// from the controller depend on those of shard 0, which are requested every 400 ms.
-const CATALOG_OVERLAP_MS: u64 = 350;
+/// While a proof of a data shard is slow, further proofs start beside it at this interval (ms), because reads wait for a
+/// proof that began recently.
 const DATA_OVERLAP_MS: u64 = 1_000;
+/// The same interval for shard 0. All leases from the controller depend on its proofs, which are requested every 400 ms.
+const CATALOG_OVERLAP_MS: u64 = 350;
 
 pub(super) struct OpenShards {
     bucket: Bucket,
@@ -88,7 +93,8 @@ impl OpenShards {
         let bucket = self.bucket.clone();
         let mut environment = self.environment.clone();
         if shard == CATALOG_SHARD {
-            // Changes of the catalog are rare, and wait for each other. A long interval would save nothing, and slow down an apply.
+            // Changes of the catalog are rare, and run one at a time. A long flush interval would save no requests, and would
+            // slow down a series of changes, such as a `terraform apply`.
             let interval = &mut environment.settings.flush_interval;
             *interval = BucketSettings::default().flush_interval.min(*interval);
         }
@@ -147,8 +153,8 @@ impl OpenShards {
     pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
         let Some(open) = self.open.get_mut(&(shard, epoch)) else { return };
         let now = clocks.now();
-        let is_proving = open.requested_proofs.fetch_add(1, Ordering::AcqRel) > 0;
-        if !is_proving {
+        let earlier_requests = open.requested_proofs.fetch_add(1, Ordering::AcqRel);
+        if earlier_requests == 0 {
             open.proof_began = now.monotonic;
             tokio::spawn(run_proofs(
                 open.shard.clone(),
@@ -160,7 +166,8 @@ impl OpenShards {
             return;
         }
 
-        // A proof is running, and the next one starts after it. If it is slow, a listing proves the same beside it.
+        // `run_proofs` is busy, and answers this request with its next proof. If the current proof is slow, a listing of the
+        // bucket runs beside it as a second proof.
         let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
         if now.monotonic.since(open.proof_began) >= interval_ms && !self.lacks_cpu {
             open.proof_began = now.monotonic;
@@ -234,8 +241,7 @@ async fn run_proofs(
 ) {
     let shard = open.number();
     loop {
-        let wanted = requested_proofs.load(Ordering::Acquire);
-        // The state machine confirms an opening only with a proof from a later millisecond.
+        let covered_requests = requested_proofs.load(Ordering::Acquire);
         tokio::time::sleep(PROOF_DELAY).await;
 
         let began = clocks.now();
@@ -250,14 +256,15 @@ async fn run_proofs(
         }
 
         // Requests that arrived during this proof need one that begins after them.
-        if requested_proofs.fetch_sub(wanted, Ordering::AcqRel) == wanted {
+        let all_requests = requested_proofs.fetch_sub(covered_requests, Ordering::AcqRel);
+        if all_requests == covered_requests {
             return;
         }
     }
 }
 
 async fn prove_by_listing(open: Arc<Shard>, epoch: Epoch, began: ClockReading, bucket: Bucket, handle: DriverHandle) {
-    // The running proofs report failures.
+    // Failures are ignored here, because `run_proofs` reports them.
     if let Ok(Ok(())) = timeout(handle.bucket_timeout(), open.prove_ownership_by_listing(&bucket)).await {
         handle.send_event(Event::OwnershipProved { shard: open.number(), epoch, began });
     }

@@ -1,6 +1,9 @@
 //! The controller's part in moves of partitions: it takes each move of the catalog through seal and import, and stores the
 //! new placement. `docs/partition-moves.md` follows one move.
 //!
+//! The *seal* stops a partition's writes in the source shard, and the *import* takes it over in the target shard. Moves
+//! between the same two shards go through these steps together, as a *batch*.
+//!
 //! Invariant: only the catalog and the shards have state. Every step can be repeated, so a new controller starts each move
 //! from its beginning, and a late request of an earlier controller changes nothing.
 
@@ -55,6 +58,7 @@ pub(super) struct Mover {
 
 /// What the batches of one controller share.
 struct Shared {
+    /// Limits the number of batches that seal and import at the same time.
     turns: Semaphore,
     /// Imported partitions whose placement is not stored yet. One catalog change takes those of all batches.
     imported: Mutex<Vec<(MoveId, MoveOutcome)>>,
@@ -102,7 +106,7 @@ impl Mover {
         loop {
             let result = self.attempt(&batch, shared).await;
             let image = self.catalog.image();
-            batch.moves.retain(|one| is_running(&image, one));
+            batch.moves.retain(|move_id| is_running(&image, move_id));
             let Some((first, _)) = batch.moves.first() else { return };
 
             if let Err(error) = result {
@@ -125,7 +129,7 @@ impl Mover {
     /// Finishes as many moves as possible. If some fail, it returns the first error.
     async fn attempt(&self, batch: &MoveBatch, shared: &Shared) -> anyhow::Result<()> {
         let turn = shared.turns.acquire().await?;
-        // The source keeps serving while the target could not take over.
+        // An empty import tests whether the target is ready. If it is not, nothing is sealed, and the source keeps serving.
         self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
 
         let mut batch = batch.clone();
@@ -144,7 +148,7 @@ impl Mover {
             to_broker: target.map(|leader| leader.id),
         };
 
-        shared.imported.lock().extend(batch.moves.iter().map(|one| (*one, outcome)));
+        shared.imported.lock().extend(batch.moves.iter().map(|move_id| (*move_id, outcome)));
         self.store_placements(shared).await?;
         match failure {
             Some(reason) => Err(anyhow::anyhow!(reason)),
@@ -152,18 +156,20 @@ impl Mover {
         }
     }
 
-    /// Keeps the moves for which the step has succeeded, and returns the epoch of its shard.
+    /// Runs a step, and returns the epoch of the shard that did it. Moves for which the step fails are removed from `batch`,
+    /// and the first reason is stored in `failure`.
     async fn step(&self, step: MoveStep, batch: &mut MoveBatch, failure: &mut Option<String>) -> anyhow::Result<i32> {
         let StepResults { epoch, results } = self.steps.run(step, batch.clone()).await?;
-        let mut results = results.into_iter();
-        batch.moves.retain(|_| match results.next() {
-            Some(Ok(())) => true,
-            Some(Err(reason)) => {
-                failure.get_or_insert(reason);
-                false
+
+        let attempted_moves = std::mem::take(&mut batch.moves);
+        for (move_id, result) in attempted_moves.into_iter().zip(results) {
+            match result {
+                Ok(()) => batch.moves.push(move_id),
+                Err(reason) => {
+                    failure.get_or_insert(reason);
+                }
             }
-            None => false,
-        });
+        }
         Ok(epoch)
     }
 
@@ -186,12 +192,13 @@ impl Mover {
     }
 
     fn log_finished(&self, image: &CatalogImage, shared: &Shared) {
-        shared.finishing.lock().retain(|&(id, number), finished| {
+        let mut finishing = shared.finishing.lock();
+        for (&(id, number), finished) in finishing.iter() {
             if image.placement(id).is_some_and(|placement| placement.move_number >= number) {
                 self.log(finished);
             }
-            is_running(image, &(id, number))
-        });
+        }
+        finishing.retain(|move_id, _| is_running(image, move_id));
     }
 
     fn log(&self, finished: &FinishedMove) {
@@ -215,12 +222,14 @@ impl Mover {
 
 /// Groups the moves in progress that are not in `taken` yet into batches, and adds them to `taken`.
 fn new_batches(image: &CatalogImage, taken: &mut HashSet<MoveId>) -> Vec<MoveBatch> {
-    taken.retain(|one| is_running(image, one));
+    taken.retain(|move_id| is_running(image, move_id));
 
     let mut by_shards: BTreeMap<(ShardId, ShardId), Vec<MoveId>> = BTreeMap::new();
     for (id, running) in image.moves.running.iter() {
-        if taken.insert((*id, running.number)) {
-            by_shards.entry((running.from, running.to)).or_default().push((*id, running.number));
+        let move_id = (*id, running.number);
+        let is_new = taken.insert(move_id);
+        if is_new {
+            by_shards.entry((running.from, running.to)).or_default().push(move_id);
         }
     }
 

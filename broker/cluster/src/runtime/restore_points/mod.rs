@@ -1,6 +1,7 @@
 //! Restore points of a running cluster. Any broker creates one with the owners of all shards; the controller keeps the schedule.
 //!
-//! All owners hold their shards' writers at the same time, so a point is a state that a crash of all brokers could have left.
+//! All owners *hold* (pause) their shards' writers at the same time, and take a checkpoint of each shard. So a point is a
+//! state that a crash of all brokers could have left.
 //! If any step fails, the attempt is *void*, and is repeated.
 
 mod schedule;
@@ -46,7 +47,7 @@ const CATALOG_ID: &str = "lockgate.catalog.id";
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum PeerRequest {
-    /// Does all that waits for the bucket, and finds dead brokers before any writer is held.
+    /// Switches the shards' format, which waits for the bucket, and reveals dead brokers before any writer is held.
     Prepare,
     /// Holds the writers of the broker's shards for the point with this id.
     Hold(String),
@@ -62,7 +63,7 @@ pub(super) type Version = (String, Option<String>);
 /// A broker's answer to a [`PeerRequest`].
 #[derive(Default, Serialize, Deserialize)]
 struct OwnedShards {
-    /// The broker's shards. After a release each has the manifest of its checkpoint, and otherwise 0.
+    /// The manifest id of each shard's checkpoint, by shard number. The ids are 0 except in the answer to `Release`.
     shards: BTreeMap<u32, u64>,
     /// The number of data shards in the broker's catalog.
     data_shards: u32,
@@ -93,7 +94,7 @@ pub(super) struct State {
     held: Mutex<Option<HeldShards>>,
     /// This lock is held while the broker creates a point. Its value is the last version that got a point before it joined.
     creating: tokio::sync::Mutex<Option<Version>>,
-    /// This lock is held while a listing searches for damage. Others skip that search, so they cannot add to the memory.
+    /// This lock is held while a listing searches for damage. Concurrent listings skip the search, to limit the use of memory.
     verifying: tokio::sync::Mutex<()>,
     /// The count for metrics. Only the controller has one.
     counted: Mutex<Option<UsablePoints>>,
@@ -121,8 +122,9 @@ impl RestorePoints {
                 Ok(vec![self.create("manual", retention_ms).await?])
             }
             BackupRequest::List => {
-                let turn = self.state.verifying.try_lock();
-                self.points().list(if turn.is_ok() { VERIFY_TIME } else { Duration::ZERO }).await.map_err(failed)
+                let verifying = self.state.verifying.try_lock();
+                let verify_time = if verifying.is_ok() { VERIFY_TIME } else { Duration::ZERO };
+                self.points().list(verify_time).await.map_err(failed)
             }
             BackupRequest::Delete { id } => {
                 self.points().delete(&id).await.map_err(failed)?;
@@ -181,14 +183,14 @@ impl RestorePoints {
         held?;
         let OwnedShards { shards: manifests, catalog_id, .. } = released?;
 
-        // The first users' passwords have to be those in the catalog.
+        // The trust files have the first users' passwords, which have to match the catalog in the checkpoint.
         if points.trust_files().await? != trust_files {
             return Err(void("a secret is being rotated"));
         }
 
         let image = self.cluster.catalog.image();
         let restored_ms = image.restored.as_ref().map_or(0, |restored| restored.at_ms);
-        // The controller's id counts, because this broker may still have the image of a lost catalog.
+        // The catalog id from the controller is preferred, because this broker may still have the image of a lost catalog.
         let catalog_id = catalog_id.or_else(|| self.catalog_id()).unwrap_or_default();
         let point = RestorePoint {
             id,
@@ -306,22 +308,28 @@ impl RestorePoints {
 
     /// Creates a point if no broker has this version yet: a rollout begins.
     async fn before_join(&self, version: Version) -> Result<(), ControlError> {
-        let mut last = self.state.creating.lock().await;
+        let mut last_rollout = self.state.creating.lock().await;
         let Some(cluster) = self.handle.describe(Arc::default()).await else { return Ok(()) };
         let (release, revision) = &version;
         let is_known = cluster.brokers.iter().any(|broker| broker.release == *release && broker.revision == *revision);
 
         // A broker that restarts before it has registered gets no second point.
-        if !is_known && last.as_ref() != Some(&version) {
-            self.create("rollout", None).await?;
-            *last = Some(version);
+        let has_point = last_rollout.as_ref() == Some(&version);
+        if is_known || has_point {
+            return Ok(());
         }
+
+        let own_retention_ms = None;
+        self.create("rollout", own_retention_ms).await?;
+        *last_rollout = Some(version);
         Ok(())
     }
 }
 
-/// Gives a catalog that begins empty an id, and so its points a new origin. The URL and the cluster id can outlive all
-/// records, and the points of an empty cluster must not displace those of the lost one in a backup.
+/// Gives a new, empty catalog a random id, which becomes part of the origin of its restore points.
+///
+/// A cluster that has lost all records can keep its URL and cluster id. Without the catalog's id, the points of the empty
+/// cluster would displace those of the lost cluster in a backup.
 pub(super) async fn identify_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
     let changed = catalog.change(|image| {
         let mut records = Vec::new();

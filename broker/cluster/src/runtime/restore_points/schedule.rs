@@ -34,7 +34,7 @@ impl RestorePoints {
 
         loop {
             if !catalog.leads() {
-                self.state.counted.lock().take();
+                *self.state.counted.lock() = None;
                 _ = self.handle.status().wait_for(|status| status.controller_epoch.is_some()).await;
                 sleep(Duration::from_millis(RETRY_PAUSE_MS.start)).await;
                 continue;
@@ -64,22 +64,26 @@ impl RestorePoints {
             counted.copied_ms = copied.created_ms;
         }
 
-        let usable = self.delete_expired().await?;
-        let newest_ms = usable.iter().max().copied();
+        let creation_times_ms = self.delete_expired().await?;
+        let newest_ms = creation_times_ms.iter().max().copied();
         if let Some(counted) = &mut *self.state.counted.lock() {
-            counted.count = usable.len();
+            counted.count = creation_times_ms.len();
             counted.since_ms = newest_ms.unwrap_or(counted.since_ms);
         }
 
-        let age_ms = newest_ms.map_or(u64::MAX, |at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
+        let age_ms = newest_ms.map(|at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
         let interval_ms = self.settings.backup_interval_ms;
         if interval_ms == 0 {
             return Ok(Duration::MAX);
         }
-        if age_ms < interval_ms {
+        if let Some(age_ms) = age_ms
+            && age_ms < interval_ms
+        {
             return Ok(Duration::from_millis(interval_ms - age_ms));
         }
-        self.create("schedule", None).await?;
+
+        let own_retention_ms = None;
+        self.create("schedule", own_retention_ms).await?;
         Ok(Duration::ZERO)
     }
 
@@ -89,15 +93,15 @@ impl RestorePoints {
         let now_ms = self.clock.expiry_now_ms();
         let is_expired = |point: &RestorePointStatus| point.expires_ms.is_some_and(|at_ms| at_ms <= now_ms);
 
-        // While the schedule fails, the last point is needed most, so it stays until it has a successor.
+        // If the schedule has produced no usable point, the last undamaged point is kept even after it has expired.
         let has_current =
             points.iter().any(|point| point.reason == "schedule" && !is_expired(point) && !point.is_damaged());
         let keeps_last = self.settings.backup_interval_ms > 0 && !has_current;
-        let last = if keeps_last { points.iter().rfind(|point| !point.is_damaged()) } else { None };
+        let protected_point = if keeps_last { points.iter().rfind(|point| !point.is_damaged()) } else { None };
 
         let mut usable = Vec::new();
         for point in &points {
-            if is_expired(point) && Some(point) != last {
+            if is_expired(point) && Some(point) != protected_point {
                 self.points().delete(&point.id).await.map_err(failed)?;
                 tracing::info!(id = point.id, "restore point expired");
             } else if !point.is_damaged() {

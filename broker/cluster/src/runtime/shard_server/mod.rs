@@ -114,7 +114,8 @@ impl ShardServer {
     pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
         let journal_stop = stop.child_token();
         let _journal_guard = journal_stop.clone().drop_guard();
-        // A shard that arrives during the stop may miss the final flush, and its next owner would then wait for the members.
+        // A shard that arrives while the broker stops gets no journal. It may miss the final flush, and its next owner would
+        // then have to wait for the journal's members.
         let journal = match &self.journal {
             Some(settings) if !self.stopping.is_cancelled() => Some(OwnedJournal::new(&shard, settings.clone())),
             _ => None,
@@ -134,11 +135,13 @@ impl ShardServer {
 
         loop {
             changes.mark_unchanged();
-            let done = stop.run_until_cancelled(self.sync(&shard, journal.as_deref(), &mut open_partitions)).await;
+            let synced = stop.run_until_cancelled(self.sync(&shard, journal.as_deref(), &mut open_partitions)).await;
+            let is_complete = synced.unwrap_or(false);
             let next_change = async {
-                match done {
-                    Some(true) => _ = changes.changed().await,
-                    _ => tokio::time::sleep(RETRY_PAUSE).await,
+                if is_complete {
+                    _ = changes.changed().await;
+                } else {
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
             };
             tokio::select! {
@@ -171,8 +174,9 @@ impl ShardServer {
 
     /// Releases partitions of a shard. It leaves alone those that another shard of this broker has opened since.
     fn release(&self, shard: &Shard, ids: &[PartitionId]) {
+        let any_move_number = u32::MAX;
         for id in ids {
-            self.coordinators.release(*id, shard.number(), u32::MAX);
+            self.coordinators.release(*id, shard.number(), any_move_number);
         }
         self.logs.release_from(shard, ids);
     }
@@ -228,7 +232,7 @@ impl ShardServer {
         let stored: HashSet<_> = shard.partitions().into_iter().collect();
         let mut is_complete = true;
         if !open_partitions.has_current_catalog && !image.moves.is_empty() {
-            // An outdated catalog may name a partition that has left this shard.
+            // An outdated catalog may name a partition that has left this shard, so nothing is created until it is current.
             is_complete = wanted.iter().all(|(id, _)| stored.contains(id));
             wanted.retain(|(id, _)| stored.contains(id));
         }
@@ -248,7 +252,7 @@ impl ShardServer {
         let mut opening = stream::iter(opening).buffer_unordered(PARTITIONS_SHARING_A_FLUSH);
 
         let mut first_failure = None;
-        let mut partitions = 0;
+        let mut failure_count = 0;
         while let Some((id, result, topic)) = opening.next().await {
             match result {
                 Ok(()) => {
@@ -258,7 +262,7 @@ impl ShardServer {
                 Err(LogError::NotLeader) if self.has_left(id, image) => is_complete = false,
                 Err(error) => {
                     first_failure.get_or_insert((topic, id.index, error));
-                    partitions += 1;
+                    failure_count += 1;
                 }
             }
         }
@@ -266,7 +270,13 @@ impl ShardServer {
         // Only the first failure is logged, because the others usually have the same cause.
         let Some((topic, partition, error)) = first_failure else { return is_complete };
         if !shard.is_ending() {
-            tracing::warn!(topic = %topic.name.as_str(), partition, partitions, %error, "partition not opened, retrying");
+            tracing::warn!(
+                topic = %topic.name.as_str(),
+                partition,
+                partitions = failure_count,
+                %error,
+                "partition not opened, retrying"
+            );
         }
         false
     }
@@ -305,9 +315,10 @@ impl ShardServer {
         open_partitions: &mut OpenPartitions,
     ) -> bool {
         let others = open_partitions.started.difference(here).copied();
-        let (mut removed, deleted): (Vec<_>, Vec<_>) = others.partition(|id| image.stored_topic(id.topic).is_some());
-        self.release(shard, &removed);
+        let (moved, deleted): (Vec<_>, Vec<_>) = others.partition(|id| image.stored_topic(id.topic).is_some());
+        self.release(shard, &moved);
 
+        let mut removed = moved;
         let is_deleted = self.delete(shard, &deleted).await;
         if is_deleted {
             removed.extend(deleted);
@@ -333,6 +344,7 @@ impl ShardServer {
         true
     }
 
+    /// Deletes partitions. Returns false if that has to be repeated.
     async fn delete(&self, shard: &Shard, ids: &[PartitionId]) -> bool {
         let Some(first) = ids.first() else { return true };
         let deleted = self.logs.delete_from(shard, ids).await;
@@ -371,7 +383,8 @@ impl ShardServer {
     }
 
     fn log_config(&self, topic: &Topic) -> Arc<LogConfig> {
-        // The image is read last, so that it remembers each default that the files have lost.
+        // A default that is removed from the config files is remembered in the catalog. The image is read after the files'
+        // defaults, so that one of the two has it.
         let file_defaults = self.file_defaults.borrow();
         let image = self.catalog.image();
         let defaults = image.config_defaults(&self.config.topic_defaults);

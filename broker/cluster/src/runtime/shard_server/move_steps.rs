@@ -1,4 +1,7 @@
-//! The part of a shard's owner in moves: it seals, imports, and answers other shards.
+//! The part of a shard's owner in moves of partitions. The source shard *seals* a partition, which ends its writes there,
+//! and the target shard *imports* it. An owner also answers the requests of other shards.
+//!
+//! The moves of a partition are numbered, so before move `n` the partition is where move `n - 1` has put it.
 
 use std::sync::Arc;
 
@@ -29,7 +32,8 @@ impl MoveHandler for ShardServer {
             let shard = self.leased_shard(number).await?;
             let response = shard.serve(request).await;
             // Another broker may have taken the shard over while it was read, and then given it back.
-            if Arc::ptr_eq(&self.leased_shard(number).await?, &shard) { response } else { Err(not_served(number)) }
+            let current = self.leased_shard(number).await?;
+            if Arc::ptr_eq(&current, &shard) { response } else { Err(not_served(number)) }
         }
         .boxed()
     }
@@ -49,6 +53,7 @@ fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (Partition
 }
 
 impl ShardServer {
+    /// Returns the shard if this broker has a lease for it. It waits if the shard's leases arrive late.
     async fn leased_shard(&self, number: ShardId) -> Result<Arc<Shard>, StoreError> {
         let shard = self.store.shard(number).ok_or_else(|| not_served(number))?;
         if self.handle.may_read(number) {
@@ -62,15 +67,16 @@ impl ShardServer {
     /// Seals or imports a batch. The results are about the bucket, so they stay true if the lease ends meanwhile.
     async fn run_step(&self, step: MoveStep, batch: MoveBatch) -> Result<StepResults, StoreError> {
         let mut versions = self.catalog.watch();
-        let current = async { versions.wait_for(|version| *version >= batch.catalog_version).await.is_ok() };
-        if timeout(limits::MOVE_STEP_TIMEOUT, current).await != Ok(true) {
+        let catching_up = async { versions.wait_for(|version| *version >= batch.catalog_version).await.is_ok() };
+        let has_caught_up = timeout(limits::MOVE_STEP_TIMEOUT, catching_up).await.unwrap_or(false);
+        if !has_caught_up {
             return Err(StoreError::Rejected("this broker's catalog does not have the move yet".into()));
         }
 
         let shard = self.leased_shard(step.shard(&batch)).await?;
         let image = self.catalog.image();
-        let known: Vec<_> = batch.moves.iter().map(|one| in_progress(&image, &batch, *one)).collect();
-        let moves: Vec<_> = known.iter().flatten().copied().collect();
+        let lookups: Vec<_> = batch.moves.iter().map(|move_id| in_progress(&image, &batch, *move_id)).collect();
+        let moves: Vec<_> = lookups.iter().flatten().copied().collect();
         let done = match step {
             _ if moves.is_empty() => Vec::new(),
             MoveStep::Seal => self.seal(&shard, &moves).await,
@@ -79,30 +85,29 @@ impl ShardServer {
 
         // The answer has a result for each move of the batch, but `done` only for those in progress.
         let mut done = done.into_iter();
-        let mut results = Vec::with_capacity(known.len());
-        for one in &known {
-            if one.is_some()
-                && let Some(result) = done.next()
-            {
-                results.push(result.map_err(|error| error.to_string()));
-            } else {
-                results.push(Err("the move is not in progress".to_owned()));
-            }
+        let mut results = Vec::with_capacity(lookups.len());
+        for running_move in &lookups {
+            let outcome = if running_move.is_some() { done.next() } else { None };
+            results.push(match outcome {
+                Some(result) => result.map_err(|error| error.to_string()),
+                None => Err("the move is not in progress".to_owned()),
+            });
         }
         Ok(StepResults { epoch: shard.epoch(), results })
     }
 
     async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
-        // A coordinator whose appends are refused would take that for a failure, and load its partition again.
-        for one in moves {
-            self.coordinators.unload(one.id, one.number - 1);
+        // Coordinators are unloaded first. They would take the refused appends for a failure, and load their partitions again.
+        for moving in moves {
+            self.coordinators.unload(moving.id, moving.number - 1);
         }
 
         let results = self.logs.seal(shard, moves).await;
-        for (one, result) in moves.iter().zip(&results) {
+        for (moving, result) in moves.iter().zip(&results) {
             match result {
-                Ok(()) => self.coordinators.release(one.id, shard.number(), one.number),
-                Err(_) if self.logs.get(one.id).is_ok() => self.coordinators.load(one.id, one.number - 1),
+                Ok(()) => self.coordinators.release(moving.id, shard.number(), moving.number),
+                // The partition is still open here, so its coordinator serves it again.
+                Err(_) if self.logs.get(moving.id).is_ok() => self.coordinators.load(moving.id, moving.number - 1),
                 Err(_) => {}
             }
         }
@@ -111,8 +116,8 @@ impl ShardServer {
 
     async fn import(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
         let results = shard.import(moves).await;
-        // The shard's task may have handled the deletion of a topic before its rows arrived.
-        self.delete_leftovers(shard, &self.catalog.image(), moves.iter().map(|one| one.id).collect()).await;
+        // If a topic was deleted during the import, the shard's task may have missed the imported partitions.
+        self.delete_leftovers(shard, &self.catalog.image(), moves.iter().map(|moving| moving.id).collect()).await;
         results
     }
 }
