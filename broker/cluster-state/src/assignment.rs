@@ -1,4 +1,11 @@
 //! The owner of one data shard, as the controller knows it.
+//!
+//! The controller *orders* a broker to open the shard. The broker then *claims* the shard in its heartbeats, and the
+//! controller *confirms* it as the owner by granting it a lease.
+//!
+//! An owner can also give itself short leases, by *proving* through the bucket that nobody else has opened the shard. So a
+//! new owner has to *settle*: it waits until such leases of earlier owners have expired. It need not wait after a *clean*
+//! stop, in which a settled owner has reported that it no longer serves the shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +21,8 @@ const FAILURES_WITHOUT_PAUSE: u32 = 3;
 /// First and longest delay between attempts (ms). Short, so that shards return soon after the bucket does.
 const FIRST_PAUSE_MS: u64 = 250;
 const MAX_PAUSE_MS: u64 = 5_000;
+/// Keeps the doubling of the delay from overflowing. [`MAX_PAUSE_MS`] is reached earlier.
+const MAX_PAUSE_DOUBLINGS: u32 = 8;
 /// An owner that kept the shard for this time resets the count of failures (ms).
 const FAILURE_RESET_MS: u64 = 60_000;
 
@@ -23,7 +32,7 @@ pub(super) enum AssignmentPhase {
     Unknown,
     /// No broker has the shard.
     Free {
-        /// The epoch in which the last owner confirmed that it stopped, if it had settled.
+        /// The epoch of the last owner, if its stop was clean.
         clean: Option<Epoch>,
         /// A broker that gets the shard only if there is no other.
         avoid: Option<Incarnation>,
@@ -76,8 +85,7 @@ pub(super) struct Assignment {
     leased: Option<(Incarnation, Epoch)>,
     /// No new owner is confirmed before this time, because an earlier one may still have a lease.
     free_at: ActiveTime,
-    /// An epoch whose predecessors have no leases from their own proofs. An owner that stops before it has settled leaves
-    /// that wait to the next one.
+    /// The newest epoch whose owner has settled. If an owner stops before it has settled, the next owner has to wait instead.
     settled: Option<Epoch>,
     /// Start of the last move for balance or because of a stalled store.
     pub(super) moved: Option<ActiveTime>,
@@ -118,9 +126,11 @@ impl Assignment {
         }
     }
 
-    /// Takes the epoch from the manifest. If the previous controller owned this shard, `predecessors` has the epoch in
-    /// which it did, and the time at which its leases from earlier controllers have expired.
-    pub(super) fn epoch_read(&mut self, at: &Moment, epoch: Epoch, predecessors: Option<(Epoch, ActiveTime)>) {
+    /// Records the epoch that was read from the manifest.
+    ///
+    /// If the previous controller owned this shard, `predecessor_ownership` has the epoch of that ownership, and the time by
+    /// which the leases that earlier controllers gave to that broker have expired.
+    pub(super) fn epoch_read(&mut self, at: &Moment, epoch: Epoch, predecessor_ownership: Option<(Epoch, ActiveTime)>) {
         let epoch = self.epoch.map_or(epoch, |known| known.max(epoch));
         self.epoch = Some(epoch);
         if self.phase != AssignmentPhase::Unknown {
@@ -131,8 +141,8 @@ impl Assignment {
             // The shard was never opened, so there are no leases.
             self.free_at = at.active_time;
             self.phase = AssignmentPhase::Free { clean: Some(0), avoid: None };
-        } else if let Some((owned, leases_end)) = predecessors
-            && owned == epoch
+        } else if let Some((predecessor_epoch, leases_end)) = predecessor_ownership
+            && predecessor_epoch == epoch
         {
             // The previous controller was the last owner. Its own proofs expire while the next owner settles.
             self.free_at = leases_end;
@@ -150,8 +160,8 @@ impl Assignment {
         self.failures <= FAILURES_WITHOUT_PAUSE || at.active_time >= self.retry_at
     }
 
-    /// Removes the candidates that were tried, after repeated failures. So each broker gets its turn: perhaps only one
-    /// reaches the journal members, or has a limit for the wait.
+    /// After repeated failures, removes the candidates that were tried, so that each broker gets its turn. Perhaps only one
+    /// broker can reach the journal members, or is configured to stop waiting for them.
     pub(super) fn narrow_candidates(&mut self, candidates: &mut Vec<PlacementCandidate>) {
         if candidates.iter().all(|candidate| self.tried.contains(&candidate.incarnation)) {
             self.tried.clear();
@@ -163,7 +173,9 @@ impl Assignment {
 
     /// Notes that the current ownership has ended. If it lasted long enough, the count of failures is reset.
     fn end_ownership(&mut self, at: &Moment) {
-        if self.held_since.take().is_some_and(|since| at.active_time.since(since) >= FAILURE_RESET_MS) {
+        let Some(held_since) = self.held_since else { return };
+        self.held_since = None;
+        if at.active_time.since(held_since) >= FAILURE_RESET_MS {
             self.failures = 0;
         }
     }
@@ -171,7 +183,7 @@ impl Assignment {
     fn record_failure(&mut self, at: &Moment) {
         self.end_ownership(at);
         self.failures = self.failures.saturating_add(1);
-        let doublings = self.failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1).min(8);
+        let doublings = self.failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1).min(MAX_PAUSE_DOUBLINGS);
         self.retry_at = at.active_time + (FIRST_PAUSE_MS << doublings).min(MAX_PAUSE_MS);
     }
 
@@ -183,7 +195,9 @@ impl Assignment {
         // The order does not time out while the broker is opening the shard: a second opening would only fence it. The
         // broker itself gives up an opening without progress.
         if let AssignmentPhase::Ordered { to, since, .. } = &mut self.phase
-            && registry.get(*to).is_some_and(|to| to.is_reachable() && to.heartbeat.opening.contains(&shard))
+            && registry
+                .get(*to)
+                .is_some_and(|broker| broker.is_reachable() && broker.heartbeat.opening.contains(&shard))
         {
             *since = at.active_time;
         }
@@ -225,8 +239,10 @@ impl Assignment {
                 AssignmentPhase::Free { clean: None, avoid: Some(by) }
             }
             AssignmentPhase::Ordered { to, order, clean, since, .. } => {
-                let failed = registry.get(to).is_none_or(|to| to.heartbeat.failed_orders.contains(&(shard, order)));
-                if failed || is_suspected(to) || at.active_time.since(since) >= timing.order_timeout_ms {
+                let has_failed =
+                    registry.get(to).is_none_or(|broker| broker.heartbeat.failed_orders.contains(&(shard, order)));
+                let has_timed_out = at.active_time.since(since) >= timing.order_timeout_ms;
+                if has_failed || is_suspected(to) || has_timed_out {
                     self.record_failure(at);
                     self.tried.insert(to);
                     // The failed opening may have raised the epoch.
@@ -243,7 +259,7 @@ impl Assignment {
 
     /// Accepts the claim with the highest epoch, whose opening has fenced all others.
     fn apply_claims(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
-        let Some(known) = self.epoch else { return };
+        let Some(known_epoch) = self.epoch else { return };
         let Some(BrokerClaim { epoch, by, is_active }) = newest_claim(registry, shard) else { return };
 
         // An owner has settled if it serves the shard, or if it directly follows one that had settled and then stopped.
@@ -254,12 +270,12 @@ impl Assignment {
         }
 
         let accepted = match self.phase {
-            AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => epoch >= known,
+            AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => epoch >= known_epoch,
             AssignmentPhase::Ordered { expected, .. } => epoch > expected,
             AssignmentPhase::Held { epoch: held, .. } | AssignmentPhase::Releasing { epoch: held, .. } => epoch > held,
         };
         if accepted {
-            self.epoch = Some(epoch.max(known));
+            self.epoch = Some(epoch.max(known_epoch));
             self.phase = AssignmentPhase::Held { by, epoch };
             self.end_ownership(at);
             self.held_since = Some(at.active_time);
@@ -269,24 +285,25 @@ impl Assignment {
 
     /// Frees the shard and its lease when the owner's heartbeat no longer lists it: the broker has stopped serving it.
     fn apply_releases(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
-        let gone = |by: Incarnation, epoch: Epoch| {
-            registry.get(by).is_some_and(|registration| !claims(registration, shard, epoch))
-        };
-        if self.leased.is_some_and(|(by, epoch)| gone(by, epoch)) {
+        if self.leased.is_some_and(|(by, epoch)| has_released(registry, by, shard, epoch)) {
             self.leased = None;
             self.free_at = at.active_time;
         }
 
         if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
-            && gone(by, epoch)
+            && has_released(registry, by, shard, epoch)
         {
             // The owner stopped without an order, so the broker or the shard has a problem.
             if matches!(self.phase, AssignmentPhase::Held { .. }) {
                 self.record_failure(at);
             }
-            self.phase =
-                AssignmentPhase::Free { clean: self.settled.filter(|settled| *settled == epoch), avoid: Some(by) };
+            self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: Some(by) };
         }
+    }
+
+    /// Returns the epoch of an owner that has stopped, if the stop is clean.
+    fn clean_stop(&self, epoch: Epoch) -> Option<Epoch> {
+        if self.settled == Some(epoch) { Some(epoch) } else { None }
     }
 
     /// Handles the last heartbeat of a stopping broker.
@@ -298,8 +315,7 @@ impl Assignment {
 
         match self.phase {
             AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } if by == broker => {
-                self.phase =
-                    AssignmentPhase::Free { clean: self.settled.filter(|settled| *settled == epoch), avoid: None };
+                self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: None };
             }
             _ => {}
         }
@@ -311,11 +327,16 @@ impl Assignment {
         held && (active || self.leased == Some((by, epoch)) || at.active_time >= self.free_at)
     }
 
-    /// The owner that has not been confirmed yet, if it may be now.
+    /// Returns the owner if it is not confirmed yet, and may be confirmed now.
     pub(super) fn awaits_grant(&self, at: &Moment) -> Option<Incarnation> {
         let AssignmentPhase::Held { by, epoch } = self.phase else { return None };
         let is_confirmed = self.leased == Some((by, epoch));
-        if !is_confirmed && self.is_grantable(at, by, epoch, false) { Some(by) } else { None }
+        if is_confirmed {
+            return None;
+        }
+
+        let is_active = false;
+        self.is_grantable(at, by, epoch, is_active).then_some(by)
     }
 
     /// Records that an owner is being confirmed, with a lease that has expired at `until` in any case.
@@ -344,6 +365,11 @@ fn newest_claim(registry: &BrokerRegistry, shard: ShardId) -> Option<BrokerClaim
         .filter(|(_, claim)| claim.shard == shard)
         .map(|(by, claim)| BrokerClaim { epoch: claim.epoch, by, is_active: claim.active })
         .max()
+}
+
+/// Whether a broker is registered, and its newest heartbeat does not claim the shard in this epoch.
+fn has_released(registry: &BrokerRegistry, broker: Incarnation, shard: ShardId, epoch: Epoch) -> bool {
+    registry.get(broker).is_some_and(|registration| !claims(registration, shard, epoch))
 }
 
 fn claims(registration: &BrokerRegistration, shard: ShardId, epoch: Epoch) -> bool {

@@ -1,5 +1,7 @@
 //! Choice of brokers for shards: evenly over brokers first and then over zones, with as few moves as possible. These
 //! are pure functions.
+//!
+//! The *load* of a broker or a zone is its number of shards.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,14 +38,26 @@ fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
     loads
 }
 
+/// How well a broker suits a shard without an owner. The lowest rank wins, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct BrokerRank {
+    is_avoided: bool,
+    load: usize,
+    /// Among equally loaded brokers, a controller that has only shard 0 comes first.
+    is_idle_controller: Reverse<bool>,
+    zone_load: usize,
+    id: BrokerId,
+}
+
 /// Chooses the broker for a shard without an owner. `avoid` is chosen only if there is no other.
 pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Incarnation>) -> Option<Incarnation> {
     let zones = zone_loads(candidates);
-    let best = candidates.iter().min_by_key(|candidate| {
-        let avoided = Some(candidate.incarnation) == avoid || candidate.failed_recently;
-        let zone = zones.get(&*candidate.zone).copied().unwrap_or(0);
-        // The lowest rank wins, and earlier parts count more. Among equals, a controller without a data shard comes first.
-        (avoided, candidate.shards.len(), !candidate.is_controller_with(0), zone, candidate.id)
+    let best = candidates.iter().min_by_key(|candidate| BrokerRank {
+        is_avoided: Some(candidate.incarnation) == avoid || candidate.failed_recently,
+        load: candidate.shards.len(),
+        is_idle_controller: Reverse(candidate.is_controller_with(0)),
+        zone_load: zones.get(&*candidate.zone).copied().unwrap_or(0),
+        id: candidate.id,
     })?;
     Some(best.incarnation)
 }
@@ -64,9 +78,11 @@ struct RankedMove<'a> {
     to: Incarnation,
 }
 
-/// The best move for balance, if there is one: the shard and its new owner. Each move lowers the sum of the squared
-/// loads of brokers or, if that stays the same, gives the controller its first data shard or lowers that of zones. So
-/// every sequence of moves ends, and with as many data shards as brokers each broker has one.
+/// The best move for balance, if there is one: the shard and its new owner.
+///
+/// A move either makes the loads of brokers more even, or leaves them as even as they were. In the second case it has to
+/// give the controller its first data shard, or make the loads of zones more even. So every sequence of moves ends, and
+/// with as many data shards as brokers each broker has one.
 pub(super) fn choose_move(
     candidates: &[PlacementCandidate],
     is_movable: impl Fn(ShardId) -> bool,
@@ -94,9 +110,14 @@ pub(super) fn choose_move_by_size(
         for (to, to_total) in candidates.iter().zip(&totals).filter(|(to, _)| to.settled) {
             let shard_difference = from.shards.len().saturating_sub(to.shards.len());
             let zone_difference = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
+
+            // With a difference of one shard, a move only swaps the two loads, so it needs another reason.
             let evens_out_brokers = shard_difference >= 2;
-            let breaks_tie = to.is_controller_with(0) || (zone_difference >= 2 && !from.is_controller_with(1));
-            let is_useful = evens_out_brokers || (shard_difference == 1 && breaks_tie);
+            let fills_idle_controller = to.is_controller_with(0);
+            let leaves_controller_idle = from.is_controller_with(1);
+            let evens_out_zones = zone_difference >= 2 && !leaves_controller_idle;
+            let is_useful_swap = shard_difference == 1 && (fills_idle_controller || evens_out_zones);
+            let is_useful = evens_out_brokers || is_useful_swap;
 
             let rank = MoveRank {
                 evens_out_brokers,
@@ -112,7 +133,8 @@ pub(super) fn choose_move_by_size(
     }
     let RankedMove { rank, from, to } = best?;
 
-    // The best shard to move has half of the size by which the two brokers differ.
+    // The best shard to move has half of the size by which the two brokers differ. Of two equally good shards, the smaller
+    // one moves, and then the one with the higher number.
     let shard = from
         .shards
         .iter()

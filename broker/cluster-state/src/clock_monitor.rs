@@ -34,24 +34,25 @@ impl ClockMonitor {
 
     /// Checks the wall clock, and returns the cluster's time (ms since 1970).
     pub(super) fn now_ms(&mut self, now: ClockReading) -> i64 {
-        let expected = extrapolate(self.trusted, now);
-        self.jump_ms = now.wall_ms.saturating_sub(expected);
-        let own = if self.is_far(self.jump_ms) {
-            expected
+        let expected_wall_ms = extrapolate(self.trusted, now);
+        self.jump_ms = now.wall_ms.saturating_sub(expected_wall_ms);
+        let own_ms = if self.is_far(self.jump_ms) {
+            expected_wall_ms
         } else {
             // Following small corrections keeps them from adding up to a jump.
             self.trusted = now;
             now.wall_ms
         };
 
-        let remote = self.remote.map_or(own, |remote| extrapolate(remote, now));
-        self.last_ms = self.last_ms.max(own).max(remote);
+        let remote_ms = self.remote.map_or(own_ms, |remote| extrapolate(remote, now));
+        self.last_ms = self.last_ms.max(own_ms).max(remote_ms);
         self.last_ms
     }
 
     /// Takes the time of another broker (ms since 1970).
     pub(super) fn observe(&mut self, now: ClockReading, remote_ms: i64) -> Result<(), ClockTooFarAhead> {
-        let ahead_ms = remote_ms.saturating_sub(extrapolate(self.trusted, now).min(now.wall_ms));
+        let own_ms = extrapolate(self.trusted, now).min(now.wall_ms);
+        let ahead_ms = remote_ms.saturating_sub(own_ms);
         if self.is_far(ahead_ms) && ahead_ms > 0 {
             return Err(ClockTooFarAhead { ahead_ms });
         }
@@ -70,8 +71,11 @@ impl ClockMonitor {
         if !self.is_far(self.ahead_of_store_ms) {
             self.trusted = now;
             self.jump_ms = 0;
-            // Times from a clock that was wrong since the start were never used for a shard.
-            if self.is_far(self.last_ms.saturating_sub(store_ms).max(0)) {
+
+            // If the wall clock was far ahead from the start, so is `last_ms`. It may go back in this one case, because a broker
+            // with such a clock has had no shard.
+            let last_ahead_ms = self.last_ms.saturating_sub(store_ms);
+            if last_ahead_ms > 0 && self.is_far(last_ahead_ms) {
                 self.last_ms = now.wall_ms;
                 self.remote = None;
             }
@@ -83,7 +87,7 @@ impl ClockMonitor {
         !self.is_far(self.jump_ms) && !self.is_far(self.ahead_of_store_ms)
     }
 
-    /// Whether the wall clock was set back since the event before the last one. Then it cannot show a suspension.
+    /// Whether the last check found the wall clock set back. Such a clock cannot show for how long the machine was suspended.
     pub(super) fn was_set_back(&self) -> bool {
         self.jump_ms < -SET_BACK_MS
     }

@@ -1,5 +1,9 @@
 //! The controller's state, which exists while this broker is the controller: registers brokers, assigns shards,
 //! confirms their owners, and answers heartbeats.
+//!
+//! A *proof* is a request to the bucket which shows that this broker still owned shard 0 when the request began. Leases
+//! count from the newest proof. The *predecessor* is the previous controller. [`super::assignment`] explains orders, claims
+//! and confirmations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,8 +38,8 @@ pub(super) struct ControllerState {
     place_shards_at: ActiveTime,
     /// The time from which features can be activated. All running brokers have had time to register by then.
     activate_features_at: ActiveTime,
-    /// The features that no setting asks for, each with the time from which it can be activated. They wait for brokers
-    /// that are rolled back.
+    /// The features that no setting asks for, each with the time from which it can be activated. The delay leaves time to
+    /// roll brokers back to a release without the feature.
     delayed_features: Vec<(Feature, ActiveTime)>,
     /// The active features, which the next view shows.
     features: FeatureSet,
@@ -83,10 +87,10 @@ impl ControllerState {
         let delayed = Feature::ALL.iter().filter(|feature| feature.activation() == Activation::Delayed);
         let delayed_until = if is_first { activate_features_at } else { at.active_time + timing.rollback_ms };
 
-        // The view says which shards the predecessor had only if it is the predecessor's own.
-        let named = predecessor.filter(|(predecessor, _)| predecessor.epoch == view.controller);
-        let predecessor_leases_end = match &named {
-            Some((_, since)) => *since + timing.failover_ms,
+        // Only a view that the predecessor itself has published says reliably which shards the predecessor had.
+        let view_author = predecessor.filter(|(predecessor, _)| predecessor.epoch == view.controller);
+        let predecessor_leases_end = match &view_author {
+            Some((_, known_since)) => *known_since + timing.failover_ms,
             None => all_registered_at,
         };
 
@@ -106,7 +110,7 @@ impl ControllerState {
             assignments: Assignments::new(),
             proof: None,
             proof_requested_at: None,
-            predecessor: named.map(|(predecessor, _)| predecessor.incarnation),
+            predecessor: view_author.map(|(predecessor, _)| predecessor.incarnation),
             predecessor_leases_end,
             previous_view: view.clone(),
             view,
@@ -146,7 +150,9 @@ impl ControllerState {
         if matches!(arrival, HeartbeatOutcome::Outdated) {
             return;
         }
-        self.had_followers |= incarnation != self.controller.incarnation;
+        if incarnation != self.controller.incarnation {
+            self.had_followers = true;
+        }
         if arrival == HeartbeatOutcome::Left {
             for assignment in self.assignments.values_mut() {
                 assignment.broker_left(at, incarnation);
@@ -155,9 +161,10 @@ impl ControllerState {
         }
 
         self.answers_due.insert(incarnation);
-        let unconfirmed = self.registry.get(incarnation).is_some_and(has_unconfirmed_claim);
-        let recent = self.proof_requested_at.is_some_and(|asked| at.active_time.since(asked) < MIN_PROOF_INTERVAL_MS);
-        if unconfirmed && !recent {
+        let awaits_confirmation = self.registry.get(incarnation).is_some_and(has_unconfirmed_claim);
+        let has_just_requested_proof =
+            self.proof_requested_at.is_some_and(|asked| at.active_time.since(asked) < MIN_PROOF_INTERVAL_MS);
+        if awaits_confirmation && !has_just_requested_proof {
             // An owner is confirmed only with a proof that is younger than the opening.
             self.proof_requested_at = Some(at.active_time);
             effects.push(Effect::ProveShard { shard: CATALOG_SHARD, epoch: self.controller.epoch });
@@ -179,6 +186,7 @@ impl ControllerState {
         }
     }
 
+    /// Takes the result of an [`Effect::ReadEpoch`]. `epoch` is `None` if the read has failed.
     pub(super) fn epoch_read(&mut self, at: &Moment, request: u64, epoch: Option<Epoch>) {
         for (shard, assignment) in &mut self.assignments {
             if assignment.reading.is_some_and(|read| read.request == request) {
@@ -186,13 +194,13 @@ impl ControllerState {
                 let Some(epoch) = epoch else { return };
                 assignment.reading = None;
 
-                let predecessors = match self.previous_view.shards.get(shard) {
+                let predecessor_ownership = match self.previous_view.shards.get(shard) {
                     Some(before) if Some(before.incarnation) == self.predecessor => {
                         Some((before.epoch, self.predecessor_leases_end))
                     }
                     _ => None,
                 };
-                assignment.epoch_read(at, epoch, predecessors);
+                assignment.epoch_read(at, epoch, predecessor_ownership);
             }
         }
     }
@@ -202,7 +210,7 @@ impl ControllerState {
     }
 
     /// Makes all decisions that are due. Orders are part of the next answers.
-    pub(super) fn tick(&mut self, at: &Moment, requests: &mut u64, effects: &mut Vec<Effect>) {
+    pub(super) fn tick(&mut self, at: &Moment, last_request_id: &mut u64, effects: &mut Vec<Effect>) {
         // An expired proof must not become valid again when the wall clock is set back.
         if !self.is_proven(at) {
             self.proof = None;
@@ -223,9 +231,10 @@ impl ControllerState {
             let timeout_ms = at.extended(EPOCH_READ_TIMEOUT_MS);
             let reading = assignment.reading.is_some_and(|read| at.active_time.since(read.since) < timeout_ms);
             if assignment.epoch.is_none() && !reading {
-                *requests += 1;
-                assignment.reading = Some(PendingRead { request: *requests, since: at.active_time });
-                effects.push(Effect::ReadEpoch { shard: *shard, request: *requests });
+                *last_request_id += 1;
+                let request = *last_request_id;
+                assignment.reading = Some(PendingRead { request, since: at.active_time });
+                effects.push(Effect::ReadEpoch { shard: *shard, request });
             }
         }
 
@@ -234,12 +243,13 @@ impl ControllerState {
             self.plan_moves(at);
         }
 
-        let applied = self
+        // A catalog version is replicated when all brokers that may have a lease have applied it.
+        let applied_versions = self
             .registry
             .iter()
             .filter(|(_, registration)| registration.leased_until > at.active_time)
             .map(|(_, registration)| registration.heartbeat.catalog_version);
-        if let Some(version) = self.replication.advance(at, applied) {
+        if let Some(version) = self.replication.advance(at, applied_versions) {
             effects.push(Effect::CatalogReplicated { version });
         }
         self.renew_view(at, effects);
@@ -305,19 +315,19 @@ impl ControllerState {
         }
         self.add_unchecked(&brokers, &mut shards);
 
-        let own = self.registry.get(self.controller.incarnation).and_then(BrokerRegistration::id);
-        let same = self.view.controller == self.controller.epoch
+        let controller_id = self.registry.get(self.controller.incarnation).and_then(BrokerRegistration::id);
+        let is_unchanged = self.view.controller == self.controller.epoch
             && self.view.brokers == brokers
             && self.view.shards == shards
             && self.view.features == features
-            && self.view.controller_id == own;
-        if same {
+            && self.view.controller_id == controller_id;
+        if is_unchanged {
             return;
         }
 
         let version = if self.view.controller == self.controller.epoch { self.view.version + 1 } else { 1 };
         let controller = self.controller.epoch;
-        self.view = Arc::new(View { controller, version, controller_id: own, brokers, shards, features });
+        self.view = Arc::new(View { controller, version, controller_id, brokers, shards, features });
         effects.push(Effect::ViewChanged);
         self.answers_due.extend(self.registry.iter().map(|(incarnation, _)| incarnation));
     }
@@ -340,8 +350,9 @@ impl ControllerState {
         for (shard, before) in &self.previous_view.shards {
             let unclaimed =
                 self.assignments.get(shard).is_some_and(|assignment| assignment.phase == AssignmentPhase::Unknown);
-            let owner = brokers.get(&before.owner).is_some_and(|owner| owner.incarnation == before.incarnation);
-            if unclaimed && owner {
+            let is_owner_listed =
+                brokers.get(&before.owner).is_some_and(|owner| owner.incarnation == before.incarnation);
+            if unclaimed && is_owner_listed {
                 shards.entry(*shard).or_insert(*before);
             }
         }
@@ -387,8 +398,9 @@ impl ControllerState {
     pub(super) fn answer(&mut self, at: &Moment, to: Incarnation, cluster_ms: i64) -> Option<Answer> {
         let registration = self.registry.get(to)?;
         let received = registration.received;
-        let until = received.active_time + self.timing.failover_ms;
-        let free_at = received.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
+        let catalog_lease_end = received.active_time + self.timing.failover_ms;
+        let shard_lease_end =
+            received.active_time + self.timing.shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
 
         let mut granted = Vec::new();
         if may_be_granted(registration) {
@@ -396,7 +408,7 @@ impl ControllerState {
                 if let Some(assignment) = self.assignments.get_mut(&claim.shard)
                     && assignment.is_grantable(at, to, claim.epoch, claim.active)
                 {
-                    assignment.grant(to, claim.epoch, free_at);
+                    assignment.grant(to, claim.epoch, shard_lease_end);
                     granted.push((claim.shard, claim.epoch));
                 }
             }
@@ -405,7 +417,7 @@ impl ControllerState {
         let orders = self.orders_for(to);
         let registration = self.registry.get_mut(to)?;
         if registration.id().is_some() {
-            registration.leased_until = until;
+            registration.leased_until = catalog_lease_end;
         }
 
         Some(Answer {

@@ -7,6 +7,9 @@
 //!
 //! A broker without a view, or without a majority of its view, may be the one that is cut off. It also needs a
 //! [liveness request](super::liveness) to time out.
+//!
+//! An election is *early* if a suspicion starts it before the failover time has passed. The winner *announces* itself by
+//! creating the controller object for its epoch.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +26,9 @@ use super::timing::{ClusterTiming, OPENING_REQUESTS};
 const BUCKET_TIMEOUT_MS: u64 = 5_000;
 /// An opened shard 0 without a controller object counts as abandoned after this time (ms).
 const UNANNOUNCED_TIMEOUT_MS: u64 = 6_000;
-/// Without answers from most peers, the broker waits longer by this factor. The time also doubles whenever this
-/// broker was controller and no other broker registered.
+/// Without answers from most peers, the broker waits longer by this factor.
 const MINORITY_FACTOR: u64 = 2;
+/// The wait doubles whenever this broker was controller and no other broker registered, up to this many times.
 const MAX_DOUBLINGS: u32 = 3;
 /// Pause after a peer still heard a suspected controller (ms). It may notice the failure a moment later.
 const ASK_AGAIN_MS: u64 = 200;
@@ -48,8 +51,11 @@ struct PreVote {
     until: ActiveTime,
     /// Whether each peer has answered. A peer that hears the controller ends the pre-vote.
     peers: BTreeMap<Address, bool>,
+    /// Whether the bucket has returned the list of controller objects.
     listed: bool,
+    /// The id of the request that reads `epoch`.
     epoch_request: u64,
+    /// The writer epoch of shard 0, once the bucket has returned it.
     epoch: Option<Epoch>,
 }
 
@@ -78,6 +84,7 @@ pub(super) struct ControllerElection {
     /// When the controller last answered.
     last_answer: Option<ActiveTime>,
     step: ElectionStep,
+    /// No pre-vote starts before this time.
     not_before: ActiveTime,
     next_list: ActiveTime,
     /// The newest controller's epoch when the controller objects were first listed.
@@ -85,6 +92,7 @@ pub(super) struct ControllerElection {
     /// An epoch of shard 0 without a controller object, and when it was first seen.
     unannounced: Option<(Epoch, ActiveTime)>,
     rounds: u64,
+    /// How often the wait before an election is doubled. See [`MAX_DOUBLINGS`].
     doublings: u32,
 }
 
@@ -168,6 +176,7 @@ impl ControllerElection {
         at.active_time.since(self.silent_since)
     }
 
+    /// Whether the controller refuses connections, or has been silent for several heartbeats (a quarter of the failover time).
     fn is_quiet(&self, at: &Moment) -> bool {
         self.suspicion.is_refused || self.silent_ms(at) > self.timing.failover_ms / 4
     }
@@ -225,9 +234,13 @@ impl ControllerElection {
         }
 
         if heard {
-            let pause = self.timing.failover_ms / 2;
-            let pause = if self.is_early(at) { ASK_AGAIN_MS } else { pause + self.random.random_range(0..=pause) };
-            self.not_before = at.active_time + pause;
+            let pause_ms = if self.is_early(at) {
+                ASK_AGAIN_MS
+            } else {
+                let min_pause_ms = self.timing.failover_ms / 2;
+                min_pause_ms + self.random.random_range(0..=min_pause_ms)
+            };
+            self.not_before = at.active_time + pause_ms;
             self.step = ElectionStep::Following;
         } else if let Some(answered) = pre_vote.peers.get_mut(from) {
             *answered = true;
@@ -241,7 +254,7 @@ impl ControllerElection {
         candidacy: Candidacy,
         view: &View,
         own_address: &Address,
-        request: &mut u64,
+        last_request_id: &mut u64,
         effects: &mut Vec<Effect>,
     ) -> Option<Epoch> {
         self.list_if_silent(at, effects);
@@ -252,7 +265,7 @@ impl ControllerElection {
                 // to start early.
                 let may_be_early = candidacy == Candidacy::Unconditional || view.brokers.len() > 2;
                 if candidacy != Candidacy::None && self.is_due(at, own_address, may_be_early) {
-                    self.ask_peers(at, view, own_address, request, effects);
+                    self.ask_peers(at, view, own_address, last_request_id, effects);
                 }
                 None
             }
@@ -288,8 +301,9 @@ impl ControllerElection {
     }
 
     fn list(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let interval = self.timing.list_interval_ms;
-        self.next_list = at.active_time + interval + self.random.random_range(0..=interval / 4);
+        let interval_ms = self.timing.list_interval_ms;
+        let jitter_ms = self.random.random_range(0..=interval_ms / 4);
+        self.next_list = at.active_time + interval_ms + jitter_ms;
         effects.push(Effect::ListControllers);
     }
 
@@ -298,14 +312,15 @@ impl ControllerElection {
         self.next_list = self.next_list.min(at.active_time + self.timing.list_interval_ms / 5);
     }
 
-    /// Whether there is no controller, or it was an earlier process of this broker. One that was elected after this
-    /// process started is another broker with the same address.
+    /// Whether there is no controller, or the controller was an earlier process of this broker. A controller at this address
+    /// that was elected after this process started is no such process, but another broker that advertises the same address.
     fn is_surely_gone(&self, own_address: &Address) -> bool {
         let Some(known) = &self.controller else { return true };
         let was_elected_earlier = self.first_listed.is_some_and(|first_listed| known.epoch <= first_listed);
         known.address == *own_address && known.incarnation != self.own && was_elected_earlier
     }
 
+    /// Whether a pre-vote should start now.
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
         let limit_ms = at.extended(self.timing.failover_ms) << self.doublings;
         let silent = self.silent_ms(at) >= limit_ms;
@@ -318,11 +333,12 @@ impl ControllerElection {
         at: &Moment,
         view: &View,
         own_address: &Address,
-        request: &mut u64,
+        last_request_id: &mut u64,
         effects: &mut Vec<Effect>,
     ) {
         self.rounds += 1;
-        *request += 1;
+        *last_request_id += 1;
+        let epoch_request = *last_request_id;
 
         let controller = self.controller.as_ref().map(|known| &known.address);
         let known_peers: Vec<&Address> = if view.brokers.is_empty() {
@@ -340,22 +356,23 @@ impl ControllerElection {
             let message = Message::Ask { round: self.rounds, controller: self.controller_epoch() };
             effects.push(Effect::Send { to: peer.clone(), message });
         }
-        effects.push(Effect::ReadEpoch { shard: CATALOG_SHARD, request: *request });
+        effects.push(Effect::ReadEpoch { shard: CATALOG_SHARD, request: epoch_request });
 
         self.step = ElectionStep::Asking(PreVote {
             round: self.rounds,
             until: at.active_time + self.timing.ask_ms + self.random.random_range(0..=self.timing.ask_ms / 2),
             peers,
             listed: false,
-            epoch_request: *request,
+            epoch_request,
             epoch: None,
         });
         self.list(at, effects);
     }
 
-    /// Ends the pre-vote: opens shard 0 or continues to wait.
+    /// Ends the pre-vote. Returns the expected epoch of shard 0 if this broker should open it, or `None` to go on waiting.
     fn decide(&mut self, at: &Moment, candidacy: Candidacy, view: &View, own_address: &Address) -> Option<Epoch> {
-        let ElectionStep::Asking(pre_vote) = std::mem::replace(&mut self.step, ElectionStep::Following) else {
+        let ended_step = std::mem::replace(&mut self.step, ElectionStep::Following);
+        let ElectionStep::Asking(pre_vote) = ended_step else {
             return None;
         };
 
@@ -374,11 +391,13 @@ impl ControllerElection {
 
         // This broker counts as reached. The silent controller is not among the peers.
         let reached = 1 + pre_vote.peers.values().filter(|answered| **answered).count();
-        let is_minority = reached * 2 <= pre_vote.peers.len() + 1;
+        let voters = 1 + pre_vote.peers.len();
+        let is_minority = reached * 2 <= voters;
         let factor = if is_minority { MINORITY_FACTOR } else { 1 };
         let wait_ms = (self.timing.failover_ms * factor) << self.doublings;
         // A suspicion shortens the wait only for a broker that has reached a majority.
-        let keeps_waiting = self.silent_ms(at) < wait_ms && (is_minority || !is_early);
+        let may_skip_wait = is_early && !is_minority;
+        let keeps_waiting = self.silent_ms(at) < wait_ms && !may_skip_wait;
         let may_be_cut_off = match candidacy {
             Candidacy::WithMajority { controller_brokers } => !self.has_majority(reached, view, controller_brokers),
             Candidacy::None | Candidacy::Unconditional => false,
@@ -396,14 +415,18 @@ impl ControllerElection {
         Some(epoch)
     }
 
-    /// Whether `reached` brokers may replace a controller that is alive. The view of an earlier controller may have
-    /// shrunk to the brokers that were cut off with it, so these also have to outnumber the current one's.
+    /// Whether `reached` brokers may replace a controller that is alive, and has `controller_brokers` in its own view.
     fn has_majority(&self, reached: usize, view: &View, controller_brokers: usize) -> bool {
-        let is_larger = view.controller == self.controller_epoch() || reached > controller_brokers;
-        !view.brokers.is_empty() && reached > 1 && reached * 2 > view.brokers.len() && is_larger
+        let is_majority_of_view = !view.brokers.is_empty() && reached > 1 && reached * 2 > view.brokers.len();
+
+        // The view of an earlier controller may have shrunk to the brokers that were cut off with that controller. A majority
+        // of such a view also has to outnumber the brokers of the current controller.
+        let is_view_current = view.controller == self.controller_epoch();
+        is_majority_of_view && (is_view_current || reached > controller_brokers)
     }
 
-    /// Whether the last opening of shard 0 has a controller object, or was abandoned.
+    /// Whether the last opening of shard 0 has a controller object, or was abandoned. The first call for an epoch without an
+    /// object starts the time after which it counts as abandoned.
     fn is_announced(&mut self, at: &Moment, epoch: Epoch) -> bool {
         if epoch <= self.controller_epoch() {
             return true;
@@ -422,12 +445,12 @@ impl ControllerElection {
     /// The controller has stopped writing to shard 0 and chose this broker as its successor. Returns whether to open
     /// the shard.
     pub(super) fn take_over_from(&mut self, controller: Epoch) -> bool {
-        let follow = self.controller_epoch() == controller
+        let takes_over = self.controller_epoch() == controller
             && matches!(self.step, ElectionStep::Following | ElectionStep::Asking(_));
-        if follow {
+        if takes_over {
             self.step = ElectionStep::Opening;
         }
-        follow
+        takes_over
     }
 
     /// Shard 0 is open, so its controller object can be created.

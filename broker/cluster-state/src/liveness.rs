@@ -3,6 +3,9 @@
 //! To a broker behind a closed port, a healthy controller looks like a dead one. So a broker that misses the controller
 //! writes a request into the bucket, and the controller responds there. An idle cluster pays only for reading the request.
 //! Nothing here affects safety: a lost response causes an election, and a stray one delays it.
+//!
+//! A *response* is that object in the bucket, whereas an *answer* is the controller's reply to a heartbeat over the network.
+//! A broker that gets responses but no answers is *isolated*.
 
 use super::event::Effect;
 use super::message::{Address, Identity, Incarnation, Message};
@@ -31,12 +34,31 @@ pub struct LivenessNote {
     pub brokers: usize,
 }
 
+/// What the last read of the response object has found.
+#[derive(Debug, Default)]
+enum LastResponse {
+    #[default]
+    NotRead,
+    Missing,
+    Found(LivenessNote),
+}
+
+impl LastResponse {
+    /// Whether `response` was written since the last read. The first read cannot show that.
+    fn is_followed_by(&self, response: &LivenessNote) -> bool {
+        match self {
+            Self::NotRead => false,
+            Self::Missing => true,
+            Self::Found(earlier) => earlier != response,
+        }
+    }
+}
+
 /// The requests of a broker while it misses the controller.
 #[derive(Debug, Default)]
 struct Inquiry {
     next_read: ActiveTime,
-    /// The result of the last read, or `None` before the first. The inner `None` means that there was no response.
-    response: Option<Option<LivenessNote>>,
+    response: LastResponse,
     /// When the newest request was stored, unless it has a response.
     requested_at: Option<ActiveTime>,
     is_unanswered: bool,
@@ -50,12 +72,14 @@ pub(super) struct Liveness {
     note: LivenessNote,
     inquiry: Option<Inquiry>,
     next_poll: ActiveTime,
-    /// The request that was read last, and the last one with a stored response.
+    /// The request that was read last.
     read_request: Option<LivenessNote>,
+    /// The last request whose response is stored.
     answered_request: Option<LivenessNote>,
     next_report: ActiveTime,
-    /// When a message last arrived at the controller's address, and when any message last arrived here.
+    /// When a message of this broker last arrived at the controller's address.
     delivered_at: Option<ActiveTime>,
+    /// When a message of any broker last arrived here.
     received_at: ActiveTime,
     /// When an answer last arrived, even one that was too late to count.
     answer_at: ActiveTime,
@@ -110,11 +134,16 @@ impl Liveness {
         }
     }
 
-    /// How long a request waits for its response. The first one times out before an election is due, so that it delays
-    /// none. An isolated broker waits until the others have had time to restart, and to replace a failed controller.
+    /// How long a request waits for its response.
     fn response_timeout_ms(&self, at: &Moment) -> u64 {
-        let usual = if self.note.isolated { 5 * self.timing.failover_ms } else { self.timing.failover_ms * 2 / 3 };
-        at.extended(usual)
+        let timeout_ms = if self.note.isolated {
+            // The other brokers get enough time to restart, and to replace a failed controller themselves.
+            5 * self.timing.failover_ms
+        } else {
+            // The request times out before an election is due, so that it does not delay the election.
+            self.timing.failover_ms * 2 / 3
+        };
+        at.extended(timeout_ms)
     }
 
     fn write(&mut self, object: LivenessObject) -> Effect {
@@ -135,17 +164,18 @@ impl Liveness {
         let Some(inquiry) = &mut self.inquiry else { return };
 
         // Only a response that has changed since the last read shows that the controller is alive.
-        let has_changed = inquiry.response.as_ref().is_some_and(|before| *before != response);
-        if has_changed && let Some(response) = &response {
+        if let Some(response) = &response
+            && inquiry.response.is_followed_by(response)
+        {
             inquiry.requested_at = None;
             inquiry.brokers = response.brokers;
-            // An earlier response may be from just before the controller failed.
+            // A response within the failover time shows no isolation: the controller may have written it just before it failed.
             if silent_ms >= at.extended(self.timing.failover_ms) {
                 self.note.isolated = true;
             }
         }
 
-        inquiry.response = Some(response);
+        inquiry.response = response.map_or(LastResponse::Missing, LastResponse::Found);
         inquiry.is_unanswered =
             inquiry.requested_at.is_some_and(|since| at.active_time.since(since) >= response_timeout);
         if inquiry.requested_at.is_none() {
@@ -166,8 +196,9 @@ impl Liveness {
             return;
         }
 
-        // The first request that is read may be days old.
-        if request.isolated && self.answered_request.is_some() && at.active_time >= self.next_report {
+        // The first request that this broker reads may be days old, so it is not reported.
+        let is_recent_request = self.answered_request.is_some();
+        if request.isolated && is_recent_request && at.active_time >= self.next_report {
             self.next_report = at.active_time + REPORT_INTERVAL_MS;
             effects.push(Effect::PeerIsolated { address: request.address.clone() });
         }
@@ -203,8 +234,8 @@ impl Liveness {
         self.note.isolated = false;
     }
 
-    /// Whether the controller's address takes messages and none comes back. This also shows that a controller of
-    /// release 0.1.0 is alive, which reads no requests.
+    /// Whether this broker cannot be reached: its messages arrive at the controller's address, but it receives none. That
+    /// also shows that the controller is alive if it runs release 0.1.0, which reads no requests.
     pub(super) fn is_unreachable(&self, at: &Moment) -> bool {
         let is_recent = |time| at.active_time.since(time) < self.timing.failover_ms / 2;
         self.delivered_at.is_some_and(is_recent) && !is_recent(self.received_at)

@@ -31,7 +31,9 @@ pub struct ClusterNode {
     pub(super) id: Option<BrokerId>,
     /// Recent heartbeats with their sending time, newest last.
     pub(super) sent_heartbeats: VecDeque<(u64, ClockReading)>,
+    /// The number of the last heartbeat that was sent.
     pub(super) sequence: u64,
+    /// The number of the newest heartbeat whose answer has arrived.
     pub(super) answered_sequence: u64,
     /// The last heartbeat that was sent while this broker had shards.
     pub(super) last_busy_sequence: u64,
@@ -39,14 +41,17 @@ pub struct ClusterNode {
     /// Since when this controller is draining without a possible successor.
     pub(super) no_successor_since: Option<ActiveTime>,
     pub(super) heartbeat_due: ActiveTime,
+    /// The lease on the catalog.
     pub(super) broker_lease: Option<Lease>,
     pub(super) late_broker_lease: Option<LateLease>,
+    /// The bucket's latency, by which time limits are extended.
     bucket_ms: u64,
     pub(super) catalog_version: u64,
     data_shards: u32,
     shard_sizes: Arc<BTreeMap<ShardId, u64>>,
     pub(super) stored_features: FeatureSet,
     pub(super) requested_features: FeatureSet,
+    /// The id of the last [`Effect::ReadEpoch`].
     pub(super) requests: u64,
     pub(super) store_clock_due: ActiveTime,
     /// Whether the wall clock was compared with the bucket's at least once.
@@ -124,7 +129,8 @@ impl ClusterNode {
     }
 
     fn end_expired_leases(&mut self, now: ClockReading) {
-        // Reading the time also checks the wall clock. If that was set back, it cannot show a suspension, so all leases end.
+        // Reading the time also checks the wall clock. A wall clock that was set back cannot show for how long the machine was
+        // suspended, so all leases end.
         self.clock.now_ms(now);
         let set_back = self.clock.was_set_back();
         self.ownership.end_leases(now, set_back);
@@ -176,7 +182,8 @@ impl ClusterNode {
             Event::LivenessWritten(object) => self.liveness.written(at, object),
 
             Event::ControllersListed(objects) => {
-                if self.election.controllers_listed(at, &objects) {
+                let has_newer_controller = self.election.controllers_listed(at, &objects);
+                if has_newer_controller {
                     self.heartbeat_due = at.active_time;
                 }
             }
@@ -281,6 +288,7 @@ impl ClusterNode {
             }
             Event::WritesPending { shard, epoch, since } => self.ownership.undurable(shard, epoch, since),
             Event::JournalCopies { shard, epoch, copies } => self.ownership.set_journal_copies(shard, epoch, copies),
+            // `apply_event` handles all other events itself.
             _ => {}
         }
     }
@@ -289,10 +297,11 @@ impl ClusterNode {
     /// controller.
     fn controller_object_found(&mut self, at: &Moment, object: &ControllerRef, effects: &mut Vec<Effect>) {
         let predecessor = self.election.controller.clone().map(|known| (known, self.election.known_since));
-        let wanted = self.election.is_creating();
-        if self.election.object_created(at, object) {
+        let was_creating = self.election.is_creating();
+        let is_elected = self.election.object_created(at, object);
+        if is_elected {
             self.become_controller(at, object, predecessor, effects);
-        } else if wanted && self.ownership.epoch(CATALOG_SHARD) == Some(object.epoch) {
+        } else if was_creating && self.ownership.epoch(CATALOG_SHARD) == Some(object.epoch) {
             // Another broker has the controller object for this epoch, so this one gives up shard 0.
             self.ownership.handle_failed(CATALOG_SHARD, object.epoch, effects);
             self.step_down(at, effects);

@@ -1,5 +1,8 @@
 //! The shards that this broker opens, serves and releases.
 //!
+//! A *proof* is a request to the bucket which shows that no other broker had opened a shard when the request began. A new
+//! owner has *settled* when the leases that earlier owners got from their own proofs have expired.
+//!
 //! Invariant: a shard is served only after a controller has confirmed its owner with a proof that is younger than the
 //! opening. Then no other broker can be confirmed, and the leases of earlier owners have expired.
 
@@ -88,6 +91,7 @@ pub(super) struct ShardOwnership {
     handles: BTreeMap<ShardId, ShardHandle>,
     /// The last followed order for each shard.
     followed: BTreeMap<ShardId, OrderId>,
+    /// The last order for each shard that this broker could not carry out. Heartbeats report them.
     failed: BTreeMap<ShardId, OrderId>,
     /// Whether the controller should get a heartbeat immediately.
     pub(super) has_news: bool,
@@ -121,7 +125,7 @@ impl ShardOwnership {
         match self.handles.remove(&shard) {
             Some(ShardHandle::Open(open)) => {
                 self.has_news = true;
-                // A controller that has missed the claim would wait for the order's timeout.
+                // The order is reported as failed. If the controller has missed the claim, it would otherwise wait for a timeout.
                 if let Some(order) = open.order {
                     self.failed.insert(shard, order);
                 }
@@ -146,7 +150,7 @@ impl ShardOwnership {
             if newest.is_some_and(|newest| *newest >= order.id) || order.shard == CATALOG_SHARD {
                 continue;
             }
-            // The controller repeats the order, and the current opening ends soon.
+            // An order that arrives during an opening is skipped. The controller repeats it.
             if matches!(self.handles.get(&order.shard), Some(ShardHandle::Opening { .. })) {
                 continue;
             }
@@ -171,26 +175,27 @@ impl ShardOwnership {
         }
     }
 
+    /// Stops serving a shard, unless it is open in a later epoch than `epoch`. A served shard has to stop its writes first.
     fn release(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, effects: &mut Vec<Effect>) {
-        match self.handles.get_mut(&shard) {
-            Some(ShardHandle::Open(open)) if open.epoch <= epoch && open.active => {
-                let already_stopping = std::mem::replace(&mut open.stopping, true);
-                if !already_stopping {
-                    effects.push(Effect::StopWrites { shard, epoch: open.epoch });
-                }
-            }
-            Some(ShardHandle::Open(open)) if open.epoch <= epoch => {
-                let epoch = open.epoch;
-                self.handles.insert(shard, ShardHandle::Stopped { epoch, since: at.active_time });
-                self.has_news = true;
-            }
-            _ => {}
+        let Some(ShardHandle::Open(open)) = self.handles.get_mut(&shard) else { return };
+        if open.epoch > epoch {
+            return;
+        }
+
+        if !open.active {
+            let stopped = ShardHandle::Stopped { epoch: open.epoch, since: at.active_time };
+            self.handles.insert(shard, stopped);
+            self.has_news = true;
+        } else if !open.stopping {
+            open.stopping = true;
+            effects.push(Effect::StopWrites { shard, epoch: open.epoch });
         }
     }
 
     /// Stops writing to shard 0 in order to hand it over.
     pub(super) fn release_catalog(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        self.release(at, CATALOG_SHARD, Epoch::MAX, effects);
+        let any_epoch = Epoch::MAX;
+        self.release(at, CATALOG_SHARD, any_epoch, effects);
     }
 
     /// Takes an opened shard, or closes it if it is not expected. Returns whether it was expected.
@@ -277,7 +282,9 @@ impl ShardOwnership {
                 open.granted = Lease::longer(open.granted, lease, at.now);
                 open.order = None;
                 // Only a proof from after the opening shows that the controller was still in charge then.
-                open.confirmed |= proof.monotonic > open.opened.monotonic;
+                if proof.monotonic > open.opened.monotonic {
+                    open.confirmed = true;
+                }
             }
         }
     }
@@ -308,24 +315,27 @@ impl ShardOwnership {
 
     /// Activates confirmed shards, and requests proofs before leases expire.
     pub(super) fn tick(&mut self, at: &Moment, view: &View, effects: &mut Vec<Effect>) {
-        let mut done = Vec::new();
+        let mut shards_to_close = Vec::new();
         for (shard, handle) in &mut self.handles {
             match handle {
                 ShardHandle::Open(open) => {
-                    self.has_news |= activate(at, *shard, open, effects);
+                    let has_become_active = activate(at, *shard, open, effects);
+                    if has_become_active {
+                        self.has_news = true;
+                    }
                     ask_for_proof(at, *shard, open, &self.timing, effects);
                 }
                 ShardHandle::Stopped { epoch, since } => {
-                    let taken_over = view.shards.get(shard).is_some_and(|now| now.epoch > *epoch);
+                    let taken_over = view.shards.get(shard).is_some_and(|current| current.epoch > *epoch);
                     if taken_over || at.active_time.since(*since) > CLOSE_AFTER_MS {
-                        done.push(*shard);
+                        shards_to_close.push(*shard);
                     }
                 }
                 ShardHandle::Opening { .. } => {}
             }
         }
 
-        for shard in done {
+        for shard in shards_to_close {
             self.drop_handle(shard, effects);
         }
     }

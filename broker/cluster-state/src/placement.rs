@@ -12,6 +12,8 @@ use super::timing::SLOW_BUCKET_MS;
 
 /// Number of concurrent moves. Each interrupts its shard for about a second.
 const MAX_CONCURRENT_MOVES: usize = 2;
+/// A broker shows that the bucket works if its oldest pending write is younger than the limit for a stall divided by this.
+const HEALTHY_WRITE_DIVISOR: u64 = 4;
 
 impl ControllerState {
     /// Orders a broker to open each shard that has no owner.
@@ -81,8 +83,9 @@ impl ControllerState {
         }
 
         let mut next = self.next_shard_to_drain(&candidates);
-        // Only draining moves shards while others have no owner yet.
-        if next.is_none() && moving == 0 && self.is_settled(at) && self.is_complete() {
+        // Moves for other reasons than draining wait until all brokers have registered, and all shards have an owner.
+        let is_at_rest = moving == 0 && self.is_settled(at) && self.is_complete();
+        if next.is_none() && is_at_rest {
             next = self.next_stalled_shard(at, &candidates).or_else(|| self.next_unbalanced_shard(at, &candidates));
         }
         if let Some(shard) = next {
@@ -122,18 +125,19 @@ impl ControllerState {
     /// A shard with a write that does not become durable, if another broker can write. Otherwise the bucket has
     /// stalled, and moves would only add load.
     fn next_stalled_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
-        let limit = at.extended(self.timing.undurable_limit_ms);
+        let stall_ms = at.extended(self.timing.undurable_limit_ms);
+        let healthy_ms = stall_ms / HEALTHY_WRITE_DIVISOR;
         for (&shard, assignment) in &self.assignments {
             let AssignmentPhase::Held { by, .. } = assignment.phase else { continue };
             let Some(owner) = self.registry.get(by) else { continue };
             let Some(claim) = owner.claims().iter().find(|claim| claim.shard == shard) else { continue };
-            if claim.undurable_ms <= limit || self.was_moved(at, shard) {
+            if claim.undurable_ms <= stall_ms || self.was_moved(at, shard) {
                 continue;
             }
 
             let another_can_write = candidates
                 .iter()
-                .any(|other| other.incarnation != by && self.oldest_write_ms(other.incarnation) < limit / 4);
+                .any(|other| other.incarnation != by && self.oldest_write_ms(other.incarnation) < healthy_ms);
             if another_can_write {
                 return Some(shard);
             }
@@ -184,18 +188,19 @@ impl ControllerState {
     pub(super) fn successor(&self, at: &Moment) -> Option<Incarnation> {
         let mut candidates = self.candidates(at);
         candidates.retain(|candidate| candidate.incarnation != self.controller.incarnation);
-        balance::choose_broker(&candidates, None)
+        let avoid = None;
+        balance::choose_broker(&candidates, avoid)
     }
 
     pub(super) fn is_only_broker(&self) -> bool {
         self.registry.iter().all(|(incarnation, _)| incarnation == self.controller.incarnation)
     }
 
-    /// Whether other brokers serve all data shards. An unconfirmed owner would be delayed by a change of the
-    /// controller, because the next one does not know the leases.
+    /// Whether other brokers serve all data shards. A draining controller waits for that, because its successor would not
+    /// know which leases have ended, and would confirm the new owners later.
     pub(super) fn has_handed_over(&self) -> bool {
         let shown = &self.view().shards;
-        // The view shows the owner of a released shard until it has stopped.
+        // The view alone is not enough, because it still shows an owner that is releasing its shard.
         self.is_complete()
             && self
                 .assignments

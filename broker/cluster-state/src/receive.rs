@@ -2,7 +2,7 @@
 
 use super::event::Effect;
 use super::lease::{LateLease, Lease};
-use super::message::{Address, Answer, Heartbeat, Message, RegistrationState};
+use super::message::{Address, Answer, ControllerRef, Heartbeat, Message, RegistrationState};
 use super::node::{ClusterNode, Refusal};
 use super::time::{Moment, signed};
 
@@ -14,11 +14,9 @@ impl ClusterNode {
             Message::Heartbeat(heartbeat) => self.apply_heartbeat(at, from, *heartbeat, effects),
             Message::Answer(answer) => self.apply_answer(at, *answer, effects),
             Message::Newest(newest) => {
-                if let Some(newest) = newest
-                    && self.election.learn_controller(at, &newest)
-                {
-                    self.heartbeat_due = at.active_time;
-                } else if self.election.controller.as_ref().is_some_and(|known| known.address == from) {
+                let is_newer = self.follow_if_newer(at, newest);
+                let is_from_controller = self.election.controller.as_ref().is_some_and(|known| known.address == from);
+                if !is_newer && is_from_controller {
                     // The broker at the controller's address knows no newer controller, but the bucket may name one.
                     self.election.list_soon(at);
                 }
@@ -26,7 +24,8 @@ impl ClusterNode {
             Message::Ask { round, controller } => {
                 let heard = match &self.controller_state {
                     Some(state) => state.is_proof_current(at),
-                    // A second candidate would fence this one, and on a slow bucket none would ever finish.
+                    // A broker that is opening shard 0 holds the asking broker back too. A second candidate would fence it, and on a
+                    // slow bucket no opening would ever finish.
                     None => self.election.is_opening() || self.election.hears_controller(at, controller),
                 };
                 let message = Message::Heard { round, heard, newest: self.election.controller.clone() };
@@ -34,20 +33,33 @@ impl ClusterNode {
             }
             Message::Heard { round, heard, newest } => {
                 self.election.peer_answered(at, &from, round, heard);
-                if let Some(newest) = newest
-                    && self.election.learn_controller(at, &newest)
-                {
-                    self.heartbeat_due = at.active_time;
-                }
+                self.follow_if_newer(at, newest);
             }
             Message::Resign { controller } => {
                 // A draining broker takes over as well: otherwise the cluster would have no controller.
-                if self.is_clock_trusted() && self.election.take_over_from(controller) {
+                if !self.is_clock_trusted() {
+                    return;
+                }
+
+                let takes_over = self.election.take_over_from(controller);
+                if takes_over {
                     // The previous controller has stopped, so there is no need to wait for its leases.
-                    self.ownership.open_catalog(controller, 0, effects);
+                    let settle_ms = 0;
+                    self.ownership.open_catalog(controller, settle_ms, effects);
                 }
             }
         }
+    }
+
+    /// Takes the controller that a peer has named, and returns whether it is newer than the known one. A newer controller
+    /// gets a heartbeat at once.
+    fn follow_if_newer(&mut self, at: &Moment, controller: Option<ControllerRef>) -> bool {
+        let Some(controller) = controller else { return false };
+        let is_newer = self.election.learn_controller(at, &controller);
+        if is_newer {
+            self.heartbeat_due = at.active_time;
+        }
+        is_newer
     }
 
     fn apply_heartbeat(&mut self, at: &Moment, from: Address, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
@@ -57,8 +69,8 @@ impl ClusterNode {
             return;
         };
 
-        let apart = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
-        let skewed = apart > self.timing.max_skew_ms;
+        let skew_ms = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
+        let skewed = skew_ms > self.timing.max_skew_ms;
         if heartbeat.clock_trusted && !skewed {
             // This fails only for times that are too far ahead, which `skewed` excludes.
             let _ = self.clock.observe(at.now, heartbeat.wall_ms);
@@ -67,24 +79,26 @@ impl ClusterNode {
     }
 
     pub(super) fn apply_answer(&mut self, at: &Moment, answer: Answer, effects: &mut Vec<Effect>) {
-        let known = self.election.controller.as_ref().map_or(0, |known| known.epoch);
-        if answer.to != self.identity.incarnation || answer.controller.epoch < known {
+        let known_epoch = self.election.controller.as_ref().map_or(0, |known| known.epoch);
+        if answer.to != self.identity.incarnation || answer.controller.epoch < known_epoch {
             return;
         }
-        let own = answer.controller.incarnation == self.identity.incarnation;
-        // An own answer counts only while this broker is still the controller that gave it.
-        if own && self.controller_state.as_ref().is_none_or(|state| state.controller.epoch != answer.controller.epoch) {
+
+        // A controller answers its own heartbeats too. Such an answer counts only while it is still controller in that epoch.
+        let is_own_answer = answer.controller.incarnation == self.identity.incarnation;
+        if is_own_answer && self.controller_epoch() != Some(answer.controller.epoch) {
             return;
         }
 
         self.election.answer_arrived(at, answer.controller.epoch);
-        // A controller of release 0.1.0 drops flags. It counts as silent, so that another broker replaces it.
+        // A controller of release 0.1.0 leaves active features that it does not know out of its view. Its answers are ignored,
+        // so that it counts as silent and another broker replaces it.
         if !answer.view.features.includes(self.view.features.flagged()) {
             return;
         }
 
         self.election.learn_controller(at, &answer.controller);
-        let first = self.view.controller < answer.controller.epoch;
+        let is_new_controller = self.view.controller < answer.controller.epoch;
         if answer.view.is_newer_than(&self.view) {
             self.view = answer.view.clone();
             effects.push(Effect::ViewChanged);
@@ -92,35 +106,36 @@ impl ClusterNode {
 
         // A time that is too far ahead is ignored. The metric for the clock of the other broker shows it.
         let _ = self.clock.observe(at.now, answer.cluster_ms);
-        self.renew_leases(at, &answer, own);
+        self.renew_leases(at, &answer, is_own_answer);
         self.apply_registration(at, &answer.registration, effects);
         let accepts_shards = self.accepts_shards();
         self.ownership.follow(at, &answer.orders, accepts_shards, effects);
 
-        if first {
+        if is_new_controller {
             // The next heartbeat shows the new controller that its answers arrive.
             self.heartbeat_due = at.active_time;
         }
     }
 
     /// Renews the leases, which count from the heartbeat that was answered.
-    fn renew_leases(&mut self, at: &Moment, answer: &Answer, own: bool) {
+    fn renew_leases(&mut self, at: &Moment, answer: &Answer, is_own_answer: bool) {
         let Some((_, sent)) = self.sent_heartbeats.iter().find(|(sequence, _)| *sequence == answer.sequence).copied()
         else {
             return;
         };
         self.answered_sequence = self.answered_sequence.max(answer.sequence);
 
+        // When the controller last proved that it owns shard 0, on this machine's clocks.
         let proof = sent.offset(answer.proof_offset_ms);
-        let age = at.now.longest_since(proof);
+        let proof_age_ms = at.now.longest_since(proof);
         // A controller whose proof is too old to renew leases counts as silent, although it answers.
-        if age < signed(self.timing.granted_lease_ms + at.bucket_ms) {
+        if proof_age_ms < signed(self.timing.granted_lease_ms + at.bucket_ms) {
             self.election.controller_answered(at);
             self.liveness.controller_answered();
         }
 
-        // The next controller reassigns this one's shards immediately, so these depend on short leases only.
-        let (shard_ms, catalog_ms) = if own {
+        // A controller gives itself only short leases, because the next controller reassigns its shards immediately.
+        let (shard_ms, catalog_ms) = if is_own_answer {
             (self.timing.proven_lease_ms, self.timing.proven_lease_ms)
         } else {
             (self.timing.shard_lease_ms, self.timing.granted_lease_ms)
@@ -138,7 +153,7 @@ impl ClusterNode {
                 LateLease::update(&mut self.late_broker_lease, lease, at.now);
             }
             self.broker_lease = Lease::longer(self.broker_lease, lease, at.now);
-            if !own {
+            if !is_own_answer {
                 self.election.registered();
             }
         }
@@ -159,7 +174,8 @@ impl ClusterNode {
                 let refusal =
                     self.refusal.get_or_insert(Refusal { since: at.active_time, is_reported_as_lasting: false });
 
-                // A leftover registration of this broker would have expired after the failover time.
+                // The cause may be the registration of this broker's previous process, which expires after the failover time. A
+                // refusal that lasts twice as long has another cause.
                 let lasting = at.active_time.since(refusal.since) > 2 * self.timing.failover_ms;
                 if is_first || (lasting && !refusal.is_reported_as_lasting) {
                     effects.push(Effect::Refused { reason: reason.clone(), lasting });

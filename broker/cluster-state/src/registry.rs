@@ -1,4 +1,7 @@
 //! Brokers that are registered with the controller, and their ids.
+//!
+//! The controller answers each heartbeat. A heartbeat says in `heard` which earlier heartbeat was last answered, and so
+//! shows whether the broker is *reachable*: whether the answers arrive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +24,12 @@ pub(super) struct BrokerRegistration {
     first_sequence: u64,
     /// When a heartbeat last showed that the controller's answers arrive.
     last_reachable: ActiveTime,
-    /// No answer has arrived for the failover time, or the broker is suspected.
+    /// No answer has reached the broker for the failover time, or the broker is suspected.
     is_unreachable: bool,
     /// The first sign of a failure since the newest heartbeat.
     pub(super) sign: Option<(SuspicionCause, ActiveTime)>,
-    /// The newest heartbeat when the broker was suspected. The suspicion ends when the answer to a later one has arrived.
+    /// The number of the broker's newest heartbeat when it was suspected. The suspicion ends when the broker has received the
+    /// answer to a later heartbeat.
     suspected_sequence: Option<u64>,
     /// The broker may have a lease on the catalog until this time.
     pub(super) leased_until: ActiveTime,
@@ -92,6 +96,7 @@ impl BrokerRegistration {
         self.id().is_some() && willing && !self.skewed && self.is_reachable()
     }
 
+    /// Whether shards may be moved to the broker for balance.
     pub(super) fn is_settled(&self, at: &Moment, timing: &ClusterTiming) -> bool {
         at.active_time.since(self.joined) >= timing.join_delay_ms && !self.failed_recently(at, timing)
     }
@@ -135,8 +140,10 @@ impl BrokerRegistry {
         self.by_incarnation.values().filter_map(|registration| Some((registration.id()?, registration)))
     }
 
-    /// The features that all brokers want, once one has an id. Brokers that wait for an id count: a new controller
-    /// starts to assign ids and to activate features at the same time.
+    /// The features that all brokers want. The set is empty until some broker has an id.
+    ///
+    /// Brokers that wait for an id count too. A new controller starts to assign ids and to activate features at the same
+    /// time, and must not activate a feature that a waiting broker lacks.
     pub(super) fn wanted_features(&self) -> FeatureSet {
         if self.registered().next().is_none() {
             return FeatureSet::default();
@@ -155,7 +162,7 @@ impl BrokerRegistry {
         heartbeat: Heartbeat,
         skewed: bool,
         may_assign_ids: bool,
-        active: FeatureSet,
+        active_features: FeatureSet,
     ) -> HeartbeatOutcome {
         let incarnation = heartbeat.broker.incarnation;
         let known = self.by_incarnation.get(&incarnation);
@@ -166,8 +173,8 @@ impl BrokerRegistry {
             self.by_incarnation.remove(&incarnation);
             return HeartbeatOutcome::Left;
         }
-        let new = known.is_none();
-        if new && self.by_incarnation.len() >= PEER_BROKERS {
+        let is_new = known.is_none();
+        if is_new && self.by_incarnation.len() >= PEER_BROKERS {
             return HeartbeatOutcome::Outdated;
         }
 
@@ -175,7 +182,7 @@ impl BrokerRegistry {
         let hears = self.hears_answers(&heartbeat);
         let state = match self.get(incarnation) {
             Some(registration) if registration.is_unreachable && !hears => RegistrationState::Waiting,
-            _ => self.next_state(&heartbeat, may_assign_ids, active),
+            _ => self.next_state(&heartbeat, may_assign_ids, active_features),
         };
 
         let registration =
@@ -195,7 +202,7 @@ impl BrokerRegistry {
         registration.received = *at;
         registration.skewed = skewed;
 
-        if new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
+        if is_new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
     }
 
     /// Whether a new heartbeat shows that the controller's answers reach its broker.
@@ -204,14 +211,14 @@ impl BrokerRegistry {
         let last_heard = known.map_or(0, |registration| registration.heartbeat.heard);
         let suspected_sequence = known.and_then(|registration| registration.suspected_sequence);
 
-        // Answers arrive if the broker reports a new one, or one to its previous heartbeat.
+        // Answers arrive if the broker reports a new answer, or the answer to its previous heartbeat.
         let gets_answers = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
         // A heartbeat alone does not end a suspicion, because it may be the last one of a killed broker.
         gets_answers && suspected_sequence.is_none_or(|sequence| heartbeat.heard > sequence)
     }
 
-    /// Frees the id of an earlier process at the same address. Its registration stays until its leases have expired,
-    /// because the new heartbeat may be a delayed one of an even earlier process.
+    /// Frees the ids of other processes at the address of `broker`. Their registrations stay until their leases have expired:
+    /// they may still run, if the heartbeat of `broker` is a delayed one from a process that has ended.
     fn supersede(&mut self, at: &Moment, broker: &Identity) {
         for (incarnation, registration) in &mut self.by_incarnation {
             if *incarnation != broker.incarnation && registration.heartbeat.broker.address == broker.address {
@@ -231,9 +238,14 @@ impl BrokerRegistry {
         }
     }
 
-    fn next_state(&self, heartbeat: &Heartbeat, may_assign_ids: bool, active: FeatureSet) -> RegistrationState {
+    fn next_state(
+        &self,
+        heartbeat: &Heartbeat,
+        may_assign_ids: bool,
+        active_features: FeatureSet,
+    ) -> RegistrationState {
         let broker = &heartbeat.broker;
-        if let Some(reason) = broker.features.refusal(active) {
+        if let Some(reason) = broker.features.refusal(active_features) {
             return RegistrationState::Refused(Arc::from(reason));
         }
         if let Some(id) = self.get(broker.incarnation).and_then(BrokerRegistration::id) {

@@ -75,18 +75,20 @@ impl ControllerState {
 
     fn is_balanced(&self, at: &Moment) -> bool {
         let late_ms = LATE_HEARTBEATS * self.timing.heartbeat_ms;
-        let heard = self.registry.iter().all(|(_, registration)| registration.silent_ms(at) < late_ms);
-        let served = self.assignments.keys().all(|shard| self.view().shards.contains_key(shard));
-        if !heard || !served || !self.is_settled(at) || !self.is_complete() {
+        let are_all_heard = self.registry.iter().all(|(_, registration)| registration.silent_ms(at) < late_ms);
+        let are_all_served = self.assignments.keys().all(|shard| self.view().shards.contains_key(shard));
+        let is_stable = are_all_heard && are_all_served && self.is_settled(at) && self.is_complete();
+        if !is_stable {
             return false;
         }
 
         let mut candidates = self.candidates(at);
-        // A pause between moves only delays them.
+        // Brokers that have just joined count as settled here, because a move to them is only delayed.
         for candidate in &mut candidates {
             candidate.settled = true;
         }
 
+        // Shard 0 is about to move if the controller accepts no shards, and another broker does.
         let catalog_stays = candidates.is_empty()
             || candidates.iter().any(|candidate| candidate.incarnation == self.controller.incarnation);
         catalog_stays

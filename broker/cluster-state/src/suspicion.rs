@@ -1,7 +1,8 @@
 //! Suspicions: signs that a broker has failed, before the failover time has passed.
 //!
-//! None is a proof: a firewall or a proxy refuses connections just as a machine without the process does. So a suspicion
-//! only starts a takeover. The next owner is confirmed when the leases have expired, and a false suspicion costs a pause.
+//! No sign is certain: a firewall or a proxy refuses connections just as a machine without the process does. So a suspicion
+//! only starts a takeover. The next owner is still confirmed only when the leases have expired, so a false suspicion costs
+//! no more than a pause.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +14,8 @@ use super::registry::BrokerRegistration;
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
 
-/// The controller waits this long for signs about other brokers, which show that the fault is its own (ms).
+/// The controller waits this long before it acts on a sign (ms). If signs about most brokers arrive meanwhile, the fault is
+/// probably the controller's own.
 const GATHER_MS: u64 = 50;
 
 /// Why a broker is suspected.
@@ -34,8 +36,8 @@ impl fmt::Display for SuspicionCause {
     }
 }
 
-/// Processes whose suspicion has started a takeover recently. For them only the failover time counts, so that an
-/// unsteady link does not move shards all the time. A restarted broker that fails again is no sign of that.
+/// Processes that were suspected recently. They are not suspected again for a while, so that an unsteady link does not move
+/// shards all the time; the failover time still applies. A restarted broker is a new process, and can be suspected at once.
 #[derive(Debug, Default)]
 pub(super) struct SuspicionPauses {
     until: BTreeMap<Incarnation, ActiveTime>,
@@ -78,7 +80,7 @@ impl ControllerSuspicion {
         self.is_suspected(at, timing) && !self.pauses.contains(at, controller.incarnation)
     }
 
-    /// Starts again for a new controller. If a suspicion could replace `previous`, further suspicions of it are paused.
+    /// Forgets the signs when there is a new controller. If the `previous` controller was suspected, its pause starts.
     pub(super) fn controller_changed(&mut self, at: &Moment, previous: Option<&ControllerRef>, timing: &ClusterTiming) {
         if let Some(previous) = previous
             && self.allows_election(at, previous, timing)

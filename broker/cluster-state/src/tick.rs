@@ -17,6 +17,9 @@ const CLOCK_CHECK_MS: u64 = 600_000;
 const ANSWER_WAIT_MS: u64 = 2_000;
 /// Heartbeats that can still be answered.
 const MAX_SENT_HEARTBEATS: usize = 64;
+/// A controller answers its own heartbeats immediately, and an answer can call for another heartbeat. This many rounds are
+/// enough for all consequences of one event.
+const MAX_ROUNDS_PER_TICK: usize = 3;
 
 impl ClusterNode {
     pub(super) fn tick(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
@@ -28,8 +31,7 @@ impl ClusterNode {
         self.liveness.tick(at, self.election.misses_controller(at), self.vouches_for_controller(at), effects);
         self.run_election(at, effects);
 
-        // A controller answers its own heartbeats immediately. Three rounds are enough for all consequences.
-        for _ in 0..3 {
+        for _ in 0..MAX_ROUNDS_PER_TICK {
             if let Some(state) = &mut self.controller_state {
                 state.tick(at, &mut self.requests, effects);
                 self.view = state.view().clone();
@@ -55,9 +57,10 @@ impl ClusterNode {
             self.release_all_shards(at, effects);
         }
 
+        // When a doubt arises, a check that was scheduled with the long interval is done at once.
         let doubted = !trusted || !self.clock_checked;
-        let latest = at.active_time + CLOCK_RECHECK_MS;
-        if doubted && self.store_clock_due > latest {
+        let latest_recheck = at.active_time + CLOCK_RECHECK_MS;
+        if doubted && self.store_clock_due > latest_recheck {
             self.store_clock_due = at.active_time;
         }
 
@@ -72,8 +75,8 @@ impl ClusterNode {
         self.is_clock_trusted() && !self.draining && !self.stopped
     }
 
-    /// Whether this broker responds to liveness requests. Followers do so while the controller may be of a release
-    /// that reads none.
+    /// Whether this broker responds to liveness requests. Usually only the controller does. Until `BucketCheck` is active, the
+    /// controller may run a release that reads no requests, so the followers that hear it respond too.
     pub(super) fn vouches_for_controller(&self, at: &Moment) -> bool {
         match &self.controller_state {
             Some(state) => state.is_proof_current(at),
@@ -95,8 +98,8 @@ impl ClusterNode {
         };
 
         let address = &self.identity.address;
-        let open = self.election.tick(at, candidacy, &self.view, address, &mut self.requests, effects);
-        if let Some(expected) = open {
+        let epoch_to_open = self.election.tick(at, candidacy, &self.view, address, &mut self.requests, effects);
+        if let Some(expected) = epoch_to_open {
             // A shard that was never opened has no previous owner with a lease.
             let settle_ms = if expected == 0 { 0 } else { self.timing.settle_ms };
             self.ownership.open_catalog(expected, settle_ms, effects);
@@ -137,7 +140,11 @@ impl ClusterNode {
         };
 
         match &mut self.controller_state {
-            Some(state) => state.heartbeat(at, heartbeat, false, effects),
+            Some(state) => {
+                // Skew is measured against the controller's clock, so the controller has none.
+                let skewed = false;
+                state.heartbeat(at, heartbeat, skewed, effects);
+            }
             // After a restart, the controller object may still name an earlier process at this address.
             None if controller.address == self.identity.address => {}
             None => {
@@ -156,8 +163,8 @@ impl ClusterNode {
             let address = state.registry.get(to).map(|registration| registration.heartbeat.broker.address.clone());
             if to == self.identity.incarnation {
                 self.apply_answer(at, answer, effects);
-            } else if let Some(to) = address {
-                effects.push(Effect::Send { to, message: Message::Answer(Box::new(answer)) });
+            } else if let Some(address) = address {
+                effects.push(Effect::Send { to: address, message: Message::Answer(Box::new(answer)) });
             }
         }
     }
@@ -170,16 +177,19 @@ impl ClusterNode {
             return false;
         }
         let since = *self.idle_since.get_or_insert(at.active_time);
-        self.answered_sequence > self.last_busy_sequence || at.active_time.since(since) >= ANSWER_WAIT_MS
+        let controller_knows = self.answered_sequence > self.last_busy_sequence;
+        controller_knows || at.active_time.since(since) >= ANSWER_WAIT_MS
     }
 
-    /// Whether no other broker can take shards: all are draining, or there was no controller for so long that no
-    /// other broker can become one.
+    /// Whether no other broker can take shards: all are draining, or the controller has been silent for twice the failover
+    /// time, in which any able broker would have replaced it.
     fn has_no_handover_target(&self, at: &Moment) -> bool {
         let own = self.identity.incarnation;
         let all_leave = self.view.brokers.values().all(|broker| broker.draining || broker.incarnation == own);
         // A broker that was asked to become controller has to do so, because the others wait for its answers.
-        (all_leave && !self.election.is_taking_over()) || self.election.silent_ms(at) >= 2 * self.timing.failover_ms
+        let may_leave_with_all = all_leave && !self.election.is_taking_over();
+        let stays_without_controller = self.election.silent_ms(at) >= 2 * self.timing.failover_ms;
+        may_leave_with_all || stays_without_controller
     }
 
     /// Whether a draining controller may stop because no broker can succeed it. It leaves last, because the others
@@ -196,6 +206,7 @@ impl ClusterNode {
         state.is_only_broker() || at.active_time.since(since) >= ANSWER_WAIT_MS
     }
 
+    /// Whether a draining broker may stop. Each call also starts or resets the wait of [`ANSWER_WAIT_MS`].
     fn may_leave(&mut self, at: &Moment) -> bool {
         match self.controller_state {
             Some(_) => self.controller_may_leave(at),
@@ -205,7 +216,7 @@ impl ClusterNode {
 
     /// Continues to hand over shards, shard 0 last.
     fn continue_drain(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let drained = self.draining && self.may_leave(at);
+        let drained = if self.draining { self.may_leave(at) } else { false };
 
         if self.draining && !drained && self.ownership.active(CATALOG_SHARD).is_some() {
             let can_release_catalog = self.ownership.claims(at).is_empty()

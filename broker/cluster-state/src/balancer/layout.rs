@@ -1,5 +1,7 @@
 //! Partitions on brokers while a plan is made, with the sums that its steps need. Brokers, zones, topics and partitions are
 //! positions in the lists here.
+//!
+//! A *weight* is a load as one number, see [`Load::weight`]. The balancer never moves a *pinned* partition.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -75,6 +77,27 @@ impl ShardLoad {
     }
 }
 
+/// How full a broker is, when partitions of one topic are placed. Earlier fields count more in comparisons.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Fullness {
+    topic_partitions_in_zone: u32,
+    /// The broker's weight, or 0 if the topic is spread by count.
+    weight: u64,
+    topic_partitions: u32,
+    all_partitions: usize,
+}
+
+/// How well a shard suits to receive the partitions that move to its broker. The highest rank wins, and earlier fields
+/// count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ReceivingRank {
+    is_busy: bool,
+    /// A busy shard with a pinned partition cannot be emptied.
+    is_busy_and_pinned: bool,
+    /// The shard with the most partitions would take the most moves to empty.
+    partitions: usize,
+}
+
 impl Layout {
     /// The layout of a settled cluster. Brokers without a shard are a part of it if `may_add_shards`, and if another broker has
     /// a significant load or number of partitions.
@@ -101,15 +124,18 @@ impl Layout {
             loads.push((*partition, load));
         }
 
-        let has_many = broker_partitions.values().any(|count| *count > SIGNIFICANT_PARTITIONS);
+        let has_many_partitions = broker_partitions.values().any(|count| *count > SIGNIFICANT_PARTITIONS);
         let is_quiet = broker_weight.values().all(|weight| *weight <= SIGNIFICANT_LOAD);
-        let (brokers, zones) = empty_brokers(cluster, &shards, may_add_shards && (has_many || !is_quiet));
+        let needs_more_brokers = has_many_partitions || !is_quiet;
+        let (brokers, zones) = empty_brokers(cluster, &shards, may_add_shards && needs_more_brokers);
 
-        let mut topics: Vec<_> = topic_bytes.into_iter().collect();
-        topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
-        let topic_at: HashMap<_, _> = topics.iter().enumerate().map(|(at, (id, _))| (*id, at)).collect();
-        let broker_at: BTreeMap<_, _> = brokers.iter().enumerate().map(|(at, broker)| (broker.id, at)).collect();
-        let topics = topics
+        let mut sorted_topics: Vec<_> = topic_bytes.into_iter().collect();
+        sorted_topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
+        let topic_positions: HashMap<_, _> =
+            sorted_topics.iter().enumerate().map(|(position, (id, _))| (*id, position)).collect();
+        let broker_positions: BTreeMap<_, _> =
+            brokers.iter().enumerate().map(|(position, broker)| (broker.id, position)).collect();
+        let topics = sorted_topics
             .into_iter()
             .map(|(_, bytes)| TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zones.len()] })
             .collect();
@@ -117,8 +143,8 @@ impl Layout {
         let mut layout = Self { brokers, zones, topics, partitions: Vec::with_capacity(loads.len()), shards, is_quiet };
         loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.weight()), partition.key));
         for (partition, load) in loads {
-            let topic = topic_at[&partition.key.topic];
-            let broker = broker_at[&layout.shards[&partition.shard].owner];
+            let topic = topic_positions[&partition.key.topic];
+            let broker = broker_positions[&layout.shards[&partition.shard].owner];
             layout.add_partition(partition, load, topic, broker);
         }
         layout
@@ -194,7 +220,7 @@ impl Layout {
         counts
     }
 
-    /// The zone that a new partition with this number would get, if that has less than its share of the topic.
+    /// The zone that a new partition with this index would get. It is `None` if that zone already has its share of the topic.
     pub(crate) fn preferred_zone(&self, partition: usize) -> Option<usize> {
         let load = &self.partitions[partition];
         let topic = &self.topics[load.topic];
@@ -203,18 +229,25 @@ impl Layout {
         if (topic.in_zone[zone] as usize) < share { Some(zone) } else { None }
     }
 
-    /// The broker for another partition of a topic: the least loaded one in `zone`, or else in the zones with the fewest.
+    /// The broker for another partition of a topic: the one with the lowest [`Fullness`], within `zone` if that is given.
     /// `counts` has the number of the topic's partitions on each broker.
     pub(crate) fn receiver(&self, topic: usize, zone: Option<usize>, counts: &[u32]) -> usize {
-        let by_count = self.is_spread_by_count(topic);
-        let best = (0..self.brokers.len()).min_by_key(|at| {
-            let broker = &self.brokers[*at];
-            let weight = if by_count { 0 } else { broker.weight };
-            let is_elsewhere = Some(broker.zone) != zone;
-            // The lowest rank wins, and earlier parts count more.
-            (is_elsewhere, self.topics[topic].in_zone[broker.zone], weight, counts[*at], broker.partitions)
+        let best = (0..self.brokers.len()).min_by_key(|broker| {
+            let is_outside_zone = Some(self.brokers[*broker].zone) != zone;
+            (is_outside_zone, self.fullness(topic, *broker, counts))
         });
         best.expect("a partition has an owner")
+    }
+
+    /// Ranks a broker for a topic. `counts` has the number of the topic's partitions on each broker.
+    pub(crate) fn fullness(&self, topic: usize, broker: usize, counts: &[u32]) -> Fullness {
+        let load = &self.brokers[broker];
+        Fullness {
+            topic_partitions_in_zone: self.topics[topic].in_zone[load.zone],
+            weight: if self.is_spread_by_count(topic) { 0 } else { load.weight },
+            topic_partitions: counts[broker],
+            all_partitions: load.partitions,
+        }
     }
 }
 
@@ -224,10 +257,13 @@ fn empty_brokers(
     shards: &BTreeMap<ShardId, ShardLoad>,
     without_shards_too: bool,
 ) -> (Vec<BrokerLoad>, Vec<ZoneLoad>) {
-    // Each broker keeps the shard that ranks last: a busy one that cannot be emptied, or else the one that would take
-    // the most moves.
     let mut ranked: Vec<_> = shards.iter().collect();
-    ranked.sort_by_key(|(_, shard)| (shard.is_busy(), shard.is_busy() && shard.has_pinned, shard.partitions));
+    ranked.sort_by_key(|(_, shard)| ReceivingRank {
+        is_busy: shard.is_busy(),
+        is_busy_and_pinned: shard.is_busy() && shard.has_pinned,
+        partitions: shard.partitions,
+    });
+    // Later entries replace earlier ones, so each broker is left with its shard of the highest rank.
     let mut receiving = BTreeMap::new();
     for (number, shard) in ranked {
         receiving.insert(shard.owner, *number);

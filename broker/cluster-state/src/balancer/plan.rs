@@ -102,29 +102,33 @@ pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
 }
 
 pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -> Plan {
-    let room = room_for_shards(cluster);
-    let layout = Layout::new(cluster, history, room > 0);
+    let max_new_shards = room_for_shards(cluster);
+    let may_add_shards = max_new_shards > 0;
+    let layout = Layout::new(cluster, history, may_add_shards);
     let has_uneven_counts = counts::are_uneven(&layout);
     let mut moves = plan_moves(cluster, layout, trigger);
 
-    let receivers: BTreeSet<_> = moves
+    let brokers_needing_shard: BTreeSet<_> = moves
         .iter()
         .filter(|planned| planned.to_shard.is_none())
         .filter(|planned| planned.bytes > 0 || has_uneven_counts)
         .map(|planned| planned.to_broker)
         .collect();
-    // A few idle partitions are no reason for a shard.
-    if receivers.is_empty() && moves.iter().any(|planned| planned.to_shard.is_none()) {
-        moves = plan_moves(cluster, Layout::new(cluster, history, false), trigger);
+
+    // If new shards would get only a few idle partitions, the plan is made again without them.
+    if brokers_needing_shard.is_empty() && moves.iter().any(|planned| planned.to_shard.is_none()) {
+        let may_add_shards = false;
+        moves = plan_moves(cluster, Layout::new(cluster, history, may_add_shards), trigger);
     }
-    Plan { shards_to_add: receivers.len().min(room) as u32, moves }
+    Plan { shards_to_add: brokers_needing_shard.len().min(max_new_shards) as u32, moves }
 }
 
-/// How many shards may be added. With as many shards as brokers, each broker gets one, unless it cannot accept any.
+/// How many shards may be added: the balancer adds shards only until there are as many as serving brokers.
 fn room_for_shards(cluster: &Cluster) -> usize {
     cluster.serving().count().saturating_sub(cluster.shards as usize)
 }
 
+/// Whether more shards are busy than there are brokers, and some of them can be emptied.
 fn has_surplus_shards(cluster: &Cluster, layout: &Layout) -> bool {
     !shards::surplus(layout).is_empty() && shards::busy_count(layout) > cluster.serving().count()
 }
@@ -133,7 +137,7 @@ fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Mo
     if !has_surplus_shards(cluster, &layout) {
         let mut evened = layout.clone();
         even_out(&mut evened, trigger);
-        // The moves may make more shards busy.
+        // The moves may make too many shards busy. Then they are discarded, and the surplus shards are emptied first.
         if !has_surplus_shards(cluster, &evened) {
             return moves_of(&evened);
         }

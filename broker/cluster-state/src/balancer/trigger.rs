@@ -1,4 +1,7 @@
 //! When to move: follows the loads over time, and hands out the moves of a plan in batches.
+//!
+//! A *finding* is an imbalance that moves could mend. A plan is made when a finding has lasted long enough, and the cluster
+//! is *settled* (see [`Unsettled`] for the reasons why it may not be).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -76,9 +79,11 @@ pub struct Balancer {
     /// Whether the cluster has been settled since the last poll. If not, the loads are distorted: clients have paused
     /// or caught up.
     is_undisturbed: bool,
-    /// The measured time since a broker has joined or left. `loaded_since_change` is the part of it with a significant load.
+    /// The measured time since a broker has joined or left.
     since_change: Duration,
+    /// The part of `since_change` in which the cluster was not quiet.
     loaded_since_change: Duration,
+    /// No broker had a significant load at the last poll.
     is_quiet: bool,
     /// The current findings, and how long each has lasted.
     findings: BTreeMap<Finding, Duration>,
@@ -117,7 +122,10 @@ impl Balancer {
         } else if self.measured.is_err() {
             self.measured = Err(Unsettled::Measuring);
         }
-        if !was_undisturbed || !self.is_undisturbed || interval.is_zero() {
+
+        // The loads count only if the cluster was undisturbed from the previous poll until this one.
+        let are_loads_usable = was_undisturbed && self.is_undisturbed && !interval.is_zero();
+        if !are_loads_usable {
             return;
         }
 
@@ -218,8 +226,10 @@ impl Balancer {
         settled
     }
 
-    /// How long a finding has to last. Only time under load ends the shorter delay after a change of brokers, so
-    /// brokers that were added ahead of their load get it as quickly as those that were added for it.
+    /// How long a finding has to last before partitions move.
+    ///
+    /// The delay is shorter for a period after a broker has joined or left. In a cluster under load, only the time under
+    /// load counts towards that period. So a broker that was added before the load arrived also gets partitions quickly.
     fn delay(&self, cluster: &Cluster) -> Duration {
         let since_change = if self.is_quiet { self.since_change } else { self.loaded_since_change };
         if since_change <= self.timing.change_period && !cluster.is_in_maintenance() {

@@ -1,7 +1,8 @@
-//! Evens out the weights of brokers. Each move lowers the sum of their squared loads, so moves end while the loads stay.
+//! Evens out the weights (loads) of brokers. Each move lowers the sum of the squared weights, so with constant traffic the
+//! moves come to an end.
 //!
-//! A partition changes its zone only for one with fewer partitions of its topic. Partitions of different zones are never
-//! swapped: the load of clients that stay in their zone does not move with a partition, so swaps would not end.
+//! A partition moves to another zone only if that zone has fewer partitions of its topic. Partitions of different zones are
+//! never swapped: the load of clients that stay in their zone does not move with a partition, so swaps would not end.
 
 use std::collections::BTreeSet;
 
@@ -16,22 +17,34 @@ const SMALL_SHARE: f64 = 0.05;
 /// The maximum number of passes, which bounds the time for a plan. A few are usual.
 const MAX_PASSES: usize = 32;
 
-/// The difference between two brokers that is worth a move: above a share of the mean, and above some weight.
+/// A difference between two brokers' weights is worth a move if it exceeds both of these limits.
 #[derive(Clone, Copy)]
 struct Threshold {
+    /// The limit as a share of the mean weight.
     share: f64,
+    /// The limit as an absolute weight.
     weight: u64,
 }
 
+/// Balancing starts above this difference.
 const START: Threshold = Threshold { share: START_DIFFERENCE, weight: SIGNIFICANT_LOAD };
+/// Once balancing has started, it continues down to this smaller difference.
 const END: Threshold = Threshold { share: END_DIFFERENCE, weight: 0 };
 
+/// A broker to which a partition could move.
 struct Target {
     broker: usize,
-    /// The source has more than both the mean with its tolerance and the mean plus its largest partition.
+    /// The partition's broker is so far above the mean that even its small partitions move.
     is_urgent: bool,
     /// The move takes neither broker beyond the mean, so it causes no other move.
     fits: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AllowedMoves {
+    /// Only moves whose target [fits](Target::fits).
+    Fitting,
+    All,
 }
 
 /// Brokers whose load is worth moves.
@@ -50,23 +63,23 @@ pub(crate) fn even_out(layout: &mut Layout) {
         }
 
         // The moves that cause no further move come first.
-        let moved_fitting = move_partitions(layout, &zones, true);
-        let moved_others = move_partitions(layout, &zones, false);
+        let moved_fitting = move_partitions(layout, &zones, AllowedMoves::Fitting);
+        let moved_others = move_partitions(layout, &zones, AllowedMoves::All);
         if !moved_fitting && !moved_others {
             return;
         }
     }
 }
 
-/// Offers each partition once, the largest first, so that few have to move. Returns whether one did.
-fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, must_fit: bool) -> bool {
+/// Tries to move each partition in `zones` once, the largest first, so that few have to move. Returns whether any moved.
+fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, allowed: AllowedMoves) -> bool {
     let mut pass = Pass::new(layout, END);
     let mut has_moved = false;
     for partition in pass.candidates(layout) {
         let load = &layout.partitions[partition];
         if zones.contains(&layout.brokers[load.broker].zone)
             && let Some(target) = pass.target(layout, partition)
-            && (target.fits || !must_fit)
+            && (target.fits || allowed == AllowedMoves::All)
         {
             pass.largest[target.broker] = pass.largest[target.broker].max(load.weight);
             layout.relocate(partition, target.broker, Reason::Load);
@@ -76,11 +89,12 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<usize>, must_fit: bool)
     has_moved
 }
 
+/// One walk over all partitions in search of moves.
 struct Pass {
     threshold: Threshold,
     /// The mean weight of all brokers.
     mean: f64,
-    /// The largest partition that each broker has had during the pass.
+    /// The weight of the largest partition that each broker has had during the pass.
     largest: Vec<u64>,
 }
 
@@ -98,13 +112,13 @@ impl Pass {
     /// The partitions that have a target now, the largest first.
     fn candidates(&self, layout: &Layout) -> Vec<usize> {
         // The walk begins with the smallest partitions, and adds up the movable weight of each broker.
-        let mut smaller = vec![0; layout.brokers.len()];
+        let mut movable_weight = vec![0; layout.brokers.len()];
         let mut candidates = Vec::new();
         for (partition, load) in layout.partitions.iter().enumerate().rev() {
             let Some(target) = self.target(layout, partition) else { continue };
-            smaller[load.broker] += load.weight;
-            let small_share = layout.brokers[load.broker].weight as f64 * SMALL_SHARE;
-            if target.is_urgent || smaller[load.broker] as f64 >= small_share {
+            movable_weight[load.broker] += load.weight;
+            let staying_weight = layout.brokers[load.broker].weight as f64 * SMALL_SHARE;
+            if target.is_urgent || movable_weight[load.broker] as f64 >= staying_weight {
                 candidates.push(partition);
             }
         }
@@ -150,21 +164,28 @@ impl Pass {
     /// Returns the broker as a target if a move of the partition to it is urgent or worthwhile.
     fn judge(&self, layout: &Layout, partition: usize, broker: usize, mean: f64) -> Option<Target> {
         let load = &layout.partitions[partition];
-        let from = layout.brokers[load.broker].weight as f64;
-        let to = layout.brokers[broker].weight as f64;
-        let weight = load.weight as f64;
-        let difference = from - to;
+        let source_weight = layout.brokers[load.broker].weight as f64;
+        let target_weight = layout.brokers[broker].weight as f64;
+        let partition_weight = load.weight as f64;
+        let difference = source_weight - target_weight;
 
-        let bound = (mean * (1.0 + START_DIFFERENCE)).max(mean + self.largest[load.broker] as f64);
-        let is_urgent = from > bound.max(SIGNIFICANT_LOAD as f64) && to < mean;
-        let is_worthwhile = from > mean
-            && difference > (mean * self.threshold.share).max(self.threshold.weight as f64)
-            && difference >= weight * (1.0 + MIN_GAIN);
+        // A broker may exceed the mean by a tolerance, or by its largest partition, which cannot be split.
+        let mean_with_tolerance = mean * (1.0 + START_DIFFERENCE);
+        let mean_with_largest = mean + self.largest[load.broker] as f64;
+        let tolerated_weight = mean_with_tolerance.max(mean_with_largest).max(SIGNIFICANT_LOAD as f64);
+        let is_urgent = source_weight > tolerated_weight && target_weight < mean;
+
+        let min_difference = (mean * self.threshold.share).max(self.threshold.weight as f64);
+        let gains_enough = difference >= partition_weight * (1.0 + MIN_GAIN);
+        let is_worthwhile = source_weight > mean && difference > min_difference && gains_enough;
         if !is_urgent && !is_worthwhile {
             return None;
         }
 
-        let fits = weight <= (from - mean).min(mean - to) + mean * END_DIFFERENCE / 2.0;
+        // Each of the two brokers may pass the mean by half of the difference at which balancing ends.
+        let distance_to_mean = (source_weight - mean).min(mean - target_weight);
+        let allowed_overshoot = mean * END_DIFFERENCE / 2.0;
+        let fits = partition_weight <= distance_to_mean + allowed_overshoot;
         Some(Target { broker, is_urgent, fits })
     }
 }

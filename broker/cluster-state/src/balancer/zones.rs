@@ -1,10 +1,22 @@
 //! Gives each topic equally many partitions in each zone, so that clients can stay in theirs.
+//!
+//! Topics, partitions, brokers and zones are positions in the lists of the [`Layout`].
 
 use std::collections::BTreeSet;
 
 use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
 use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD};
+
+/// Moving a partition makes two zones more even only if their numbers of partitions differ by this much.
+const MIN_UNEVEN_DIFFERENCE: u32 = 2;
+
+/// A partition that is not pinned. Sets of these are ordered by weight.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct MovablePartition {
+    weight: u64,
+    partition: usize,
+}
 
 pub(crate) fn uneven_topics(layout: &Layout) -> Vec<usize> {
     (0..layout.topics.len()).filter(|topic| is_uneven(layout, *topic)).collect()
@@ -17,7 +29,7 @@ fn is_uneven(layout: &Layout, topic: usize) -> bool {
     topic.partitions.iter().any(|partition| {
         let load = &layout.partitions[*partition];
         let zone = layout.brokers[load.broker].zone;
-        !load.partition.is_pinned && topic.in_zone[zone] >= fewest + 2
+        !load.partition.is_pinned && topic.in_zone[zone] >= fewest + MIN_UNEVEN_DIFFERENCE
     })
 }
 
@@ -35,38 +47,36 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
     move_to_preferred_zones(layout, topic, &mut counts);
 
     let mut zone_weight = vec![0; layout.zones.len()];
-    let mut movable = vec![BTreeSet::new(); layout.brokers.len()];
-    for &at in &layout.topics[topic].partitions {
-        let load = &layout.partitions[at];
+    let mut movable_by_broker = vec![BTreeSet::new(); layout.brokers.len()];
+    for &partition in &layout.topics[topic].partitions {
+        let load = &layout.partitions[partition];
         zone_weight[layout.brokers[load.broker].zone] += load.weight;
         if !load.partition.is_pinned {
-            movable[load.broker].insert((load.weight, at));
+            movable_by_broker[load.broker].insert(MovablePartition { weight: load.weight, partition });
         }
     }
 
-    let by_count = layout.is_spread_by_count(topic);
     loop {
         let in_zone = &layout.topics[topic].in_zone;
-        let fullest = (0..movable.len()).filter(|at| !movable[*at].is_empty()).max_by_key(|at| {
-            let broker = &layout.brokers[*at];
-            let weight = if by_count { 0 } else { broker.weight };
-            (in_zone[broker.zone], weight, counts[*at], broker.partitions)
-        });
+        let sources = (0..layout.brokers.len()).filter(|broker| !movable_by_broker[*broker].is_empty());
+        let fullest = sources.max_by_key(|broker| layout.fullness(topic, *broker, &counts));
         let Some(from) = fullest else { return };
 
-        let to = layout.receiver(topic, None, &counts);
+        let preferred_zone = None;
+        let to = layout.receiver(topic, preferred_zone, &counts);
         let from_zone = layout.brokers[from].zone;
         let to_zone = layout.brokers[to].zone;
         let difference = in_zone[from_zone] - in_zone[to_zone];
-        if difference < 2 {
+        if difference < MIN_UNEVEN_DIFFERENCE {
             return;
         }
 
-        // With partitions of this size, the two zones get equal weight when they have equal numbers.
-        let ideal = zone_weight[from_zone].saturating_sub(zone_weight[to_zone]) / u64::from(difference);
-        let (weight, partition) = nearest(&movable[from], ideal).expect("the broker has a movable partition");
+        // If all moved partitions have this weight, the two zones reach equal weights when they reach equal numbers.
+        let ideal_weight = zone_weight[from_zone].saturating_sub(zone_weight[to_zone]) / u64::from(difference);
+        let chosen = nearest(&movable_by_broker[from], ideal_weight).expect("the broker has a movable partition");
+        movable_by_broker[from].remove(&chosen);
 
-        movable[from].remove(&(weight, partition));
+        let MovablePartition { weight, partition } = chosen;
         layout.relocate(partition, to, Reason::Zones);
         counts[from] -= 1;
         counts[to] += 1;
@@ -75,23 +85,25 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
     }
 }
 
-/// Finds the partition whose weight is nearest to `ideal`, in a set of weights and positions.
-fn nearest(partitions: &BTreeSet<(u64, usize)>, ideal: u64) -> Option<(u64, usize)> {
-    let below = partitions.range(..(ideal, 0)).next_back();
-    let above = partitions.range((ideal, 0)..).next();
-    [below, above].into_iter().flatten().min_by_key(|(weight, _)| weight.abs_diff(ideal)).copied()
+/// Finds the partition whose weight is nearest to `ideal_weight`.
+fn nearest(partitions: &BTreeSet<MovablePartition>, ideal_weight: u64) -> Option<MovablePartition> {
+    let boundary = MovablePartition { weight: ideal_weight, partition: 0 };
+    let below = partitions.range(..boundary).next_back();
+    let above = partitions.range(boundary..).next();
+    [below, above].into_iter().flatten().min_by_key(|movable| movable.weight.abs_diff(ideal_weight)).copied()
 }
 
-/// Moves partitions out of zones with more than their share, beginning with those whose number belongs to another zone.
+/// Moves partitions from zones with more than their share to their [preferred zones](Layout::preferred_zone). `counts` has
+/// the number of the topic's partitions on each broker, and is kept up to date.
 fn move_to_preferred_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]) {
     let partitions = layout.topics[topic].partitions.clone();
-    let most = partitions.len().div_ceil(layout.zones.len());
+    let max_per_zone = partitions.len().div_ceil(layout.zones.len());
 
     for partition in partitions {
         let load = &layout.partitions[partition];
         let from = load.broker;
         let is_pinned = load.partition.is_pinned;
-        let has_too_many = layout.topics[topic].in_zone[layout.brokers[from].zone] as usize > most;
+        let has_too_many = layout.topics[topic].in_zone[layout.brokers[from].zone] as usize > max_per_zone;
         if has_too_many
             && !is_pinned
             && let Some(zone) = layout.preferred_zone(partition)

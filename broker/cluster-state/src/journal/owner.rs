@@ -1,4 +1,7 @@
 //! The owner's side of a journal: which of its writes are acknowledged.
+//!
+//! The owner *names* the members by writing a *row* with their list to the shard. A row has a sequence number like any other
+//! write. The *current* row is the newest one that the bucket has, and the *next* row is written but not durable yet.
 
 use super::{JournalMember, Sequence, choose_members};
 use crate::{Incarnation, ShardId, View};
@@ -18,13 +21,15 @@ pub struct JournalOwner {
 #[derive(Debug)]
 struct Follower {
     member: JournalMember,
-    /// Number of the row that named it first. It gets all writes after that one.
+    /// Number of the row that first named the member. The member gets all writes after that row.
     joined: Sequence,
     /// The member has all writes up to this one that the bucket may lack.
     held: Sequence,
     /// A failed member gets no more writes. What it has still counts.
     failed: bool,
+    /// The current row names the member.
     is_current: bool,
+    /// The next row names the member.
     is_next: bool,
 }
 
@@ -42,17 +47,17 @@ impl JournalOwner {
     /// Returns the members to name now, if they should change. `excluded` has this broker, and those that failed a short
     /// time ago.
     ///
-    /// A failed member can be named again when a durable row no longer contains it: until then, a new owner may need what
-    /// it has.
+    /// A failed member is not named again until a row without it is durable. Joining again discards the writes that the
+    /// member keeps, and until then a new owner may need them.
     pub fn next_members(&self, view: &View, shard: ShardId, excluded: &[Incarnation]) -> Option<Vec<JournalMember>> {
         let (failed, working): (Vec<_>, Vec<_>) = self.followers.iter().partition(|follower| follower.failed);
         let mut excluded = excluded.to_vec();
         excluded.extend(failed.iter().map(|follower| follower.member.incarnation));
-        let mut working: Vec<_> = working.iter().map(|follower| follower.member.clone()).collect();
-        let next = choose_members(view, shard, &working, &excluded);
+        let mut working_members: Vec<_> = working.iter().map(|follower| follower.member.clone()).collect();
+        let next = choose_members(view, shard, &working_members, &excluded);
 
-        working.sort();
-        let needs_new_row = next != working || !failed.is_empty();
+        working_members.sort();
+        let needs_new_row = next != working_members || !failed.is_empty();
         if self.may_change() && needs_new_row { Some(next) } else { None }
     }
 
@@ -66,7 +71,7 @@ impl JournalOwner {
         self.followers.clear();
     }
 
-    /// Whether a member gets writes since it was named by this row.
+    /// Whether the member that the row `joined` has named still gets writes.
     pub fn is_follower(&self, member: Incarnation, joined: Sequence) -> bool {
         self.followers().any(|(follower, since)| follower.incarnation == member && since == joined)
     }
@@ -105,14 +110,14 @@ impl JournalOwner {
         joining
     }
 
-    /// A member has all writes from its first row up to this one.
+    /// Records that a member has all writes after the row `joined`, up to `held`.
     pub fn held(&mut self, member: Incarnation, joined: Sequence, held: Sequence) {
         if let Some(follower) = self.follower(member, joined) {
             follower.held = follower.held.max(held);
         }
     }
 
-    /// A member refuses writes, or does not answer.
+    /// Records that a member refuses writes, or does not answer.
     pub fn failed(&mut self, member: Incarnation, joined: Sequence) {
         if let Some(follower) = self.follower(member, joined) {
             follower.failed = true;
@@ -125,7 +130,7 @@ impl JournalOwner {
             .find(|follower| follower.member.incarnation == member && follower.joined == joined && !follower.failed)
     }
 
-    /// The bucket has all writes up to this one.
+    /// Records that the bucket has all writes up to `durable`. If the next row is among them, it becomes the current row.
     pub fn durable(&mut self, durable: Sequence) {
         self.durable = self.durable.max(durable);
         if self.next_row.is_some_and(|row| row <= self.durable) {
@@ -138,19 +143,19 @@ impl JournalOwner {
         }
     }
 
-    /// The bucket has all writes up to this one, as far as the owner knows. Members may forget them.
+    /// The last write that the bucket is known to have. Members may forget the writes up to it.
     pub fn durable_sequence(&self) -> Sequence {
         self.durable
     }
 
-    /// All writes up to this one are acknowledged. Goes back only after [`close`](Self::close).
+    /// The write up to which all writes are acknowledged. It decreases only after [`close`](Self::close).
     pub fn acknowledged(&self) -> Sequence {
         if !self.followers.iter().any(|follower| follower.is_current) {
             return self.durable;
         }
 
         let mut held = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
-        // Without next members, only the bucket can acknowledge what follows their row.
+        // If the next row names no members, only the bucket can acknowledge the writes after that row.
         if let Some(next_row) = self.next_row
             && !self.followers.iter().any(|follower| follower.is_next)
         {

@@ -1,4 +1,7 @@
 //! The member's side of journals: the newest writes of shards that other brokers own.
+//!
+//! A shard's *tail* is the writes that the bucket may still lack. An owner is identified by its epoch. It makes this broker
+//! a member by writing a *row* that names it, and `joined` is the sequence number of that write.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -45,7 +48,7 @@ pub struct JournalTails<W> {
 struct ShardTail<W> {
     /// The newest owner that this broker has heard of. Older ones are refused.
     newest: Epoch,
-    /// The owner whose writes are kept.
+    /// The owner whose writes are kept, or 0 before this broker has joined any.
     epoch: Epoch,
     /// Number of the row that named this broker.
     joined: Sequence,
@@ -86,8 +89,13 @@ impl<W: JournalWrite> JournalTails<W> {
     pub fn join(&mut self, shard: ShardId, epoch: Epoch, joined: Sequence) -> Result<(), JournalRefusal> {
         let tail = self.known(shard, epoch)?;
         debug_assert!(tail.epoch <= epoch, "a journal member never returns to an older owner");
-        if tail.epoch == epoch && tail.joined >= joined {
-            return if tail.joined == joined { Ok(()) } else { Err(JournalRefusal::NotJoined) };
+        if tail.epoch == epoch && tail.joined == joined {
+            // The request was repeated.
+            return Ok(());
+        }
+        if tail.epoch == epoch && tail.joined > joined {
+            // The request is outdated: a later row has named this broker again.
+            return Err(JournalRefusal::NotJoined);
         }
 
         tail.epoch = epoch;
@@ -155,7 +163,7 @@ impl<W: JournalWrite> JournalTails<W> {
 
     /// The kept writes of the owner `epoch` after the write `after`, which is the last one in the bucket.
     pub fn read(&self, shard: ShardId, epoch: Epoch, after: Sequence) -> Result<Vec<(Sequence, W)>, JournalRefusal> {
-        // An owner that this broker has not joined could not acknowledge anything without the bucket.
+        // If this broker never joined that owner, it acknowledged no write, so the bucket has all acknowledged writes.
         let Some(tail) = self.shards.get(&shard).filter(|tail| tail.epoch == epoch) else { return Ok(Vec::new()) };
         if after < tail.durable {
             return Err(JournalRefusal::Gap);
@@ -183,7 +191,8 @@ impl<W: JournalWrite> JournalTails<W> {
         )
     }
 
-    /// The tail of a shard for an owner that is not older than any other known one.
+    /// Records `epoch` as the shard's newest owner, and returns the shard's tail, which is created if necessary. Fails if a
+    /// newer owner is known.
     fn known(&mut self, shard: ShardId, epoch: Epoch) -> Result<&mut ShardTail<W>, JournalRefusal> {
         let tail = self.shards.entry(shard).or_insert_with(|| ShardTail {
             newest: epoch,

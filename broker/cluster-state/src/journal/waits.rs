@@ -1,7 +1,8 @@
 //! Measures how long the openings of shards have waited for journal members.
 //!
-//! An opening is given up after some seconds, and the next one may be on another broker. So each reports what it finds to
-//! the controller, which keeps the time. A new controller starts at 0: a wait may become longer, but never shorter.
+//! An attempt to open a shard is given up after some seconds, and the next attempt may be on another broker. So each attempt
+//! reports the members' states to the controller, which adds up the time. A new controller starts at 0: a wait may become
+//! longer, but never shorter.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use lockgate_common::extensions::JournalMemberStatus;
 use super::JournalMember;
 use crate::{Epoch, Incarnation, ShardId, View};
 
-/// Time between two reports that counts as silence at most (ms). It covers the step from one opening to the next. In a
-/// longer gap, such as an outage of the bucket, the member was not asked.
+/// At most this much of the time between two reports counts as silence (ms). It is enough for the pause between two
+/// openings. During a longer gap, such as an outage of the bucket, nobody has asked the member.
 const MAX_REPORT_GAP_MS: u64 = 30_000;
 
 /// Why an opening does not have the writes of a member.

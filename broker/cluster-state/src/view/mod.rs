@@ -16,10 +16,11 @@ use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Epoch, Feature, ShardI
 /// The number of lost brokers that are remembered. An alert names at most this many.
 const REMEMBERED_LOST_BROKERS: usize = 32;
 
-/// The shards with [late leases](crate::LateLease) that no other broker had served when a request arrived.
+/// The shards for which a request has waited for a [late lease](crate::LateLease), and got one. That lease shows that no
+/// other broker had served the shard when the request arrived.
 ///
-/// A request waits for them once, before it reads anything. Its checks of these shards then pass while this broker has them.
-/// A check that has to hold after a write needs a new wait.
+/// A request waits once, before it reads anything. Its lease checks for these shards then pass for as long as this broker
+/// has them in the same epoch. A check that has to hold after a write needs a new wait.
 #[derive(Clone, Debug)]
 pub struct ConfirmedLeases(Option<Vec<(ShardId, Epoch)>>);
 
@@ -88,9 +89,16 @@ struct Departures {
     last: Instant,
     /// The brokers whose shards have no new owner yet. They stay in Metadata: librdkafka stops looking for the
     /// successor of a coordinator that is not listed there.
-    listed: BTreeMap<BrokerId, (BrokerView, Vec<ShardId>)>,
+    listed: BTreeMap<BrokerId, DepartedBroker>,
     /// The last brokers that left without draining and have not returned, oldest first.
     lost: Vec<LostBroker>,
+}
+
+#[derive(Clone)]
+struct DepartedBroker {
+    broker: BrokerView,
+    /// The broker's former shards that have no new owner yet.
+    unowned_shards: Vec<ShardId>,
 }
 
 #[derive(Clone)]
@@ -106,14 +114,16 @@ impl Departures {
         let mut listed = self.listed.clone();
         for (id, broker) in before.brokers.iter().filter(|(id, _)| !view.brokers.contains_key(id)) {
             let shards = before.shards.iter().filter(|(_, shard)| shard.owner == *id).map(|(shard, _)| *shard);
-            listed.insert(*id, (broker.clone(), shards.collect()));
+            listed.insert(*id, DepartedBroker { broker: broker.clone(), unowned_shards: shards.collect() });
             last = Instant::now();
         }
 
-        listed.retain(|id, (broker, shards)| {
-            shards.retain(|shard| !view.shards.contains_key(shard));
-            let is_replaced = view.brokers.iter().any(|(other, now)| other == id || now.address == broker.address);
-            !shards.is_empty() && !is_replaced
+        for departed in listed.values_mut() {
+            departed.unowned_shards.retain(|shard| !view.shards.contains_key(shard));
+        }
+        listed.retain(|id, departed| {
+            let is_replaced = view.brokers.contains_key(id) || has_broker_at(view, &departed.broker.address);
+            !departed.unowned_shards.is_empty() && !is_replaced
         });
 
         Self { last, listed, lost: self.updated_lost(before, view) }
@@ -214,7 +224,8 @@ impl Membership {
         Some(check)
     }
 
-    /// Whether reads of a shard are answered, at once or after a wait for a late lease. It permits no read.
+    /// Whether reads of a shard are answered, at once or after a wait for a late lease. A read itself still has to pass
+    /// [`Self::may_read`] or [`Self::is_confirmed`].
     pub fn is_serving(&self, shard: ShardId) -> bool {
         self.may_read(shard) || self.late_shards().iter().any(|(late, _)| *late == shard)
     }
@@ -244,7 +255,11 @@ impl Membership {
 
     /// Whether the local catalog had all acknowledged changes at the time of the call. Waits if leases arrive late.
     pub async fn confirm_catalog(&self) -> bool {
-        self.has_current_catalog() || !self.confirm(|shard| shard == CATALOG_SHARD).await.shards().is_empty()
+        if self.has_current_catalog() {
+            return true;
+        }
+        let confirmed = self.confirm(|shard| shard == CATALOG_SHARD).await;
+        !confirmed.shards().is_empty()
     }
 
     fn late(&self) -> Option<&dyn LateLeases> {
@@ -283,7 +298,7 @@ impl Membership {
 
         let view = cluster.view.load();
         let departures = cluster.departures.load();
-        let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
+        let lost = departures.listed.iter().map(|(id, departed)| (id, &departed.broker));
         let brokers: BTreeMap<_, _> = lost.chain(&view.brokers).collect();
         let mut nodes: Vec<_> = brokers.into_iter().filter_map(|(id, broker)| node_at(*id, broker, listener)).collect();
 
@@ -319,10 +334,10 @@ impl Membership {
         Some(Leader { id: owner.owner, epoch: i32::try_from(owner.epoch).ok()? })
     }
 
-    /// The leader of a partition. In a cluster, `shard` is the partition's shard. `open` is the epoch in which this
+    /// The leader of a partition. In a cluster, `shard` is the partition's shard. `open_epoch` is the epoch in which this
     /// broker has the partition open.
-    pub fn leader_of(&self, shard: Option<ShardId>, open: Option<i32>) -> Option<Leader> {
-        let own = open.map(|epoch| Leader { id: self.id(), epoch });
+    pub fn leader_of(&self, shard: Option<ShardId>, open_epoch: Option<i32>) -> Option<Leader> {
+        let own = open_epoch.map(|epoch| Leader { id: self.id(), epoch });
         let Some(seen) = shard.and_then(|shard| self.leader(shard)) else { return own };
         if seen.id == self.id() {
             // This broker owns the shard, but may still be opening the partition.
@@ -345,8 +360,8 @@ impl Membership {
     /// brokers.
     pub fn replica_without_leader(&self, index: i32) -> Option<BrokerId> {
         let ids = self.ids();
-        let at = usize::try_from(index).ok()? % ids.len().max(1);
-        ids.get(at).copied().filter(|id| *id >= 0)
+        let position = usize::try_from(index).ok()? % ids.len().max(1);
+        ids.get(position).copied().filter(|id| *id >= 0)
     }
 }
 
@@ -384,9 +399,9 @@ fn node_of(view: &View, id: BrokerId, listener: &str) -> Option<Node> {
 }
 
 fn node_at(id: BrokerId, broker: &BrokerView, listener: &str) -> Option<Node> {
-    let at = broker.listeners.iter().find(|at| &*at.name == listener)?;
+    let address = broker.listeners.iter().find(|address| &*address.name == listener)?;
     let rack = if broker.zone.is_empty() { None } else { Some(StrBytes::from_string(broker.zone.to_string())) };
-    Some(Node { id, host: host_of(id, &at.host), port: i32::from(at.port), rack })
+    Some(Node { id, host: host_of(id, &address.host), port: i32::from(address.port), rack })
 }
 
 /// The host that clients get for a broker. Brokers behind one address register as `*.DOMAIN`, because they have no id yet.

@@ -44,7 +44,7 @@ impl Membership {
         let departures = cluster.departures.load();
 
         let zone = zones.get(&shard)?;
-        let lost = departures.listed.iter().map(|(id, (broker, _))| (id, broker));
+        let lost = departures.listed.iter().map(|(id, departed)| (id, &departed.broker));
         view.brokers.iter().chain(lost).find(|(_, broker)| broker.zone == *zone).map(|(id, _)| *id)
     }
 }
