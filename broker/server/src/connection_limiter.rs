@@ -1,6 +1,7 @@
 //! Limits the number of clients, in total and per address, and keeps file descriptors for storage.
 //!
-//! Connections beyond a limit are accepted into its reserve. They are closed if their principal turns out to hold many.
+//! Each limit has a *reserve* above it (see [`SharedLimit`]), so that one client cannot lock out all others. A connection in
+//! the reserve is closed after its authentication if its principal turns out to have many connections.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -73,22 +74,23 @@ impl ConnectionLimiter {
 
     fn admit_with(&self, host: IpAddr, descriptors: &Descriptors) -> Result<ConnectionPermit, ConnectionLimit> {
         let mut counts = self.counts.lock();
-        let here = counts.by_address.get(&host).copied().unwrap_or_default();
+        let address_counts = counts.by_address.get(&host).copied().unwrap_or_default();
         // The principal is not known yet, so the address stands for it. A load balancer's address stands for all its
         // clients, so it counts as holding nothing.
-        let held = if host.is_unspecified() { 0 } else { here.in_reserve };
+        let held_in_reserve = if host.is_unspecified() { 0 } else { address_counts.in_reserve };
 
-        let by_total = check_limit(self.limit, counts.total, held, ConnectionLimit::Total)?;
-        let by_address = check_limit(self.per_address, here.all, held, ConnectionLimit::Address)?;
-        let most_held = by_address.or(by_total);
+        let cap_by_total = check_limit(self.limit, counts.total, held_in_reserve, ConnectionLimit::Total)?;
+        let cap_by_address =
+            check_limit(self.per_address, address_counts.all, held_in_reserve, ConnectionLimit::Address)?;
+        let most_held = cap_by_address.or(cap_by_total);
         if !descriptors.allow(DescriptorPurpose::Connection) {
             return Err(ConnectionLimit::Descriptors);
         }
 
-        let here = counts.by_address.entry(host).or_default();
-        here.all += 1;
+        let address_counts = counts.by_address.entry(host).or_default();
+        address_counts.all += 1;
         if most_held.is_some() {
-            here.in_reserve += 1;
+            address_counts.in_reserve += 1;
         }
         counts.total += 1;
 
@@ -101,11 +103,18 @@ impl ConnectionLimiter {
     }
 }
 
-/// Checks that a limit admits one more connection of a client that has `held` in the reserve. If the connection goes
-/// into the reserve, it returns how many its principal may hold.
-fn check_limit(limit: usize, used: usize, held: u64, reason: ConnectionLimit) -> Result<Option<u64>, ConnectionLimit> {
+/// Checks that a limit admits one more connection of a client.
+///
+/// Returns `None` if the connection is within the limit. If it goes into the reserve, the result is the number of
+/// connections that its principal may have.
+fn check_limit(
+    limit: usize,
+    used: usize,
+    held_in_reserve: u64,
+    reason: ConnectionLimit,
+) -> Result<Option<u64>, ConnectionLimit> {
     let shared = SharedLimit(limit as u64);
-    if !shared.admits(used as u64, 1, || Some(held)) {
+    if !shared.admits(used as u64, 1, || Some(held_in_reserve)) {
         return Err(reason);
     }
     Ok(if used >= limit { Some(shared.little()) } else { None })
@@ -124,12 +133,12 @@ impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.counts.lock();
         counts.total -= 1;
-        if let Some(here) = counts.by_address.get_mut(&self.host) {
-            here.all -= 1;
+        if let Some(address_counts) = counts.by_address.get_mut(&self.host) {
+            address_counts.all -= 1;
             if self.most_held.is_some() {
-                here.in_reserve -= 1;
+                address_counts.in_reserve -= 1;
             }
-            if here.all == 0 {
+            if address_counts.all == 0 {
                 counts.by_address.remove(&self.host);
             }
         }

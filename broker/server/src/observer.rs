@@ -228,7 +228,8 @@ impl ConsoleSource for ServerObserver {
     }
 
     fn groups(&self) -> Vec<ObservedGroup> {
-        self.single_groups(&self.services.cluster.catalog.image()).0
+        let (groups, _omitted) = self.single_groups(&self.services.cluster.catalog.image());
+        groups
     }
 }
 

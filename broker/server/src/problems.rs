@@ -23,7 +23,8 @@ const SINGLE_BROKER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The number of different problems that are logged in that interval.
 const LOGGED_PROBLEMS: usize = 32;
-/// Interval between two summaries of failed requests to the bucket. After 10 s without a request, an outage would count as a new one.
+/// Interval between two summaries of failed requests to the bucket. Each summary also sends a request, which has to happen
+/// within 10 s: after a longer gap, an outage would count as a new one.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
 /// The client id of Lockgate's own client, with its length in front as in a request.
 const OWN_CLIENT_ID: &[u8] = b"\0\x08lockgate";
@@ -32,8 +33,8 @@ const CLIENT_ID_POSITION: usize = 8;
 /// The first request of Lockgate's own client is shorter than this (bytes).
 const MAX_FIRST_REQUEST: u32 = 256;
 
-/// Notices pauses of the process, as during the migration of its machine. The bucket cannot answer a broker that does not run.
-/// The range lasts from the end of the last pause to the last check.
+/// Notices pauses of the process, as during the migration of its machine, so that they do not count as outages of the bucket.
+/// The range is the time for which the process has run: from the end of the last pause to the last check.
 #[derive(Default)]
 pub(super) struct Wakefulness(Mutex<Option<Range<Instant>>>);
 
@@ -41,7 +42,7 @@ impl Wakefulness {
     /// A gap of this length between two checks is a pause.
     const PAUSE: Duration = Duration::from_secs(5);
 
-    /// The time since the last pause. Before the first check, none is known.
+    /// The time since the last pause. Before the first check no pause is known, so it is `Duration::MAX`.
     fn awake_for(&self, now: Instant) -> Duration {
         match &*self.0.lock() {
             Some(awake) if now - awake.end >= Self::PAUSE => Duration::ZERO,
@@ -51,9 +52,10 @@ impl Wakefulness {
     }
 
     fn check(&self, now: Instant) {
-        match &mut *self.0.lock() {
+        let mut awake_period = self.0.lock();
+        match &mut *awake_period {
             Some(awake) if now - awake.end < Self::PAUSE => awake.end = now,
-            other => *other = Some(now..now),
+            _ => *awake_period = Some(now..now),
         }
     }
 }
@@ -71,8 +73,8 @@ impl ServerObserver {
         let unanswered = requests.unanswered_for();
         // After a long wait a shard is released and its pending writes are gone. Then only the bucket's responses
         // show the problem.
-        let undurable = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
-        let waited = unanswered.max(undurable).max(requests.writes_failing_for())?;
+        let pending_write_age = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
+        let waited = [unanswered, pending_write_age, requests.writes_failing_for()].into_iter().flatten().max()?;
         let duration = waited.min(self.wakefulness.awake_for(Instant::now()));
         if duration < BUCKET_TIMEOUT {
             return None;
@@ -96,7 +98,7 @@ impl ServerObserver {
             problems.push(BrokerProblem::new("listener", message));
         }
 
-        // A clock is not trusted before its first check either.
+        // A starting broker has not checked its clock yet, so an untrusted clock is a problem only afterwards.
         let has_joined = *self.stage.borrow() != StartStage::Starting;
         if has_joined && self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()) {
             let message = "the system clock is wrong, so the broker accepts no shards; check the time service";
@@ -132,8 +134,8 @@ impl ServerObserver {
             let failed: u64 = RequestKind::ALL.iter().map(|kind| requests.of(*kind).failed).sum();
             if failed > logged {
                 tracing::warn!(requests = failed - logged, error = requests.last_error(), "bucket requests failed");
-                // A broker that has lost its shards sends too few requests to tell whether the outage lasts. The failure of
-                // this one leads to the next.
+                // This read only probes the bucket: a broker that has lost its shards sends too few requests to tell whether the
+                // outage lasts. If the read fails, the next round logs it and probes again.
                 let _ = self.trust.published_bootstrap().await;
             }
             logged = failed;

@@ -11,23 +11,28 @@ use ring::hmac;
 use super::invalid;
 use crate::limits::FORWARD_HEADER_AGE;
 
-/// The type of a broker's TLV, from the range for applications. The clouds use 0xE0, 0xEA and 0xEE.
+/// A header of version 2 can have extra fields (TLVs: type, length, value). This is the type of the field with a broker's
+/// signature, from the range for applications. The clouds use 0xE0, 0xEA and 0xEE.
 const SIGNATURE_TYPE: u8 = 0xE7;
 
-/// The value of a broker's TLV: the time (8 bytes), the length of the ClientHello (4 bytes), and the MAC.
-pub(crate) struct Signature([u8; 44]);
+const TIME_BYTES: usize = size_of::<i64>();
+const MAC_POSITION: usize = TIME_BYTES + size_of::<u32>();
+const MAC_BYTES: usize = 32;
+
+/// The value of a broker's TLV: the time, the length of the ClientHello, and the HMAC-SHA256 of a [`Claim`].
+pub(crate) struct Signature([u8; MAC_POSITION + MAC_BYTES]);
 
 impl Signature {
     fn time_ms(&self) -> i64 {
-        i64::from_be_bytes(self.0[..8].try_into().expect("8 bytes"))
+        i64::from_be_bytes(self.0[..TIME_BYTES].try_into().expect("8 bytes"))
     }
 
     pub(super) fn hello_bytes(&self) -> usize {
-        u32::from_be_bytes(self.0[8..12].try_into().expect("4 bytes")) as usize
+        u32::from_be_bytes(self.0[TIME_BYTES..MAC_POSITION].try_into().expect("4 bytes")) as usize
     }
 
     fn mac(&self) -> &[u8] {
-        &self.0[12..]
+        &self.0[MAC_POSITION..]
     }
 }
 

@@ -33,7 +33,8 @@ use super::listener::set_socket_options;
 /// The least room for one read of a ClientHello.
 const HELLO_READ_BYTES: usize = 2 << 10;
 
-/// Where other brokers reach a listener. It is registered like one, under a name that no listener can have.
+/// The address at which other brokers reach a listener directly. It is registered as a further listener, under a name that
+/// no configured listener can have.
 pub(super) fn direct_address(listener: &str, host: &str, port: u16) -> ListenerAddress {
     ListenerAddress { name: direct_name(listener).into(), host: host.into(), port }
 }
@@ -50,7 +51,7 @@ pub(super) struct Forwarder {
     services: Arc<Services>,
     pipes: Pipes,
     bytes: Counter,
-    /// Where the other brokers were last reached. They may have registered with names.
+    /// The IP addresses at which the other brokers were last reached. Their registrations may have only host names.
     peers: Mutex<HashMap<BrokerId, IpAddr>>,
 }
 
@@ -107,7 +108,8 @@ impl Forwarder {
         &self,
         client: TcpStream,
         host: IpAddr,
-        (target, hello): (BrokerId, Vec<u8>),
+        target: BrokerId,
+        hello: Vec<u8>,
         stop: &CancellationToken,
     ) -> io::Result<()> {
         let _descriptor = ConnectionDescriptor::acquire();
@@ -120,21 +122,22 @@ impl Forwarder {
         let header = self.key.header(&claim, self.services.clock.now_ms())?;
         timeout(FORWARD_CONNECT_TIMEOUT, broker.write_all(&[header, hello].concat())).await??;
 
-        let stall = Duration::from_secs(self.services.config.limits.idle_seconds);
+        let stall_timeout = Duration::from_secs(self.services.config.limits.idle_seconds);
         let requests = async {
-            self.pipes.copy(&client, &broker, stall, &self.bytes).await?;
+            self.pipes.copy(&client, &broker, stall_timeout, &self.bytes).await?;
             // The broker still answers what it has received.
             sleep(FORWARD_DRAIN_TIME).await;
             Ok(())
         };
         let stopped = async {
             stop.cancelled().await;
+            // The delay is random, so that the clients do not all reconnect at once.
             sleep(FORWARD_DRAIN_TIME.mul_f64(rand::random())).await;
         };
 
         tokio::select! {
             ended = requests => ended,
-            ended = self.pipes.copy(&broker, &client, stall, &self.bytes) => ended,
+            ended = self.pipes.copy(&broker, &client, stall_timeout, &self.bytes) => ended,
             () = stopped => Ok(()),
             () = self.wait_until_left(target) => Ok(()),
         }
@@ -143,8 +146,8 @@ impl Forwarder {
     /// Returns when the broker's present process is no longer registered. A broker that is frozen or without power closes
     /// no connection, and another one may get its id.
     async fn wait_until_left(&self, id: BrokerId) {
-        let Some(first) = self.registered(id).map(|broker| broker.incarnation) else { return };
-        while self.registered(id).is_some_and(|broker| broker.incarnation == first) {
+        let Some(incarnation) = self.registered(id).map(|broker| broker.incarnation) else { return };
+        while self.registered(id).is_some_and(|broker| broker.incarnation == incarnation) {
             sleep(FORWARD_CHECK_INTERVAL).await;
         }
     }
@@ -156,10 +159,11 @@ impl Forwarder {
     async fn connect(&self, target: BrokerId) -> io::Result<TcpStream> {
         let name = direct_name(&self.listener);
         let listeners = self.registered(target).ok_or_else(|| invalid("no such broker"))?.listeners;
-        let at = listeners.iter().find(|at| *at.name == name).ok_or_else(|| invalid("it lacks this listener"))?;
+        let direct = listeners.iter().find(|listener| *listener.name == name);
+        let ListenerAddress { host, port, .. } = direct.ok_or_else(|| invalid("it lacks this listener"))?;
 
-        let connected = async { timeout(FORWARD_CONNECT_TIMEOUT, TcpStream::connect((&*at.host, at.port))).await? };
-        connected.await.map_err(|error| io::Error::other(format!("port {} of {}: {error}", at.port, at.host)))
+        let connected = async { timeout(FORWARD_CONNECT_TIMEOUT, TcpStream::connect((&**host, *port))).await? };
+        connected.await.map_err(|error| io::Error::other(format!("port {port} of {host}: {error}")))
     }
 
     pub(super) fn is_broker(&self, address: IpAddr) -> bool {
@@ -171,20 +175,23 @@ impl Forwarder {
         let membership = &self.services.cluster.membership;
         loop {
             let others = membership.ids().into_iter().filter(|id| *id != membership.id());
-            let problems = others.map(|id| async move {
-                let error = self.probe(id).await.err()?;
-                Some(format!("cannot forward listener `{}` to broker {id}: {error}", self.listener))
-            });
-            let problems = join_all(problems).await.into_iter().flatten().collect();
+            let probes = others.map(|id| self.forwarding_problem(id));
+            let problems = join_all(probes).await.into_iter().flatten().collect();
             self.services.metrics.set_forwarding_problems(&self.listener, problems);
             sleep(FORWARD_CHECK_INTERVAL).await;
         }
     }
 
+    /// Probes a broker, and returns the message for the operator if that fails.
+    async fn forwarding_problem(&self, id: BrokerId) -> Option<String> {
+        let error = self.probe(id).await.err()?;
+        Some(format!("cannot forward listener `{}` to broker {id}: {error}", self.listener))
+    }
+
     async fn probe(&self, id: BrokerId) -> io::Result<()> {
         let mut broker = self.connect(id).await?;
         self.peers.lock().insert(id, broker.peer_addr()?.ip());
-        // With the first byte of a header, release 0.3.0 does not count the probe as a failed login.
+        // This is the first byte of a PROXY header. Without it, release 0.3.0 would count the probe as a failed login.
         broker.write_all(b"\r").await
     }
 }

@@ -1,6 +1,8 @@
-//! Follows the groups that this broker coordinates: their lag in records and in seconds, and what retention takes from them.
+//! Follows the groups that this broker coordinates: their lag in records and in seconds, and the unread records that
+//! retention has deleted (*lost* records).
 //!
-//! A scrape only reads the results of the last round, so it causes no request to another broker or to the bucket.
+//! All groups are measured in regular *rounds*. A scrape only reads the results of the last round, so it causes no request
+//! to another broker or to the bucket.
 
 mod progress;
 
@@ -28,8 +30,8 @@ const CLIENT_ID_CHARACTERS: usize = 128;
 
 #[derive(Default)]
 pub(super) struct LagRound {
-    /// The progress by group and partition. One table for all groups would take megabytes from the system in each round,
-    /// and as much again while it grows.
+    /// The progress by group and partition. Each group has its own table: a single table would need an allocation of
+    /// megabytes in each round, and a second one while it grows.
     groups: HashMap<Arc<str>, HashMap<PartitionId, Progress>>,
     /// Lost records by group and topic.
     lost: HashMap<(Arc<str>, Arc<str>), i64>,
@@ -41,7 +43,7 @@ impl LagRound {
     }
 }
 
-/// An offset about which its leader has to be asked.
+/// A committed offset for whose backlog the partition's leader has to be asked.
 struct Question<'a> {
     group: &'a Arc<str>,
     committed: &'a CommittedOffset,
@@ -87,7 +89,8 @@ impl ServerObserver {
             sleep(ROUND_INTERVAL).await;
             self.services.note_arrivals();
 
-            // The log starts are read before the offsets, because Kafka Streams deletes records as soon as it has committed them.
+            // Log start offsets are read before committed offsets. Kafka Streams deletes records as soon as it has committed
+            // them, so in the other order these records would count as lost.
             if let Some(cluster) = &self.cluster {
                 cluster.refresh_readable(&self.services).await;
             }
@@ -148,7 +151,7 @@ impl ServerObserver {
         round.result.groups.insert(group.clone(), partitions);
     }
 
-    /// Adds the progress at a group's offsets in one topic to `partitions`.
+    /// Adds the progress at a group's offsets in one topic to `partitions`. Returns the newly lost records, if there are any.
     fn advance_topic<'a>(
         &self,
         series: &'a GroupSeries,
@@ -165,7 +168,7 @@ impl ServerObserver {
             let id = partition_id(committed);
             let mut progress = earlier.and_then(|earlier| earlier.get(&id)).cloned();
 
-            // A partition that is not open has the bounds 0..0.
+            // A partition that is not open has the bounds 0..0, so bounds that end before the known log start are ignored.
             let earlier_start = progress.as_ref().map_or(0, |progress| progress.readable.start);
             if let Some(readable) = self.readable(committed)
                 && readable.end >= earlier_start
@@ -173,12 +176,18 @@ impl ServerObserver {
                 let progress = progress.get_or_insert_with(|| Progress::new(committed, &readable, series.members > 0));
                 let records = progress.newly_lost(committed, readable.start);
                 if records > 0 {
-                    loss.get_or_insert(Loss { first_partition: committed.partition, records: 0 }).records += records;
+                    let loss = loss.get_or_insert(Loss { first_partition: committed.partition, records: 0 });
+                    loss.records += records;
                 }
 
+                let has_member = owner(series, committed).is_some();
+                let mut must_ask_leader = progress.advance(committed, readable, has_member);
                 // For a group without members, the leader's last answer is reused where possible.
-                let is_due = progress.advance(committed, readable, owner(series, committed).is_some());
-                if is_due && (series.members > 0 || !progress.extrapolate(retention)) {
+                if must_ask_leader && series.members == 0 {
+                    let is_extrapolated = progress.extrapolate(retention);
+                    must_ask_leader = !is_extrapolated;
+                }
+                if must_ask_leader {
                     round.questions.push(Question { group: &series.group, committed, retention });
                 }
             }
@@ -204,7 +213,7 @@ impl ServerObserver {
         }
     }
 
-    /// Says from which alerts a group is exempt. A group whose owner has stated its greatest lag never is.
+    /// Says from which alerts a group is exempt. A group with a configured maximum lag is never exempt.
     fn exemption(&self, series: &GroupSeries, image: &CatalogImage) -> Option<Exemption> {
         let settings = &self.services.config.groups;
         if group_config::max_lag(&series.group, image).is_some() {
@@ -233,7 +242,8 @@ impl ServerObserver {
         }
     }
 
-    /// Counts up to the high watermark like Kafka's tools, since the group's isolation level is unknown.
+    /// The group's lag in each partition. As in Kafka's tools, it counts up to the high watermark, since the group's isolation
+    /// level is unknown.
     fn lags(&self, series: &GroupSeries) -> Vec<PartitionLag> {
         let round = self.lag_round.load();
         let mut lags = Vec::new();
@@ -250,7 +260,7 @@ impl ServerObserver {
             } else {
                 None
             };
-            let is_shared = committed.snapshot.is_some() && series.members > 0;
+            let is_read_by_share_group = committed.snapshot.is_some() && series.members > 0;
 
             lags.push(PartitionLag {
                 topic: committed.topic.clone(),
@@ -260,7 +270,7 @@ impl ServerObserver {
                 seconds: if lag == 0 { Some(0) } else { progress.and_then(Progress::seconds) },
                 retention_used: progress.map_or(0.0, Progress::retention_used),
                 lost: round.lost.get(&(series.group.clone(), committed.topic.clone())).copied(),
-                has_member: owner.is_some() || is_shared,
+                has_member: owner.is_some() || is_read_by_share_group,
                 is_catching_up: progress.is_some_and(Progress::is_catching_up),
                 stall,
             });

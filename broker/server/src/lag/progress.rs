@@ -1,4 +1,8 @@
-//! What is known of one group in one partition, from round to round.
+//! The progress of one consumer group in one partition, from one round of measurements to the next.
+//!
+//! While the group is behind, the partition's leader is asked for the [`Backlog`] at the group's offset: the age of the
+//! next record, and the share of the topic's retention that this record has used up. A *marker* is a transaction marker,
+//! which has an offset but is not delivered. A negative offset means that the group has not committed one.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,7 +20,8 @@ const READ_INTERVAL: Duration = Duration::from_secs(60);
 const LONGEST_COMMIT_INTERVAL: Duration = Duration::from_secs(50);
 /// Below this age (seconds), the leader may report a new record as younger than its timestamp says.
 const SETTLED_AGE: u64 = 30;
-/// A partition that grows is asked about a stopped group this often, because the group's next record may have been aborted.
+/// While a partition grows, its leader is asked this often about a group without members, because the group's next record
+/// may have been aborted.
 const STOPPED_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The limits at which a topic's records are deleted.
@@ -54,7 +59,9 @@ struct Delay {
     stalled: Duration,
     measured: Option<Measurement>,
     answer: Option<Answer>,
+    /// The lag in seconds, or `None` if it is unknown.
     seconds: Option<u64>,
+    /// The share of the retention that the group's next record has used up.
     retention_used: f64,
 }
 
@@ -82,14 +89,18 @@ struct Answer {
 }
 
 impl Progress {
-    /// Begins to follow a group. Unread offsets that were deleted earlier count as lost, with two exceptions. A single
-    /// offset is probably a transaction's marker. A group with a member has probably passed aborted records without a
-    /// commit, and its earlier coordinator has counted any real loss.
+    /// Begins to follow a group. Unread offsets that were deleted earlier count as lost, with two exceptions.
     pub(super) fn new(committed: &CommittedOffset, readable: &Range<Offset>, has_member: bool) -> Self {
-        let start = if has_member || committed.offset == readable.start - 1 { readable.start } else { 0 };
-        Self { readable: start..readable.end, delay: None }
+        // A single deleted offset is probably a marker.
+        let lacks_one_offset = committed.offset == readable.start - 1;
+        // A member has probably passed aborted records without a commit, and the previous coordinator has counted any real loss.
+        let ignores_earlier_loss = has_member || lacks_one_offset;
+
+        let count_loss_from = if ignores_earlier_loss { readable.start } else { 0 };
+        Self { readable: count_loss_from..readable.end, delay: None }
     }
 
+    /// The lag in seconds, or `None` if it is unknown.
     pub(super) fn seconds(&self) -> Option<u64> {
         self.delay.as_ref().map_or(Some(0), |delay| delay.seconds)
     }
@@ -124,7 +135,8 @@ impl Progress {
 
     /// The unread records that were deleted since the last round.
     pub(super) fn newly_lost(&self, committed: &CommittedOffset, log_start: Offset) -> i64 {
-        // A running consumer that is overtaken resets its offset within seconds, so only its previous offset shows the loss.
+        // A running consumer whose next record is deleted resets its offset within seconds. So if the group was close to the
+        // retention limit, the loss is counted from its offset in the previous round.
         let committed = match &self.delay {
             Some(delay) if delay.retention_used > PartitionLag::NEAR_RETENTION => &delay.committed,
             _ => committed,
@@ -134,14 +146,15 @@ impl Progress {
         }
 
         let first_unread = self.readable.start.max(self.next_record(committed.offset));
-        committed.lag(&(first_unread.min(log_start)..log_start))
+        let deleted_offsets = first_unread.min(log_start)..log_start;
+        committed.lag(&deleted_offsets)
     }
 
     /// Takes the values of a new round, and returns whether the leader has to be asked.
     pub(super) fn advance(&mut self, committed: &CommittedOffset, readable: Range<Offset>, has_member: bool) -> bool {
         // A group that has read all that the last round saw is less than a round behind.
         let keeps_up = committed.lag(&(readable.start..self.readable.end)) == 0;
-        let had_record = self.next_record(committed.offset) < self.readable.end;
+        let had_unread_record = self.next_record(committed.offset) < self.readable.end;
         self.readable = readable;
 
         let now = Instant::now();
@@ -157,14 +170,14 @@ impl Progress {
         }
 
         let delay = self.delay.get_or_insert_with(|| Box::new(Delay::at(committed, now)));
-        // A leader of an earlier release tells only by the age that nothing but a marker is left.
+        // A leader of an earlier release sends no `next_offset`. It reports an age of 0 if only a marker is left.
         let has_only_marker =
             delay.seconds == Some(0) && delay.measured.is_some_and(|measured| measured.next_offset.is_none());
         if committed.offset != delay.committed.offset {
             delay.moved = Some(now);
             delay.answer = None;
             delay.stalled = Duration::ZERO;
-        } else if !had_record || has_only_marker {
+        } else if !had_unread_record || has_only_marker {
             delay.stalled = Duration::ZERO;
         } else if has_member && committed.offset >= 0 {
             delay.stalled += now - delay.seen;
@@ -177,7 +190,8 @@ impl Progress {
         measured.offset == committed.offset || measured.at.elapsed() >= READ_INTERVAL
     }
 
-    /// Lets the leader's last answer age, if only time has changed it. Returns false if the leader has to be asked.
+    /// Updates the lag without asking the leader, by adding the elapsed time to the leader's last answer. Returns false if
+    /// more than the time may have changed, so that the leader has to be asked.
     pub(super) fn extrapolate(&mut self, retention: Retention) -> bool {
         let Some(delay) = &mut self.delay else { return false };
         let Some(answer) = &delay.answer else { return false };
@@ -187,7 +201,8 @@ impl Progress {
 
         let has_grown = answer.readable.end != self.readable.end;
         if answer.seconds < SETTLED_AGE {
-            let has_only_markers = delay.measured.is_some_and(|it| it.next_offset == Some(self.readable.end));
+            let has_only_markers =
+                delay.measured.is_some_and(|measured| measured.next_offset == Some(self.readable.end));
             return has_only_markers && !has_grown;
         }
 
@@ -198,10 +213,12 @@ impl Progress {
 
         let seconds = answer.seconds + elapsed.as_secs();
         delay.seconds = Some(seconds);
-        if let Some(ms) = retention.ms
+        if let Some(retention_ms) = retention.ms
             && delay.committed.offset >= 0
         {
-            delay.retention_used = delay.retention_used.max(seconds as f64 * 1_000.0 / ms.max(1) as f64);
+            let age_ms = seconds as f64 * 1_000.0;
+            let used_by_age = age_ms / retention_ms.max(1) as f64;
+            delay.retention_used = delay.retention_used.max(used_by_age);
         }
         true
     }
@@ -218,16 +235,20 @@ impl Progress {
         let offset = delay.committed.offset;
         delay.retention_used = if offset < 0 { 0.0 } else { retention_used };
 
-        // The leader has also skipped what was deleted a moment ago, which the next round has to count as lost.
-        let next_offset = if log_start > offset.max(self.readable.start) { None } else { next_offset };
-        match &mut delay.measured {
-            Some(measured) if measured.offset == offset => measured.next_offset = next_offset.or(measured.next_offset),
-            earlier => {
-                let has_lost_ground = earlier.is_some_and(|earlier| retention_used > earlier.retention_used);
-                *earlier =
-                    Some(Measurement { offset, at: Instant::now(), retention_used, has_lost_ground, next_offset });
-            }
+        // If unread records were deleted since this round read the bounds, `next_offset` lies behind them. It is ignored, so
+        // that the next round counts these records as lost.
+        let has_uncounted_loss = log_start > offset.max(self.readable.start);
+        let next_offset = if has_uncounted_loss { None } else { next_offset };
+
+        if let Some(measured) = &mut delay.measured
+            && measured.offset == offset
+        {
+            measured.next_offset = next_offset.or(measured.next_offset);
+            return;
         }
+
+        let has_lost_ground = delay.measured.is_some_and(|earlier| retention_used > earlier.retention_used);
+        delay.measured = Some(Measurement { offset, at: Instant::now(), retention_used, has_lost_ground, next_offset });
     }
 }
 

@@ -172,19 +172,21 @@ impl Admission {
         let OpenedConnection { host, route, permit } = if may_have_header {
             let deadline = Instant::now() + Duration::from_secs(limits::AUTHENTICATION_SECONDS);
             let opening = Box::pin(timeout_at(deadline, self.open(&mut stream, peer, is_proxy, permit)));
-            let Some(opened) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
-            let opened = opened?.inspect_err(|error| self.audit_if_invalid(peer, error))?;
-            let Some(opened) = opened else { return Ok(()) };
+            let Some(in_time) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
+            let within_limits = in_time?.inspect_err(|error| self.audit_if_invalid(peer, error))?;
+            let Some(opened) = within_limits else { return Ok(()) };
             opened
         } else {
             OpenedConnection { host: peer, route: Route::default(), permit }
         };
 
-        let holding = self.services.clients.connections.take(None, 1);
+        // The connection counts for its principal only after the authentication.
+        let principal = None;
+        let holding = self.services.clients.connections.take(principal, 1);
         let slot =
             Some(ConnectionSlot { holding, most_held: permit.most_held, names_no_broker: route.names_no_broker });
 
-        // The quota is for the whole cluster, and the first broker has charged it.
+        // The address's quota is for the whole cluster, so a forwarded connection was charged by the broker that accepted it.
         if !route.is_forwarded
             && let Err(delay) = self.services.clients.quotas.admit_connection(host)
         {
@@ -197,17 +199,20 @@ impl Admission {
         if let Some(forwarder) = &self.forwarder
             && let Some(target) = route.target
         {
-            return Box::pin(forwarder.forward(stream, host, (target, route.hello), &self.stop)).await;
+            return Box::pin(forwarder.forward(stream, host, target, route.hello, &self.stop)).await;
         }
 
-        // The registry lets requests wait for the catalog instead.
+        // Only Kafka connections wait for a current catalog here. The schema registry lets each request wait instead.
         let must_wait =
             matches!(self.api, ListenerApi::Kafka) && !self.services.cluster.membership.has_current_catalog();
-        if must_wait && self.stop.run_until_cancelled(self.catalog.clone().wait()).await != Some(true) {
-            self.note_refusal(host, "the catalog may be outdated");
-            let refusal = Box::pin(timeout(REFUSAL_TIMEOUT, self.refuse(TcpSocket::new(stream), route.hello)));
-            self.stop.run_until_cancelled(refusal).await;
-            return Ok(());
+        if must_wait {
+            let is_current = self.stop.run_until_cancelled(self.catalog.clone().wait()).await.unwrap_or(false);
+            if !is_current {
+                self.note_refusal(host, "the catalog may be outdated");
+                let refusal = Box::pin(timeout(REFUSAL_TIMEOUT, self.refuse(TcpSocket::new(stream), route.hello)));
+                self.stop.run_until_cancelled(refusal).await;
+                return Ok(());
+            }
         }
 
         let info = ConnectionInfo {
@@ -229,9 +234,14 @@ impl Admission {
     /// Logs an invalid PROXY header or server name as a failed authentication.
     fn audit_if_invalid(&self, peer: IpAddr, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
-            let audit = self.services.audit();
-            audit.log_authentication_failure(None, peer, &self.name, &error.to_string());
+            self.audit_failure(peer, &error.to_string());
         }
+    }
+
+    /// Logs a failed authentication of a client that has not named a user.
+    fn audit_failure(&self, host: IpAddr, reason: &str) {
+        let claimed_user = None;
+        self.services.audit().log_authentication_failure(claimed_user, host, &self.name, reason);
     }
 
     /// Closes a connection that cannot be served. If the bucket is the cause, the client is told first.
@@ -284,10 +294,9 @@ impl Admission {
     }
 
     /// Does the TLS handshake, authenticates the client by its certificate, and serves it.
-    async fn serve_tls(&self, stream: TcpSocket, hello: Vec<u8>, tls: &Arc<ListenerTls>, mut peer: ConnectionInfo) {
-        let host = peer.host;
-        let listener = peer.listener.clone();
-        let refuse = |reason: &str| self.services.audit().log_authentication_failure(None, host, &listener, reason);
+    async fn serve_tls(&self, stream: TcpSocket, hello: Vec<u8>, tls: &Arc<ListenerTls>, mut info: ConnectionInfo) {
+        let host = info.host;
+        let listener = info.listener.clone();
 
         let time_limit = Duration::from_secs(limits::AUTHENTICATION_SECONDS);
         let (accepted, refusal) =
@@ -300,46 +309,46 @@ impl Admission {
                 return;
             }
             Ok(Err((error, stream))) => {
-                refuse(&format!("TLS handshake: {}", refusal.unwrap_or_else(|| error.to_string())));
+                self.audit_failure(host, &format!("TLS handshake: {}", refusal.unwrap_or_else(|| error.to_string())));
                 return close_after_alert(stream).await;
             }
-            Err(_) => return refuse("TLS handshake timed out"),
+            Err(_) => return self.audit_failure(host, "TLS handshake timed out"),
         };
 
         // With SASL, the certificate only allows the connection, and SASL determines the principal.
-        if peer.sasl.is_none() {
+        if info.sasl.is_none() {
             match tls.principal(stream.peer_certificates()) {
-                Some(principal) => peer.principal = principal,
-                None => return refuse("no mapping rule matches the client certificate's subject"),
+                Some(principal) => info.principal = principal,
+                None => return self.audit_failure(host, "no mapping rule matches the client certificate's subject"),
             }
         }
 
         let certificates = stream.peer_certificates().unwrap_or_default();
         let chain: Arc<[_]> = certificates.iter().map(|certificate| certificate.clone().into_owned()).collect();
         if !chain.is_empty() {
-            if peer.sasl.is_none() {
-                let session = Session { principal: peer.principal.clone(), host, listener: listener.clone() };
+            if info.sasl.is_none() {
+                let session = Session { principal: info.principal.clone(), host, listener: listener.clone() };
                 self.services.audit().log_login(&session, "certificate");
             }
             let tls = tls.clone();
             let chain = chain.clone();
-            peer.is_revoked = Some(Arc::new(move || tls.is_revoked(&chain)));
+            info.is_revoked = Some(Arc::new(move || tls.is_revoked(&chain)));
         }
 
         let stop = self.stop.child_token();
         let revoked = async {
             tls.wait_until_revoked(&chain).await;
             let name = chain.first().and_then(|leaf| subject_rfc2253(leaf)).unwrap_or_default();
-            refuse(&format!("the client certificate {name:?} is revoked: its connection is closed"));
+            self.audit_failure(host, &format!("the client certificate {name:?} is revoked: its connection is closed"));
             stop.cancel();
-            // A Kafka connection reads no more requests, and ends its share sessions.
+            // After `stop`, a Kafka connection ends by itself. It must not be dropped before it has closed its share sessions.
             if matches!(self.api, ListenerApi::Kafka) {
                 std::future::pending::<()>().await;
             }
         };
 
         tokio::select! {
-            () = self.serve_api(stream, peer, stop.clone()) => {}
+            () = self.serve_api(stream, info, stop.clone()) => {}
             () = revoked, if !chain.is_empty() => {}
         }
     }

@@ -65,6 +65,7 @@ fn advertised(listener: &ListenerSettings, bound: SocketAddr) -> (StrBytes, i32)
         None if bound.ip().is_unspecified() => (machine_name(), 0),
         None => (bound.ip().to_string(), 0),
     };
+    // Port 0 stands for the bound port.
     let port = if port == 0 { bound.port() } else { port };
     (StrBytes::from_string(host), i32::from(port))
 }
@@ -79,14 +80,15 @@ pub(super) fn bootstrap_listeners<'a>(
     bound: impl Iterator<Item = &'a BoundListener> + Clone,
 ) -> Vec<&'a BoundListener> {
     let secured: Vec<_> = bound.clone().filter(|listener| listener.is_secured()).collect();
-    let all = if secured.is_empty() { bound.collect() } else { secured };
-    let direct: Vec<_> = all.iter().copied().filter(|listener| listener.domain().is_none()).collect();
-    if direct.is_empty() { all } else { direct }
+    let candidates = if secured.is_empty() { bound.collect() } else { secured };
+    let direct: Vec<_> = candidates.iter().copied().filter(|listener| listener.domain().is_none()).collect();
+    if direct.is_empty() { candidates } else { direct }
 }
 
 impl BoundListener {
     pub(super) fn host(&self) -> &str {
-        self.domain().unwrap_or(&self.advertised.0)
+        let (advertised_host, _) = &self.advertised;
+        self.domain().unwrap_or(advertised_host)
     }
 
     pub(super) fn domain(&self) -> Option<&str> {
@@ -111,7 +113,7 @@ impl BoundListener {
     /// `host:port`, with brackets around IPv6 addresses.
     pub(super) fn advertised_text(&self) -> String {
         let host = self.host();
-        let port = self.advertised.1;
+        let (_, port) = &self.advertised;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
@@ -143,7 +145,7 @@ impl BoundListener {
             return None;
         }
 
-        let by_name = *protocol == SecurityProtocol::SaslPlaintext;
-        Some(sasl::offered_mechanisms(&self.settings.mechanisms, protocol.tls(), by_name))
+        let is_sasl_plaintext = *protocol == SecurityProtocol::SaslPlaintext;
+        Some(sasl::offered_mechanisms(&self.settings.mechanisms, protocol.tls(), is_sasl_plaintext))
     }
 }
