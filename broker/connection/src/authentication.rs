@@ -1,7 +1,8 @@
-//! SASL authentication of a connection, at its start and when the client reauthenticates (KIP-368). Sessions expire, so that clients
-//! have to.
+//! SASL authentication of a connection, at its start and when the client reauthenticates (KIP-368). A client has to
+//! reauthenticate before its session expires.
 //!
-//! Only ApiVersions and SASL requests are allowed meanwhile.
+//! An *exchange* is one authentication, in which client and server send each other SASL *tokens*. During an exchange, only
+//! ApiVersions and SASL requests are allowed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,6 +95,7 @@ impl Authentication {
         self.exchange.is_some()
     }
 
+    /// Whether the next frame may have an OAuth bearer token, which needs a higher frame limit.
     pub(super) fn expects_token(&self) -> bool {
         self.exchange.as_ref().is_some_and(|exchange| exchange.sasl.mechanism() == Some(SaslMechanism::OauthBearer))
     }
@@ -116,11 +118,14 @@ impl Authentication {
         info: &ConnectionInfo,
         services: &Services,
     ) -> Result<AuthenticationResponse, ProtocolError> {
-        if let Some(exchange) = &mut self.exchange
-            && (exchange.has_bare_tokens || exchange.sasl.select_by_token(&frame))
-        {
-            exchange.has_bare_tokens = true;
-            return Ok(self.bare_token(&frame, info, services).await);
+        if let Some(exchange) = &mut self.exchange {
+            if !exchange.has_bare_tokens {
+                // A GSSAPI client may skip the handshake. Its first token then selects the mechanism.
+                exchange.has_bare_tokens = exchange.sasl.select_by_token(&frame);
+            }
+            if exchange.has_bare_tokens {
+                return Ok(self.bare_token(&frame, info, services).await);
+            }
         }
 
         let request = EncodedRequest::parse(frame)?;
@@ -170,8 +175,9 @@ impl Authentication {
         match exchange.sasl.handshake(&handshake.mechanism) {
             Ok(()) => exchange.has_bare_tokens = request.version == 0,
             Err(error) => {
+                let claimed_user = None;
                 services.clients.authorizer.audit().log_authentication_failure(
-                    None,
+                    claimed_user,
                     info.host,
                     &info.listener,
                     "mechanism is not offered",
@@ -197,19 +203,21 @@ impl Authentication {
 
         let message: SaslAuthenticateRequest = request.decode()?;
         let response = SaslAuthenticateResponse::default();
-        let (response, failed) = match self.authenticate(&message.auth_bytes, info, services).await {
-            TokenResult::Continue(bytes) => (response.with_auth_bytes(bytes), false),
+        let result = self.authenticate(&message.auth_bytes, info, services).await;
+        let failed = matches!(result, TokenResult::Failed(_));
+        let response = match result {
+            TokenResult::Continue(bytes) => response.with_auth_bytes(bytes),
             TokenResult::Authenticated(bytes, lifetime) => {
                 // Version 0 has no session lifetime. Such clients are disconnected when the session expires, as in Kafka.
-                let lifetime = match lifetime {
+                let lifetime_ms = match lifetime {
                     Some(lifetime) if request.version >= 1 => lifetime.as_millis(),
                     _ => 0,
                 };
-                (response.with_auth_bytes(bytes).with_session_lifetime_ms(lifetime as i64), false)
+                response.with_auth_bytes(bytes).with_session_lifetime_ms(lifetime_ms as i64)
             }
             TokenResult::Failed(failure) => {
                 let message = Some(StrBytes::from_string(failure.message));
-                (response.with_error_code(failure.error.code()).with_error_message(message), true)
+                response.with_error_code(failure.error.code()).with_error_message(message)
             }
         };
 

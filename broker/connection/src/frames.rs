@@ -13,6 +13,8 @@ use super::memory_budget::{AddressBudget, MemoryShare};
 const LENGTH_BYTES: usize = 4;
 /// The first bytes of a TLS handshake: its record type and the major version.
 const TLS_HANDSHAKE_START: [u8; 2] = [0x16, 0x03];
+/// An idle connection releases its buffer if that has more than this many times the room for one read.
+const MAX_IDLE_BUFFER_FACTOR: usize = 4;
 
 #[derive(Debug, Error)]
 pub(super) enum FrameError {
@@ -51,8 +53,9 @@ pub(super) struct FrameReader {
     waits_for_memory: bool,
     /// Buffer space for the next read.
     read_size: usize,
-    /// Bytes of an oversized frame that were discarded, and that still have to be.
+    /// Bytes of an oversized frame that were discarded.
     discarded: usize,
+    /// Bytes of that frame that still have to be discarded.
     to_discard: usize,
 }
 
@@ -139,7 +142,8 @@ impl FrameReader {
         let space = if missing > self.read_size { missing.min(self.read_size.max(received)) } else { self.read_size };
 
         // Unauthenticated clients do not use the budget. Their frame limit is small enough.
-        if limit.is_authenticated && (missing > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some()) {
+        let is_large_frame = missing > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some();
+        if limit.is_authenticated && is_large_frame {
             let share = self.memory.get_or_insert_default();
             self.waits_for_memory = true;
             self.budget.increase(share, received + space.min(missing)).await;
@@ -164,17 +168,23 @@ impl FrameReader {
     /// Reserves `space` bytes if the buffer has too little room for the next read of a frame that lacks `missing` bytes.
     fn prepare_buffer(&mut self, missing: usize, space: usize) {
         let is_idle = self.buffer.is_empty() && self.read_size == limits::RECEIVE_BUFFER_SMALL;
-        if is_idle && self.buffer.capacity() > space * 4 {
-            // An idle connection releases its large buffer.
+        if is_idle && self.buffer.capacity() > space * MAX_IDLE_BUFFER_FACTOR {
             self.buffer = BytesMut::new();
         }
 
-        let needed = if missing > self.read_size { 0 } else { missing };
-        if self.buffer.capacity() - self.buffer.len() < needed.max(limits::RECEIVE_BUFFER_SMALL) {
+        // If one read can complete the frame, the rest of the frame has to fit. Otherwise the room for a small read is enough.
+        let needed_bytes = if missing <= self.read_size {
+            missing.max(limits::RECEIVE_BUFFER_SMALL)
+        } else {
+            limits::RECEIVE_BUFFER_SMALL
+        };
+        let free_bytes = self.buffer.capacity() - self.buffer.len();
+        if free_bytes < needed_bytes {
             self.buffer.reserve(space);
         }
     }
 
+    /// The size of the next frame, or `None` if its length has not arrived yet.
     fn frame_size(&self, limit: FrameLimit) -> Result<Option<usize>, FrameError> {
         let Some(head) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let size = i32::from_be_bytes(*head);

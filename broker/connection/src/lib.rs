@@ -107,7 +107,7 @@ pub async fn serve(
 ) {
     let host = info.host;
     let listener = Arc::clone(&info.listener);
-    // Checking a token takes a lock, so each connection has a token of its own.
+    // Checking a cancellation token takes a lock, so each connection has a token of its own.
     let mut connection = Connection::new(transport, info, services, memory, stop.child_token());
     let span = tracing::debug_span!(target: "lockgate::span", "connection", %host, listener = &*listener);
 
@@ -122,11 +122,10 @@ pub async fn serve(
         Err(reason) => {
             let ClientName { principal, client_id, .. } = &connection.client;
             tracing::info!(%host, listener = &*listener, %reason, principal, client_id, "connection closed");
-            // A refused batch is counted already, with a better reason.
-            if !matches!(
-                reason,
-                CloseReason::Timeout(deadlines::IDLE_TIMEOUT) | CloseReason::Protocol(ProtocolError::Unacknowledged)
-            ) {
+            // An idle timeout is no error, and a refused batch with acks=0 is counted already, with a better reason.
+            let is_idle = matches!(reason, CloseReason::Timeout(deadlines::IDLE_TIMEOUT));
+            let is_counted = matches!(reason, CloseReason::Protocol(ProtocolError::Unacknowledged));
+            if !is_idle && !is_counted {
                 connection.activity.count_error(format!("connection closed: {reason}"), "", "");
             }
         }
@@ -294,8 +293,11 @@ impl<T: Transport> Connection<T> {
         let principal = session.principal.as_str();
         self.frames.budget.principal = Some(self.services.clients.request_memory.take(Some(principal), 0));
         slot.holding.assign(principal);
-        if let Some(most) = slot.most_held.take()
-            && slot.holding.held().is_some_and(|held| held > most)
+
+        // A connection that was accepted beyond a limit is checked only once, and not again when it reauthenticates.
+        let max_connections = slot.most_held.take();
+        if let Some(max_connections) = max_connections
+            && slot.holding.held().is_some_and(|connections| connections > max_connections)
         {
             return Err(CloseReason::Limit);
         }

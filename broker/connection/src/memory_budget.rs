@@ -1,8 +1,11 @@
 //! The memory budget for large requests, from their first bytes until they are answered.
 //!
-//! Requests take memory as they arrive, not as much as they claim. One address gets at most half of the budget. When the budget is
-//! used up, one request at a time continues with a reserve that is enough for the largest request. So partly received requests
-//! never block each other. Principals that hold little also get memory from a spare tenth above the budget.
+//! A request takes memory as its bytes arrive, and not as much as its length claims. It tries three sources in this order:
+//!
+//! 1. The *pool* is most of the budget. One address gets at most half of it.
+//! 2. The *spare* memory is a tenth on top of the budget, for principals whose requests hold little memory.
+//! 3. The *reserve* is enough for the largest request, and serves one request at a time. So partly received requests never
+//!    block each other.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -20,9 +23,11 @@ const MIN_PRUNE_AT: usize = 64;
 /// The budget of all connections.
 pub struct MemoryBudget {
     pool: Arc<Semaphore>,
+    /// Its only permit stands for the whole reserve.
     reserve: Arc<Semaphore>,
     spare: Arc<Semaphore>,
     limit: SharedLimit,
+    /// The number of the pool's permits that one address may have.
     per_address: usize,
     addresses: Mutex<AddressShares>,
 }
@@ -72,7 +77,8 @@ impl MemoryBudget {
 pub(super) struct AddressBudget {
     budget: Arc<MemoryBudget>,
     address_share: Arc<Semaphore>,
-    /// An empty holding of the connection's principal, once that is known. The memory of requests counts for that principal.
+    /// The connection's principal, once that is known. This [`Holding`] stays at 0 bytes: it shows how much the principal
+    /// holds in total, and each request gets a sibling of it for its own bytes.
     pub(super) principal: Option<Holding>,
 }
 
@@ -90,12 +96,12 @@ pub(super) struct MemoryShare {
 impl AddressBudget {
     /// Increases a share to this many bytes, when they are available. Cancel safe.
     pub(super) async fn increase(&self, share: &mut MemoryShare, bytes: usize) {
-        let more = bytes.div_ceil(UNIT).saturating_sub(share.units);
-        if more == 0 || share.reserve.is_some() {
+        let missing_units = bytes.div_ceil(UNIT).saturating_sub(share.units);
+        if missing_units == 0 || share.reserve.is_some() {
             return;
         }
 
-        let permits = u32::try_from(more).unwrap_or(u32::MAX);
+        let permits = u32::try_from(missing_units).unwrap_or(u32::MAX);
         let budget = &self.budget;
         let pooled = async {
             let address = Arc::clone(&self.address_share).acquire_many_owned(permits).await;
@@ -103,24 +109,25 @@ impl AddressBudget {
         };
         // Only a principal that holds little may use the spare memory, and it does not wait for it.
         let spare = async {
-            let held = self.principal.as_ref()?.held()?;
-            if held + (more * UNIT) as u64 > budget.limit.little() {
+            let principal_bytes = self.principal.as_ref()?.held()?;
+            let missing_bytes = (missing_units * UNIT) as u64;
+            if principal_bytes + missing_bytes > budget.limit.little() {
                 return None;
             }
             Arc::clone(&budget.spare).try_acquire_many_owned(permits).ok()
         };
 
-        // The semaphores are never closed.
+        // The semaphores are never closed, so `ok()` always gives a permit.
         tokio::select! {
             biased;
             (address, pool) = pooled => {
                 merge(&mut share.address, address.ok());
                 merge(&mut share.pool, pool.ok());
-                share.units += more;
+                share.units += missing_units;
             }
             Some(spare) = spare => {
                 merge(&mut share.spare, Some(spare));
-                share.units += more;
+                share.units += missing_units;
             }
             reserve = Arc::clone(&budget.reserve).acquire_owned() => share.reserve = reserve.ok(),
         }

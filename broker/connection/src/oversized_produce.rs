@@ -53,7 +53,8 @@ impl OversizedProduce {
         let topic = if request.version >= TOPIC_IDS {
             topic.with_topic_id(Uuid::from_u128(fields.rest.try_get_u128().ok()?))
         } else {
-            topic.with_name(TopicName(StrBytes::from_string(fields.read_string()??)))
+            let NullableString::Text(name) = fields.read_string()? else { return None };
+            topic.with_name(TopicName(StrBytes::from_string(name)))
         };
         let partitions = fields.read_count()?;
         let partition = fields.rest.try_get_i32().ok()?;
@@ -112,27 +113,35 @@ impl<T: Transport> Connection<T> {
     }
 }
 
-/// Reads fields of a request that is not complete.
+enum NullableString {
+    Null,
+    Text(String),
+}
+
+/// Reads fields of a request that is not complete. Each method returns `None` if its field is incomplete or invalid.
 struct PartialRequest<'a> {
     rest: &'a [u8],
     flexible: bool,
 }
 
 impl PartialRequest<'_> {
-    /// Reads a nullable string. Returns `Some(None)` for null, and `None` if the string is incomplete or invalid.
-    fn read_string(&mut self) -> Option<Option<String>> {
+    fn read_string(&mut self) -> Option<NullableString> {
         let length = if self.flexible { self.read_compact()? } else { i64::from(self.rest.try_get_i16().ok()?) };
-        let Ok(length) = usize::try_from(length) else { return Some(None) };
-        let (text, rest) = self.rest.split_at_checked(length)?;
+        // A negative length stands for null.
+        let Ok(length) = usize::try_from(length) else { return Some(NullableString::Null) };
+
+        let (bytes, rest) = self.rest.split_at_checked(length)?;
         self.rest = rest;
-        std::str::from_utf8(text).ok().map(|text| Some(text.to_owned()))
+        let text = std::str::from_utf8(bytes).ok()?;
+        Some(NullableString::Text(text.to_owned()))
     }
 
     fn read_count(&mut self) -> Option<i64> {
         if self.flexible { self.read_compact() } else { self.rest.try_get_i32().ok().map(i64::from) }
     }
 
-    /// A compact length or count: a varint that is larger by one. Three bytes are enough for `START_BYTES`.
+    /// Reads a compact length or count, which is stored as a varint of the value plus one. Each byte has seven bits of it,
+    /// and the high bit says that another byte follows. Three bytes are enough for lengths within `START_BYTES`.
     fn read_compact(&mut self) -> Option<i64> {
         let mut value = 0;
         for shift in [0, 7, 14] {

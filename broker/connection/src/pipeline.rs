@@ -52,7 +52,7 @@ pub(super) struct PendingResponse {
     api: ApiKey,
     /// Whether the request has a share of the memory budget.
     is_large: bool,
-    /// Whether `future` is polled only when all earlier responses are ready.
+    /// Whether the request's class is [`Pipelining::Read`]. Its `future` is polled only when all earlier responses are ready.
     is_read: bool,
     started: Instant,
 }
@@ -152,7 +152,7 @@ impl<T: Transport> Connection<T> {
         let size = frame.bytes.len();
         let request = match EncodedRequest::parse(frame.bytes).and_then(|request| self.check_session(request)) {
             Ok(request) => request,
-            // The error closes the connection when all earlier responses are sent.
+            // The error closes the connection when all earlier responses are sent. The API key only labels the metric.
             Err(error) => {
                 self.push_ready(ApiKey::ApiVersions, Err(error));
                 return Ok(());
@@ -216,7 +216,8 @@ impl<T: Transport> Connection<T> {
         let api = request.api;
         if api.key == ApiKey::SaslHandshake {
             let response = self.authentication.reauthenticate(&request, &self.info, &self.services)?;
-            return self.send_authentication_response(response, None).await;
+            let earlier_deadline = None;
+            return self.send_authentication_response(response, earlier_deadline).await;
         }
 
         let Some(context) = self.request_context(&request) else { return Ok(()) };
@@ -261,7 +262,8 @@ impl<T: Transport> Connection<T> {
     ) -> Result<(), CloseReason> {
         let now = Instant::now();
         self.last_activity = now;
-        self.remove_first(response.is_ok(), now);
+        let outcome = if response.is_ok() { RequestOutcome::Answered } else { RequestOutcome::Failed };
+        self.remove_first(outcome, now);
         let ThrottledResponse { mut response, mut throttle_ms } = response?;
 
         // A response with a throttle time is the last of those that are joined.
@@ -269,7 +271,7 @@ impl<T: Transport> Connection<T> {
             && response.len() < MAX_JOINED_BYTES
             && let Some(ready) = self.pending.front_mut().and_then(PendingResponse::take_if_small)
         {
-            self.remove_first(true, now);
+            self.remove_first(RequestOutcome::Answered, now);
             response.parts.extend(ready.response.parts);
             throttle_ms = ready.throttle_ms;
         }
@@ -283,9 +285,8 @@ impl<T: Transport> Connection<T> {
         Ok(())
     }
 
-    fn remove_first(&mut self, is_answered: bool, now: Instant) {
+    fn remove_first(&mut self, outcome: RequestOutcome, now: Instant) {
         if let Some(finished) = self.pending.pop_front() {
-            let outcome = if is_answered { RequestOutcome::Answered } else { RequestOutcome::Failed };
             self.services.metrics.record_request(finished.api as i16, outcome, now - finished.started);
         }
     }
@@ -311,18 +312,19 @@ pub(super) async fn appended(appending: &mut Option<Appending>) {
     *appending = None;
 }
 
-/// Polls the pending responses, and returns the first one when it is ready. It stays in the queue. Cancel safe.
+/// Polls the pending responses, and returns the result of the first one when it is ready. Its entry stays in the queue until
+/// [`Connection::finish_request`]. Cancel safe.
 pub(super) async fn next_response(pending: &mut VecDeque<PendingResponse>) -> Result<ThrottledResponse, ProtocolError> {
     poll_fn(|context| {
-        let mut is_behind_waiting = false;
+        let mut is_earlier_pending = false;
         // Later requests make progress only when they are polled, although their responses have to wait.
         for response in pending.iter_mut().filter(|response| response.ready.is_none()) {
-            if response.is_read && is_behind_waiting {
+            if response.is_read && is_earlier_pending {
                 continue;
             }
             match response.future.as_mut().poll(context) {
                 Poll::Ready(result) => response.ready = Some(result),
-                Poll::Pending => is_behind_waiting = true,
+                Poll::Pending => is_earlier_pending = true,
             }
         }
 

@@ -51,7 +51,8 @@ pub(super) fn process_in_order(
     Box::pin(async move {
         let (turn, leases) = join(order.lock(), services.cluster.confirm_leases()).await;
         context.leases = leases;
-        // With the leases, a handler reaches the coordinator without a wait. Only one in a task of its own could be overtaken.
+        // Once the leases are confirmed, a handler reaches the coordinator without waiting, so the lock can be released. A
+        // handler that runs in a task of its own could still be overtaken, so its request keeps the lock until it is answered.
         if request.api.on_disconnect == OnDisconnect::Cancel {
             drop(turn);
         }
@@ -90,7 +91,7 @@ fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-/// A produce request whose records are appended, unless it has to wait first.
+/// A started produce request. Its records are appended already, unless `appended` is set.
 pub(super) struct ProduceTask {
     /// Ready when the records are as durable as the client's acks demand.
     pub(super) response: ResponseFuture,
@@ -145,27 +146,36 @@ pub(super) fn start_produce(
             (Some(notify), Some(appended))
         }
     };
-    let response = Box::pin(async move {
-        let mut pending = match progress {
-            ProduceProgress::Appended(pending) => pending,
-            // The task is cancelled only with this future, or when the runtime stops.
-            ProduceProgress::Waiting(task) => task.await.map_err(|_| ProtocolError::Unacknowledged)?,
-        };
-        if pending.failed_without_response() {
-            return Err(ProtocolError::Unacknowledged);
-        }
-        // The records are appended, so the connection may start its next request.
-        drop(notify);
-
-        pending.set_throttle_time(throttle_ms);
-        let response = match pending.response().await {
-            Some(response) => encode(&response, version, correlation_id)?,
-            None => EncodedResponse::default(),
-        };
-        // The connection was muted when the request started, so the response does not mute it again.
-        Ok(ThrottledResponse { response, throttle_ms: 0 })
-    });
+    let response = Box::pin(finish_produce(progress, notify, throttle_ms, version, correlation_id));
     ProduceTask { response, throttle_ms, appended }
+}
+
+/// Waits for the response to a started produce request. `notify` is dropped when the records are appended.
+async fn finish_produce(
+    progress: ProduceProgress,
+    notify: Option<oneshot::Sender<()>>,
+    throttle_ms: i32,
+    version: i16,
+    correlation_id: i32,
+) -> Result<ThrottledResponse, ProtocolError> {
+    let mut pending = match progress {
+        ProduceProgress::Appended(pending) => pending,
+        // The task is cancelled only with this future, or when the runtime stops.
+        ProduceProgress::Waiting(task) => task.await.map_err(|_| ProtocolError::Unacknowledged)?,
+    };
+    if pending.failed_without_response() {
+        return Err(ProtocolError::Unacknowledged);
+    }
+    // The records are appended, so the connection may start its next request.
+    drop(notify);
+
+    pending.set_throttle_time(throttle_ms);
+    let response = match pending.response().await {
+        Some(response) => encode(&response, version, correlation_id)?,
+        None => EncodedResponse::default(),
+    };
+    // The connection was muted when the request started, so the response does not mute it again.
+    Ok(ThrottledResponse { response, throttle_ms: 0 })
 }
 
 /// The response to ApiVersions. An unknown version is answered in version 0, with the list of known ones.
@@ -173,14 +183,16 @@ pub(super) fn api_versions_response(
     request: &EncodedRequest,
     services: &Services,
 ) -> Result<EncodedResponse, ProtocolError> {
-    if !request.has_supported_version() {
-        return encode(&api_versions(0, false), 0, request.correlation_id);
+    let is_supported = request.has_supported_version();
+    if !is_supported {
+        let version = 0;
+        return encode(&api_versions(version, is_supported), version, request.correlation_id);
     }
 
     let cluster = &services.cluster;
     let expected = expected_broker(request)?;
     let response = match check_expected_broker(expected, &cluster.id, cluster.membership.id()) {
-        Ok(()) => api_versions(request.version, true),
+        Ok(()) => api_versions(request.version, is_supported),
         Err(error) => ApiVersionsResponse::default().with_error_code(error.code()),
     };
     encode_response(&response, request.version, request.correlation_id)

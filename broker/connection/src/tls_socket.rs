@@ -133,7 +133,8 @@ impl<S: Socket> TlsSocket<S> {
 
     async fn handshake(&mut self) -> io::Result<()> {
         while self.tls.is_handshaking() {
-            if let TlsProgress::Receive = self.process_records(None, &OutgoingData::Nothing)? {
+            let progress = self.process_without_reader(&OutgoingData::Nothing)?;
+            if let TlsProgress::Receive = progress {
                 self.flush().await?;
                 let received =
                     std::future::poll_fn(|context| self.receive_buffer.poll_fill(&mut self.socket, context)).await?;
@@ -147,7 +148,7 @@ impl<S: Socket> TlsSocket<S> {
         // In TLS 1.2 the server sends the last message. Session tickets of TLS 1.3 are sent with the first read, because the client may not read
         // yet.
         if self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2) {
-            while let TlsProgress::Continue = self.process_records(None, &OutgoingData::Nothing)? {}
+            while let TlsProgress::Continue = self.process_without_reader(&OutgoingData::Nothing)? {}
             self.flush().await?;
         }
         Ok(())
@@ -160,11 +161,17 @@ impl<S: Socket> TlsSocket<S> {
 
     /// Sends the alert for an error, as far as the socket accepts it without waiting.
     fn send_alert(&mut self, context: &mut Context<'_>) {
-        while let Ok(TlsProgress::Continue) = self.process_records(None, &OutgoingData::Nothing) {}
+        while let Ok(TlsProgress::Continue) = self.process_without_reader(&OutgoingData::Nothing) {}
         let _ = self.send_buffer.poll_send(&mut self.socket, context);
     }
 
-    /// Processes received records once. Decrypted bytes go to `out`, and to `decrypted` what does not fit.
+    /// Processes received records once, and keeps any decrypted bytes for the next read.
+    fn process_without_reader(&mut self, outgoing: &OutgoingData<'_>) -> io::Result<TlsProgress> {
+        self.process_records(None, outgoing)
+    }
+
+    /// Processes received records once, and encrypts `outgoing` if the connection is ready for it. Decrypted bytes go to
+    /// `out`; those that do not fit are kept in `self.decrypted`.
     fn process_records(
         &mut self,
         mut out: Option<&mut ReadBuf<'_>>,
@@ -299,7 +306,7 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
             return Poll::Ready(Ok(()));
         }
 
-        let before = out.filled().len();
+        let filled_at_start = out.filled().len();
         while out.remaining() > 0 {
             let step = match this.process_records(Some(out), &OutgoingData::Nothing) {
                 Ok(step) => step,
@@ -311,15 +318,18 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
             match step {
                 TlsProgress::Continue | TlsProgress::Encrypted => {}
                 TlsProgress::PeerClosed | TlsProgress::Closed => break,
-                TlsProgress::Receive if out.filled().len() > before => break,
+                TlsProgress::Receive if out.filled().len() > filled_at_start => break,
                 TlsProgress::Receive => {
-                    // Messages such as key updates do not delay reading, and neither does a client that does not read any more: its
-                    // requests are complete.
+                    // Pending TLS messages, such as key updates, are sent without waiting. A failure is ignored, because the requests
+                    // of a client that no longer reads still have to be received.
                     let _ = this.send_buffer.poll_send(&mut this.socket, context);
-                    // Encrypted data is not shorter, and includes the incomplete record in the buffer.
+
+                    // Ciphertext is at least as long as its plaintext, so the socket can expect as many bytes as the reader does,
+                    // minus those that are in the buffer already.
                     let undecrypted = this.receive_buffer.end - this.receive_buffer.start;
                     this.socket.expect(this.expected.saturating_sub(undecrypted));
-                    if ready!(this.receive_buffer.poll_fill(&mut this.socket, context))? == 0 {
+                    let received = ready!(this.receive_buffer.poll_fill(&mut this.socket, context))?;
+                    if received == 0 {
                         break;
                     }
                 }
@@ -336,7 +346,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
 
         let piece = &bytes[..bytes.len().min(MAX_WRITE)];
         loop {
-            match this.process_records(None, &OutgoingData::Data(piece))? {
+            match this.process_without_reader(&OutgoingData::Data(piece))? {
                 TlsProgress::Encrypted => break,
                 // Clients may close their side and still read responses.
                 TlsProgress::Continue | TlsProgress::PeerClosed => {}
@@ -364,9 +374,10 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        // After an error, the first calls return the alert, and then the error again.
+        // The loop ends when close_notify is in the send buffer. After a TLS error, rustls first puts its alert there, and then
+        // ends the loop by returning the error again.
         while let Ok(TlsProgress::Continue | TlsProgress::PeerClosed) =
-            this.process_records(None, &OutgoingData::CloseNotify)
+            this.process_without_reader(&OutgoingData::CloseNotify)
         {}
 
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
