@@ -1,4 +1,8 @@
 //! Limits on the work and the memory of parsers and comparisons, and their cancellation.
+//!
+//! Code calls [`Budget::spend`] before it does work, and [`Budget::reserve`] before it allocates. The amounts are estimates. Most
+//! have a fixed part and a part that grows with the input: `4 + name.len() / BYTES_PER_LOOKUP_STEP` is four steps for a lookup,
+//! and more for a long name. Raising an estimate can make a registry refuse a schema that it has accepted so far.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -6,6 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use crate::SchemaError;
 use crate::limits::{MAX_REQUEST_MEMORY_BYTES, MAX_REQUEST_STEPS};
+
+/// Hashing or comparing a text costs one step for this many bytes.
+pub(crate) const BYTES_PER_HASH_STEP: usize = 32;
+/// Looking up a name in a map costs one step for this many bytes of the name.
+pub(crate) const BYTES_PER_LOOKUP_STEP: usize = 16;
 
 /// What parsers and comparisons may use. They count steps, not time, so all brokers give the same answer under any load.
 #[derive(Debug)]
@@ -35,7 +44,7 @@ impl Account {
         Self { used: AtomicUsize::new(0), peak: AtomicUsize::new(0), limit: AtomicUsize::new(limit) }
     }
 
-    /// Whether the sum is within the limit.
+    /// Adds to the used amount, and returns whether the sum is within the limit.
     fn add(&self, amount: usize) -> bool {
         let (Ok(before) | Err(before)) =
             self.used.fetch_update(Relaxed, Relaxed, |used| Some(used.saturating_add(amount)));
@@ -80,7 +89,7 @@ impl Budget {
         self.memory.limit.store(limits.memory_bytes, Relaxed);
     }
 
-    /// The least limits with which the work so far would have been done.
+    /// The lowest limits that would have been enough for the work so far.
     pub fn cost(&self) -> Cost {
         Cost { steps: self.steps.peak.load(Relaxed), memory_bytes: self.memory.peak.load(Relaxed) }
     }
@@ -106,6 +115,7 @@ impl Budget {
         if !self.memory.add(bytes) {
             return Err(SchemaError::TooMuchMemory { bytes: self.limits().memory_bytes });
         }
+        // Spending nothing still reports a cancellation.
         self.spend(0)
     }
 

@@ -36,6 +36,7 @@ impl Decimal {
     /// Reads the big-endian two's complement of the digits. `None` beyond [`MAX_DECIMAL_DIGITS`].
     pub(crate) fn from_bytes(bytes: &[u8], scale: i64) -> Option<Self> {
         let mut magnitude = shortest(bytes).to_vec();
+        // Each byte holds more than two digits, so this refuses long numbers before the slow conversion.
         if magnitude.len() > MAX_DECIMAL_DIGITS / 2 || scale.unsigned_abs() > MAX_DECIMAL_DIGITS as u64 {
             return None;
         }
@@ -139,6 +140,7 @@ pub(crate) fn shortest(mut bytes: &[u8]) -> &[u8] {
     bytes
 }
 
+/// Negates a big-endian two's complement: inverts all bits, and adds one.
 fn negate(bytes: &mut [u8]) {
     let mut carry = true;
     for byte in bytes.iter_mut().rev() {

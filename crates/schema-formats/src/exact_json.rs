@@ -11,6 +11,9 @@ use crate::{Budget, SchemaError};
 
 /// Memory for a value or a key, with the allocator's share (bytes).
 const NODE_BYTES: usize = 48;
+/// The work of parsing: an amount for each value or key, and one step for this many bytes of text.
+const NODE_STEPS: usize = 2;
+const TEXT_BYTES_PER_STEP: usize = 16;
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Json<'a> {
@@ -49,15 +52,18 @@ impl<'a> Json<'a> {
     }
 
     pub(crate) fn parse_within(text: &'a str, budget: &Budget) -> Result<Self, SchemaError> {
+        // Each value or key but the first follows one of these characters, so this is an upper bound.
         let nodes = 1 + text.bytes().filter(|byte| b"[{,:".contains(byte)).count();
-        budget.spend(2 * nodes + text.len() / 16)?;
+        budget.spend(NODE_STEPS * nodes + text.len() / TEXT_BYTES_PER_STEP)?;
         budget.reserve(nodes * NODE_BYTES + text.len())?;
         Self::parse(text)
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         let entries = self.entries();
-        entries.binary_search_by(|(other, _)| other.as_ref().cmp(key)).ok().map(|index| &entries[index].1)
+        let index = entries.binary_search_by(|(other, _)| other.as_ref().cmp(key)).ok()?;
+        let (_, value) = &entries[index];
+        Some(value)
     }
 
     pub(crate) fn as_str(&self) -> Option<&str> {

@@ -13,6 +13,7 @@ use crate::{Budget, Incompatibility, SchemaError};
 /// The writer's schema with the reader's aliases.
 pub(super) struct Renamed<'a> {
     pub(super) types: &'a Types,
+    /// For each alias of a reader's type, the name of that type.
     names: HashMap<&'a Name, &'a Name>,
     /// The renamed fields of each record for which the reader has aliases of fields.
     fields: HashMap<TypeId, HashMap<&'a str, &'a Field>>,
@@ -76,7 +77,8 @@ impl<'a> Renamed<'a> {
         for (name, field) in record.fields() {
             let name = aliases.get(name.as_str()).copied().unwrap_or(name);
             budget.spend(super::steps_for(name.len()))?;
-            if fields.insert(name, field).is_some() && self.failure.is_none() {
+            let is_duplicate = fields.insert(name, field).is_some();
+            if is_duplicate && self.failure.is_none() {
                 let reason = "two fields of the writer get this name by the reader's aliases; remove an alias";
                 self.failure = Some(Incompatibility::new(&format!("{}.{name}", record.label()), reason));
             }
@@ -89,7 +91,8 @@ impl<'a> Renamed<'a> {
         for branch in self.types[id].branches() {
             let Some(name) = self.name(*branch) else { continue };
             budget.spend(name.steps() + self.types[*branch].name.as_ref().map_or(0, Name::steps))?;
-            if !seen.insert(name) && self.failure.is_none() {
+            let is_duplicate = !seen.insert(name);
+            if is_duplicate && self.failure.is_none() {
                 let reason =
                     "two branches of the writer's union get this name by the reader's aliases; remove an alias";
                 self.failure = Some(Incompatibility::new(&name.to_string(), reason));
@@ -110,7 +113,7 @@ impl<'a> Renamed<'a> {
     }
 }
 
-/// Java applies no aliases to a schema that equals the reader's, for which docs and aliases do not count.
+/// Whether the schemas are equal apart from docs and aliases. Java applies no aliases in that case.
 fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: &Budget) -> Result<bool, SchemaError> {
     fn entries<'j>(object: &'j Json<'j>) -> impl Iterator<Item = (&'j str, &'j Json<'j>)> {
         let entries = object.entries().iter().map(|(key, value)| (key.as_ref(), value));

@@ -14,7 +14,7 @@ use crate::{Budget, Incompatibility, SchemaError};
 
 /// Memory for an entry in a table of types or pairs of types, which may have twice the size that it needs (bytes).
 pub(super) const ENTRY_BYTES: usize = 128;
-/// A longer path is cut anyway.
+/// The path of a finding is not extended beyond this length, because messages are cut anyway.
 const PATH_BYTES: usize = 1_000;
 
 pub(crate) fn compare(
@@ -120,11 +120,17 @@ struct Walk<'w, 'a, R> {
 impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     fn enqueue(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
         self.budget.spend(2)?;
+        // Only named types can be recursive, so only their pairs are remembered.
         let are_named = self.readers[reader].name.is_some() && self.writers[writer].name.is_some();
-        if !are_named || self.seen.insert((reader, writer)) {
-            self.budget.reserve(ENTRY_BYTES)?;
-            self.pending.push_back(PendingPair { reader, writer, path });
+        if are_named {
+            let is_new = self.seen.insert((reader, writer));
+            if !is_new {
+                return Ok(());
+            }
         }
+
+        self.budget.reserve(ENTRY_BYTES)?;
+        self.pending.push_back(PendingPair { reader, writer, path });
         Ok(())
     }
 

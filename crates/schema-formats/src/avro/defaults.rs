@@ -21,6 +21,7 @@ pub(super) struct Defaults<'a> {
     types: &'a Types,
     purpose: Purpose,
     budget: &'a Budget,
+    /// Whether each field's default is usable, by the field's address.
     known: HashMap<*const Field, bool>,
 }
 
@@ -59,7 +60,7 @@ impl<'a> Defaults<'a> {
         }
 
         self.budget.reserve(ENTRY_BYTES / 2)?;
-        // A default that needs itself is endless.
+        // The default counts as unusable while it is checked, because one that contains itself would never end.
         self.known.insert(field, false);
         let is_usable = self.value(field.kind, default, depth)?;
         self.known.insert(field, is_usable);

@@ -12,6 +12,12 @@ use crate::{EncodedRecord, Notation, SchemaError};
 
 /// How many reasons are reported when no branch of a union fits. More would not fit into a message.
 const REPORTED_BRANCHES: usize = 10;
+/// A record gets another [`MAX_ENCODING_STEPS`] for this many bytes of its text.
+const TEXT_BYTES_PER_ALLOWANCE: usize = 1_000;
+/// An upper bound for the encoded bytes for one byte of text: a double takes eight bytes for the two characters `1,`.
+const ENCODED_BYTES_PER_TEXT_BYTE: usize = 5;
+/// A block without items, which ends an array or a map.
+const END_OF_BLOCKS: u8 = 0;
 
 impl AvroSchema {
     pub(crate) fn encode(
@@ -25,9 +31,8 @@ impl AvroSchema {
             out: Vec::new(),
             warning: None,
             choices: HashMap::new(),
-            steps_left: MAX_ENCODING_STEPS.saturating_mul(1 + text_bytes / 1_000),
-            // A double takes eight bytes for two characters.
-            limit: MAX_RECORD_GROWTH_BYTES + 5 * text_bytes,
+            steps_left: MAX_ENCODING_STEPS.saturating_mul(1 + text_bytes / TEXT_BYTES_PER_ALLOWANCE),
+            limit: MAX_RECORD_GROWTH_BYTES + ENCODED_BYTES_PER_TEXT_BYTE * text_bytes,
         };
         encoder.value(self.root, record, &Place { parent: None, segment: Segment::Root, depth: 0, notation })?;
         Ok(EncodedRecord { bytes: encoder.out, warning: encoder.warning })
@@ -112,7 +117,7 @@ impl<'a> Encoder<'a> {
                 for (index, item) in items.iter().enumerate() {
                     loss = loss.max(self.value(*kind, item, &place.child(Segment::Item(index)))?);
                 }
-                self.out.push(0);
+                self.out.push(END_OF_BLOCKS);
             }
             (Kind::Map(kind), Json::Object(entries)) => {
                 self.start_block(entries.len());
@@ -120,7 +125,7 @@ impl<'a> Encoder<'a> {
                     write_bytes(&mut self.out, key.as_bytes());
                     loss = loss.max(self.value(*kind, value, &place.child(Segment::Entry))?);
                 }
-                self.out.push(0);
+                self.out.push(END_OF_BLOCKS);
             }
             _ => {
                 let written = scalars::write(&mut self.out, &self.types[id], json, place.notation);
@@ -186,7 +191,7 @@ impl<'a> Encoder<'a> {
             _ => None,
         };
         let unnamed = (0..branches.len()).map(|position| (position, json));
-        // Only the choices for values with parts are remembered.
+        // Only the choices for arrays and objects are cached, because only these can contain further unions.
         let has_parts = matches!(json, Json::Array(_) | Json::Object(_));
 
         let start = self.out.len();

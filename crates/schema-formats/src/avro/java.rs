@@ -1,7 +1,10 @@
 //! Schema resolution as Avro's Java library does it.
 //!
-//! In a union it takes the branch with the writer's full name. Without one, it tries the fields of all records, and finds no enum
-//! or fixed type. It computes defaults while it tries, and fails at an invalid one even if it would take another branch.
+//! In a union, Java takes the branch with the writer's full name. If there is none, an enum or fixed type is unreadable, while
+//! for a record Java *attempts* the union's records by comparing their fields. An attempt computes the defaults of missing fields,
+//! so an invalid default makes Java fail even if it would have taken another branch.
+//!
+//! In this file, `own` is a type of the reader, and `written` one of the writer.
 
 use std::collections::HashMap;
 
@@ -22,7 +25,7 @@ pub(super) struct JavaRules<'a> {
     unions: Unions<'a>,
     layouts: Layouts,
     defaults: Defaults<'a>,
-    /// Whether a default cannot be used. If all can, the branches that Java tries and does not take have no effect.
+    /// Whether the reader has a default that Java cannot use. Only then do the attempts matter whose branch is not taken.
     has_unusable_default: bool,
     attempts: HashMap<(TypeId, TypeId), Attempt>,
     depth: usize,
@@ -70,20 +73,27 @@ impl<'a> JavaRules<'a> {
         let mut attempt = Attempt::Fits;
         self.attempts.insert((reader, writer), attempt);
         for (name, field) in record.fields() {
-            match self.writer.field(writer, name) {
-                Some(written) if self.resolves(field.kind, written.kind)? => {}
-                Some(_) if attempt == Attempt::Fits => attempt = Attempt::FieldDiffers,
-                None if field.default.is_none() => attempt = Attempt::FieldMissing,
-                None if attempt != Attempt::FieldMissing
-                    && self.failure.is_none()
-                    && !self.defaults.is_usable(field)? =>
-                {
-                    let written = self.writer.types[writer].label();
-                    let reason = unusable_default(&self.readers[field.kind]);
-                    let reason = format!("Java tries this record for the writer's {written} in a union, and {reason}");
-                    self.failure = Some(Incompatibility::new(&format!("{}.{name}", record.label()), reason));
+            if let Some(written) = self.writer.field(writer, name) {
+                let resolves = self.resolves(field.kind, written.kind)?;
+                if !resolves && attempt == Attempt::Fits {
+                    attempt = Attempt::FieldDiffers;
                 }
-                _ => {}
+                continue;
+            }
+            if field.default.is_none() {
+                attempt = Attempt::FieldMissing;
+                continue;
+            }
+
+            // Defaults after a missing field do not count, and only the first failure is reported.
+            if attempt == Attempt::FieldMissing || self.failure.is_some() {
+                continue;
+            }
+            if !self.defaults.is_usable(field)? {
+                let written = self.writer.types[writer].label();
+                let reason = unusable_default(&self.readers[field.kind]);
+                let reason = format!("Java tries this record for the writer's {written} in a union, and {reason}");
+                self.failure = Some(Incompatibility::new(&format!("{}.{name}", record.label()), reason));
             }
         }
 
@@ -198,6 +208,7 @@ impl<'a> Rules<'a> for JavaRules<'a> {
             return Ok(exact);
         }
 
+        // The last fitting record with the same short name wins, or else the first fitting record of any name.
         match self.first_that_fits(branches.namesakes(name, None).iter().rev(), writer)? {
             Some(namesake) => Ok(Some(namesake)),
             None => self.first_that_fits(branches.records.iter(), writer),

@@ -1,4 +1,5 @@
-//! Finds types of a reader and a writer that differ at most in namespaces. Java reads such unions by position.
+//! Finds types of a reader and a writer that have the same *layout*: they differ at most in namespaces. If two unions have the
+//! same layout, Java matches their branches by position.
 
 use std::collections::HashMap;
 
@@ -10,30 +11,41 @@ use crate::{Budget, SchemaError};
 /// A type of the reader, and one of the writer.
 type Pair = (TypeId, TypeId);
 
-/// Remembers each pair of types, so that all questions together take linear time.
+/// The work of visiting a pair, apart from its fields or symbols.
+const PAIR_STEPS: usize = 2;
+
+/// Caches the result for each pair of types, so that all calls together take linear time.
 #[derive(Default)]
-pub(super) struct Layouts(HashMap<Pair, bool>);
+pub(super) struct Layouts {
+    is_equal: HashMap<Pair, bool>,
+}
+
+struct PendingPair {
+    pair: Pair,
+    /// The pair that contains this one. `None` for the pair at which the comparison starts.
+    parent: Option<Pair>,
+}
 
 impl Layouts {
     pub(super) fn are_equal(
         &mut self,
-        pair: Pair,
+        root: Pair,
         readers: &Types,
         writer: &Renamed<'_>,
         budget: &Budget,
     ) -> Result<bool, SchemaError> {
         // Types may be recursive, so pairs count as equal until a difference in their parts is found.
-        let mut pending = vec![(pair, None)];
+        let mut pending = vec![PendingPair { pair: root, parent: None }];
         let mut different = Vec::new();
-        // The users of a pair are the pairs that contain it.
-        let mut users = HashMap::<Pair, Vec<Pair>>::new();
-        while let Some((part, user)) = pending.pop() {
-            budget.spend(2)?;
-            let (own_id, written_id) = part;
+        let mut parents = HashMap::<Pair, Vec<Pair>>::new();
+        while let Some(PendingPair { pair, parent }) = pending.pop() {
+            budget.spend(PAIR_STEPS)?;
+            let (own_id, written_id) = pair;
             let own = &readers[own_id];
             let written = &writer.types[written_id];
             if own.kind.name() != written.kind.name() {
-                different.push(user.unwrap_or(part));
+                // This pair needs no entry in the cache, so its parent is marked directly.
+                different.push(parent.unwrap_or(pair));
                 continue;
             }
             let is_primitive =
@@ -43,31 +55,35 @@ impl Layouts {
             }
 
             budget.reserve(ENTRY_BYTES)?;
-            users.entry(part).or_default().extend(user);
-            match self.0.get(&part) {
+            parents.entry(pair).or_default().extend(parent);
+            match self.is_equal.get(&pair) {
                 Some(true) => {}
-                Some(false) => different.extend(user),
+                Some(false) => different.extend(parent),
                 None => {
-                    self.0.insert(part, true);
+                    self.is_equal.insert(pair, true);
                     budget.spend(written.steps)?;
-                    match parts(part, readers, writer) {
-                        Some(parts) => pending.extend(parts.into_iter().map(|inner| (inner, Some(part)))),
-                        None => different.push(part),
+                    match parts(pair, readers, writer) {
+                        Some(parts) => {
+                            pending.extend(parts.into_iter().map(|part| PendingPair { pair: part, parent: Some(pair) }))
+                        }
+                        None => different.push(pair),
                     }
                 }
             }
         }
 
         // A difference spreads to all pairs that contain the differing one.
-        while let Some(part) = different.pop() {
-            self.0.insert(part, false);
-            different.extend(users.remove(&part).unwrap_or_default());
+        while let Some(pair) = different.pop() {
+            self.is_equal.insert(pair, false);
+            different.extend(parents.remove(&pair).unwrap_or_default());
         }
-        Ok(self.0.get(&pair) != Some(&false))
+
+        // Equal primitive types have no entry.
+        Ok(self.is_equal.get(&root).copied().unwrap_or(true))
     }
 }
 
-/// The parts of two types of one kind. `None` if the types themselves differ.
+/// Pairs up the items, branches or fields of two types of the same kind. `None` if the types themselves differ.
 fn parts((reader, id): Pair, readers: &Types, writer: &Renamed<'_>) -> Option<Vec<Pair>> {
     let own = &readers[reader];
     let written = &writer.types[id];

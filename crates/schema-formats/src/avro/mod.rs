@@ -19,6 +19,7 @@ mod specification;
 mod tests;
 mod types;
 
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::exact_json::{Json, without_comments};
 use crate::{Budget, ReferencedText, SchemaError};
 pub(crate) use compatibility::compare;
@@ -90,5 +91,5 @@ fn described(error: SchemaError, describe: impl FnOnce(&str) -> String) -> Schem
 
 /// The steps for hashing or comparing a text.
 fn steps_for(bytes: usize) -> usize {
-    1 + bytes / 32
+    1 + bytes / BYTES_PER_HASH_STEP
 }

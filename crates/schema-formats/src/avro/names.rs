@@ -64,7 +64,8 @@ impl<'a> Definitions<'a> {
         self.referenced.contains_key(&name)
     }
 
-    /// The type that `name` means, and its definition unless that is known already. A type may be used before its definition.
+    /// Looks up `name` in the enclosing namespace, and then without a namespace. Returns the full name, and the JSON of the
+    /// definition unless `is_defined` says that the caller has processed it already. A type may be used before its definition.
     pub(super) fn find(
         &self,
         name: &'a str,
@@ -94,6 +95,7 @@ impl<'a> Definitions<'a> {
 /// Collects the definitions of all named types, at any depth.
 fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, SchemaError> {
     let mut found = ByName::new();
+    // Each entry is a list of schemas with their enclosing namespace. A list is visited from the back, one schema at a time.
     let mut pending = vec![(schemas, "")];
     while let Some((siblings, mut namespace)) = pending.pop() {
         let Some((schema, earlier)) = siblings.split_last() else { continue };
@@ -124,5 +126,6 @@ pub(super) fn enter(depth: usize, namespace: &str, budget: &Budget) -> Result<()
     if depth > MAX_DEPTH {
         return Err(SchemaError::new(format!("types are nested deeper than {MAX_DEPTH} levels")));
     }
+    // A fixed amount for the type, and two lookups of a name in this namespace.
     budget.spend(4 + 2 * steps_for(namespace.len()))
 }

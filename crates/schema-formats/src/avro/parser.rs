@@ -48,6 +48,7 @@ struct Parser<'a> {
     definitions: &'a Definitions<'a>,
     budget: &'a Budget,
     types: Types,
+    /// The named types so far, each with the JSON of its first definition.
     defined: HashMap<TypeName<'a>, (TypeId, &'a Json<'a>)>,
     namespaces: HashMap<&'a str, Arc<str>>,
     /// The primitive types without a logical type, which all their uses share.
@@ -58,6 +59,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
+    /// Reserves memory that the finished schema keeps.
     fn reserve(&mut self, bytes: usize) -> Result<(), SchemaError> {
         self.bytes += bytes;
         self.budget.reserve(bytes)
@@ -65,7 +67,7 @@ impl<'a> Parser<'a> {
 
     fn add(&mut self, new: Type) -> Result<TypeId, SchemaError> {
         self.reserve(size_of::<Type>() + size_of::<TypeId>())?;
-        // While the list grows, it needs its old place and one of twice the size.
+        // While the vector grows, it briefly needs a second buffer of twice the size.
         self.budget.reserve(2 * size_of::<Type>())?;
         self.types.push(new);
         Ok(self.types.len() - 1)
@@ -118,7 +120,10 @@ impl<'a> Parser<'a> {
 
         match self.definitions.find(name, namespace, |name| self.defined.contains_key(&name))? {
             (name, Some(definition)) => self.named(definition, name),
-            (name, None) => Ok(self.defined[&name].0),
+            (name, None) => {
+                let (id, _) = self.defined[&name];
+                Ok(id)
+            }
         }
     }
 
@@ -160,6 +165,7 @@ impl<'a> Parser<'a> {
         self.add(Type::unnamed(kind))
     }
 
+    /// Defines a record, enum or fixed type. A name may be defined again, if both definitions agree.
     fn named(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<TypeId, SchemaError> {
         if let Some(&(id, first)) = self.defined.get(&name) {
             if std::ptr::eq(first, object) || self.definitions.is_referenced(name) {
@@ -182,7 +188,7 @@ impl<'a> Parser<'a> {
         Ok(id)
     }
 
-    /// A named type without its name.
+    /// Parses the definition of a record, enum or fixed type. The caller fills in the result's `name`.
     fn contents(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<Type, SchemaError> {
         let invalid =
             |reason: &str| SchemaError::new(format!("{} {name} {reason}", object.text("type").unwrap_or_default()));

@@ -1,7 +1,9 @@
 //! The rules of release 0.1.0: each keyword of the reader is compared with the same keyword of the writer.
 //!
-//! They overlook how keywords act on each other. A pair that they accept is refused only with a
-//! [`counterexample`](super::counterexample), so they must not become stricter.
+//! These rules overlook how keywords interact. A pair of schemas that they accept is refused only if a
+//! [`counterexample`](super::counterexample) is found, so the rules must not become stricter.
+//!
+//! In this file, `needed` is something of the reader's schema, and `written` its counterpart in the writer's.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -9,18 +11,25 @@ use indexmap::IndexSet;
 use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
-use super::compatibility::{ConstraintKind, ENTRY_BYTES, KEYWORDS_STEPS, NODE_STEPS, too_deep};
+use super::compatibility::{ConstraintKind, ENTRY_BYTES, KEYWORDS_STEPS, NODE_STEPS, PAIR_STEPS, too_deep};
 use super::documents::address;
 use super::members::item_schema;
 use super::node::{DEPENDENCIES, Node};
-use super::patterns::{COMPILATION_STEPS, NFA_BYTES};
+use super::patterns::{COMPILATION_STEPS, COMPILATION_STEPS_PER_BYTE, NFA_BYTES};
 use super::scalars::{self, Types, weight};
 use super::unevaluated::prefix_length;
+use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::{Budget, SchemaError};
 
+/// The memory for a compiled regular expression: room for its automata and caches, and an amount for each byte of its pattern.
+const REGEX_BYTES: usize = 4 * NFA_BYTES;
+const REGEX_BYTES_PER_PATTERN_BYTE: usize = 256;
+
+/// Whether a check has passed. An error ends the whole comparison.
 type Verdict = Result<bool, SchemaError>;
 type Constraint<'a> = (Node<'a>, ConstraintKind);
+/// Identifies a reader's and a writer's constraint, each by its schema's address and its kind.
 type Pair = [(usize, ConstraintKind); 2];
 
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Verdict {
@@ -88,7 +97,7 @@ impl<'a> KeywordComparison<'a> {
         let mut pending = vec![schema];
         let mut seen = HashSet::new();
         while let Some(node) = pending.pop() {
-            self.budget.spend(NODE_STEPS + (node.items_of("enum").len() + node.items_of("type").len()) / 8)?;
+            self.budget.spend(NODE_STEPS + node.type_steps())?;
             if !seen.insert(address(node.value)) {
                 continue;
             }
@@ -113,25 +122,30 @@ impl<'a> KeywordComparison<'a> {
         verdict
     }
 
-    /// The references that are compared by their text. Null for those that the schema lacks.
+    /// The values of an unresolved `$ref`, of `$dynamicRef` and of `$recursiveRef`, which are compared as text. A missing one is null.
     fn open_references(&self, schema: Node<'a>) -> Result<[&'a Value; 3], SchemaError> {
         let unknown = if schema.targets("$ref", self.budget)?.is_empty() { schema } else { schema.anything() };
         Ok([unknown.keyword("$ref"), schema.keyword("$dynamicRef"), schema.keyword("$recursiveRef")])
     }
 
+    /// Compares two constraints, unless their result is already known or assumed.
     fn pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>) -> Verdict {
-        self.budget.spend(5)?;
+        self.budget.spend(PAIR_STEPS)?;
         if self.depth > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
 
         let pair = [reader, writer].map(|(node, kind)| (address(node.value), kind));
-        let before = self.assumed.len();
+        let assumed_before = self.assumed.len();
         if self.failed.contains(&pair) {
             return Ok(false);
         }
         let (reader_node, _) = reader;
-        if *reader_node.value == true || !self.assumed.insert(pair) {
+        if *reader_node.value == true {
+            return Ok(true);
+        }
+        let is_new = self.assumed.insert(pair);
+        if !is_new {
             return Ok(true);
         }
 
@@ -141,9 +155,10 @@ impl<'a> KeywordComparison<'a> {
         self.depth -= 1;
 
         if !is_compatible {
-            // Later pairs may have relied on this one.
-            self.budget.release((self.assumed.len() - before - 1) * ENTRY_BYTES);
-            self.assumed.truncate(before);
+            // The pairs that were assumed since may have relied on this one. Its own entry moves to `failed`, and stays reserved.
+            let later_pairs = self.assumed.len() - assumed_before - 1;
+            self.budget.release(later_pairs * ENTRY_BYTES);
+            self.assumed.truncate(assumed_before);
             self.failed.insert(pair);
         }
         Ok(is_compatible)
@@ -154,14 +169,18 @@ impl<'a> KeywordComparison<'a> {
         let (writer_node, writer_kind) = writer;
 
         match (reader_kind, writer_kind) {
+            // The reader has to accept each branch of the writer. Usually its matching branch has the same index.
             (_, ConstraintKind::Choice(keyword)) => all(writer_node.list(keyword).enumerate(), |(index, branch)| {
-                self.with_constraints(branch, |this, written| match reader_kind {
-                    ConstraintKind::Choice(keyword) if this.any_branch(reader_node, keyword, index, written)? => {
-                        Ok(true)
+                self.with_constraints(branch, |this, written| {
+                    if let ConstraintKind::Choice(keyword) = reader_kind
+                        && this.any_branch(reader_node, keyword, index, written)?
+                    {
+                        return Ok(true);
                     }
-                    _ => any(written, |written| this.pair(reader, *written)),
+                    any(written, |written| this.pair(reader, *written))
                 })
             }),
+            // Each type that the writer allows may be accepted by another branch of the reader.
             (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all(types.each(), |only| {
                 self.any_branch(reader_node, keyword, 0, &[(writer_node, ConstraintKind::Keywords(only))])
             }),
@@ -241,13 +260,15 @@ impl<'a> KeywordComparison<'a> {
     /// All schemas that the property has to satisfy. A pattern that the library refuses matches nothing.
     fn of_property(&mut self, object: Node<'a>, name: &str) -> Result<Vec<Node<'a>>, SchemaError> {
         let mut found = Vec::from_iter(object.keyword("properties").get(name).map(|own| object.with(own)));
-        self.budget.spend(4 + name.len() / 16)?;
+        self.budget.spend(4 + name.len() / BYTES_PER_LOOKUP_STEP)?;
 
         for (pattern, schema) in object.entries("patternProperties") {
-            self.budget.spend((2 + pattern.len() / 8) * (1 + name.len()))?;
+            // At worst, matching takes time in proportion to the pattern's length times the name's.
+            let steps_per_name_byte = 2 + pattern.len() / 8;
+            self.budget.spend(steps_per_name_byte * (1 + name.len()))?;
             if !self.patterns.contains_key(pattern) {
-                self.budget.spend(COMPILATION_STEPS + 50 * pattern.len())?;
-                self.budget.reserve(4 * NFA_BYTES + 256 * pattern.len())?;
+                self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
+                self.budget.reserve(REGEX_BYTES + REGEX_BYTES_PER_PATTERN_BYTE * pattern.len())?;
                 let compiled = RegexBuilder::new(pattern).size_limit(NFA_BYTES).dfa_size_limit(NFA_BYTES).build();
                 self.patterns.insert(pattern, compiled.ok());
             }

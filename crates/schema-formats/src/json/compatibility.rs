@@ -3,8 +3,10 @@
 //! A schema is a list of constraints that all hold: its own keywords, those of `$ref` and `allOf`, and the choices of `anyOf` and
 //! `oneOf`. Each constraint of the reader has to follow from one of the writer. What cannot be shown this way, or by the
 //! search in [`exhaustive`], is incompatible, unless it passes [`by_keyword`] and no [`counterexample`] is found.
+//!
+//! Here and in the sibling modules, `needed` is something of the reader's schema, and `written` its counterpart in the writer's.
+//! A check returns a list of problems, which is empty if it passes.
 
-use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use indexmap::IndexSet;
@@ -20,11 +22,18 @@ use super::{by_keyword, counterexample, exhaustive};
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shortened};
 
-/// Each remembered failure holds its messages.
+/// The cache of failed pairs is limited, because each entry holds the pair's messages.
 const MAX_REMEMBERED_FAILURES: usize = 10_000;
 /// Work (steps) for looking at a subschema, and for comparing the keywords of two.
 pub(super) const NODE_STEPS: usize = 15;
 pub(super) const KEYWORDS_STEPS: usize = 40;
+/// The work of looking up a pair of constraints in the caches.
+pub(super) const PAIR_STEPS: usize = 5;
+/// Copying paths and messages costs one step for this many bytes. Building messages costs twice as much.
+const COPIED_BYTES_PER_STEP: usize = 64;
+const BUILT_BYTES_PER_STEP: usize = 32;
+/// The memory for a problem, apart from its texts.
+const PROBLEM_BYTES: usize = 96;
 /// Memory (bytes) for an entry of the lists and tables of a comparison.
 pub(super) const ENTRY_BYTES: usize = 256;
 
@@ -141,14 +150,14 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Counts entries of a list that is needed until the current pair has been compared.
+    /// Charges the budget for the entries of a temporary list. The enclosing [`Self::scoped`] releases their memory.
     pub(super) fn hold(&mut self, entries: usize) -> Result<(), SchemaError> {
         self.held_bytes += entries * ENTRY_BYTES;
         self.budget.spend(entries)?;
         self.budget.reserve(entries * ENTRY_BYTES)
     }
 
-    /// Gives back what `work` has held.
+    /// Runs `work`, and then releases the memory that it has reserved with [`Self::hold`].
     pub(super) fn scoped<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let before = self.held_bytes;
         let result = work(self);
@@ -158,7 +167,7 @@ impl<'a> Comparison<'a> {
     }
 
     pub(super) fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
-        self.budget.spend(1 + path.len() / 64)?;
+        self.budget.spend(1 + path.len() / COPIED_BYTES_PER_STEP)?;
         if *reader.value == true {
             return Ok(Problems::new());
         }
@@ -193,7 +202,7 @@ impl<'a> Comparison<'a> {
         let mut pending = vec![(node, closing)];
         let mut seen = HashSet::new();
         while let Some((node, closing)) = pending.pop() {
-            self.budget.spend(NODE_STEPS + (node.items_of("enum").len() + node.items_of("type").len()) / 8)?;
+            self.budget.spend(NODE_STEPS + node.type_steps())?;
             if !seen.insert(address(node.value)) {
                 continue;
             }
@@ -205,6 +214,7 @@ impl<'a> Comparison<'a> {
             for keyword in node.reference_keywords() {
                 match node.targets(keyword, self.budget)?.as_slice() {
                     [target] => pending.push((*target, closing)),
+                    // A reference without exactly one target is compared like a keyword, in `open_reference`.
                     _ => asserts = true,
                 }
             }
@@ -225,6 +235,7 @@ impl<'a> Comparison<'a> {
         Ok(found)
     }
 
+    /// Checks that each constraint of `reader` follows from one of the writer's constraints.
     pub(super) fn schema_from(&mut self, reader: Node<'a>, written: &[Constraint<'a>], path: &str) -> Checked {
         self.scoped(|this| {
             let needed = this.constraints(reader, None)?;
@@ -238,7 +249,7 @@ impl<'a> Comparison<'a> {
 
     /// Compares two constraints, unless their result is already known or assumed.
     fn pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        self.budget.spend(5)?;
+        self.budget.spend(PAIR_STEPS)?;
         if self.depth > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
@@ -252,11 +263,16 @@ impl<'a> Comparison<'a> {
             is_exact: self.is_exact,
         };
         if let Some(problems) = self.failed.get(&pair) {
-            self.budget.spend(size_of_problems(problems) / 64)?;
+            self.budget.spend(size_of_problems(problems) / COPIED_BYTES_PER_STEP)?;
             return Ok(problems.clone());
         }
-        let before = self.assumed.len();
-        if *reader.node.value == true || !self.assumed.insert(pair) {
+        if *reader.node.value == true {
+            return Ok(Problems::new());
+        }
+
+        let assumed_before = self.assumed.len();
+        let is_new = self.assumed.insert(pair);
+        if !is_new {
             return Ok(Problems::new());
         }
 
@@ -266,10 +282,10 @@ impl<'a> Comparison<'a> {
         self.depth -= 1;
 
         if !problems.is_empty() {
-            // Later pairs may have relied on this one.
-            self.budget.release((self.assumed.len() - before) * ENTRY_BYTES);
-            self.assumed.truncate(before);
-            self.budget.spend(size_of_problems(&problems) / 32)?;
+            // The pairs that were assumed since may have relied on this one, so they are forgotten too.
+            self.budget.release((self.assumed.len() - assumed_before) * ENTRY_BYTES);
+            self.assumed.truncate(assumed_before);
+            self.budget.spend(size_of_problems(&problems) / BUILT_BYTES_PER_STEP)?;
             if self.failed.len() < MAX_REMEMBERED_FAILURES {
                 self.budget.reserve(ENTRY_BYTES + size_of_problems(&problems))?;
                 self.failed.insert(pair, problems.clone());
@@ -280,20 +296,20 @@ impl<'a> Comparison<'a> {
 
     fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         match (reader.kind, writer.kind) {
+            // The reader has to accept each branch of the writer.
             (_, ConstraintKind::Choice(keyword)) => {
                 all_of(writer.node.list(keyword).enumerate().map(|(index, branch)| {
                     let written = self.constraints(branch, writer.closing)?;
-                    match reader.kind {
-                        // Usually the branch has stayed in its place. It may consist of several constraints.
-                        ConstraintKind::Choice(keyword)
-                            if self.any_branch(reader.node, keyword, index, &written, path)?.is_empty() =>
-                        {
-                            Ok(Problems::new())
-                        }
-                        _ => self.constraint_from(reader, &written, path),
+                    // Usually the reader's matching branch has the same index.
+                    if let ConstraintKind::Choice(keyword) = reader.kind
+                        && self.any_branch(reader.node, keyword, index, &written, path)?.is_empty()
+                    {
+                        return Ok(Problems::new());
                     }
+                    self.constraint_from(reader, &written, path)
                 }))
             }
+            // Each type that the writer allows may be accepted by another branch of the reader.
             (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all_of(types.each().map(|only| {
                 let written = Constraint { kind: ConstraintKind::Keywords(only), ..writer };
                 self.any_branch(reader.node, keyword, 0, &[written], path)
@@ -380,7 +396,7 @@ impl<'a> Comparison<'a> {
         all_of(needed.into_iter().zip(written).map(|(needed, written)| self.schemas(needed, written, path)))
     }
 
-    /// Compares `then` or `else`. The writer's counts if it applies whenever the reader's does.
+    /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
     fn consequence(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
         let (Some(condition), Some(needed)) = (reader.child("if"), reader.child(keyword)) else {
             return Ok(Problems::new());
@@ -425,7 +441,7 @@ pub(super) fn problem(path: &str, reason: impl Into<String>) -> Checked {
 }
 
 fn size_of_problems(problems: &Problems) -> usize {
-    problems.iter().map(|problem| 96 + problem.path.len() + problem.reason.len()).sum()
+    problems.iter().map(|problem| PROBLEM_BYTES + problem.path.len() + problem.reason.len()).sum()
 }
 
 /// Collects the problems of all checks, and stops at the limit.
@@ -441,22 +457,28 @@ pub(super) fn all_of(checks: impl Iterator<Item = Checked>) -> Checked {
     Ok(problems)
 }
 
-/// Returns no problems if one attempt has none. Otherwise it returns those of the attempt that got deepest into the schema,
-/// and among equally deep ones those of the attempt with the fewest. There must be at least one attempt.
+/// Passes if one attempt passes. Otherwise it returns the problems of the attempt that came closest. There must be an attempt.
 pub(super) fn any_of(attempts: impl Iterator<Item = Checked>) -> Checked {
-    let depth = |problems: &Problems| {
-        (problems.iter().map(|problem| problem.path.matches('/').count()).min(), Reverse(problems.len()))
-    };
-
-    let mut best = None;
+    let mut best: Option<Problems> = None;
     for attempt in attempts {
         let problems = attempt?;
         if problems.is_empty() {
             return Ok(problems);
         }
-        if best.as_ref().is_none_or(|best| depth(&problems) > depth(best)) {
+        if best.as_ref().is_none_or(|best| came_closer(&problems, best)) {
             best = Some(problems);
         }
     }
     Ok(best.expect("there was an attempt"))
+}
+
+/// An attempt came closer than another if it got deeper into the schema, or equally deep with fewer problems.
+fn came_closer(attempt: &Problems, other: &Problems) -> bool {
+    let depth = shallowest_depth(attempt);
+    let other_depth = shallowest_depth(other);
+    if depth == other_depth { attempt.len() < other.len() } else { depth > other_depth }
+}
+
+fn shallowest_depth(problems: &Problems) -> usize {
+    problems.iter().map(|problem| problem.path.matches('/').count()).min().unwrap_or(0)
 }

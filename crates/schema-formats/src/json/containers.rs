@@ -1,4 +1,7 @@
 //! Compatibility of the keywords for objects and arrays.
+//!
+//! `needed` is a subschema of the reader, and `written` its counterpart in the writer's schema. A check returns a list of
+//! problems, which is empty if it passes.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -9,6 +12,7 @@ use super::members::{Member, Name, item_schema};
 use super::node::{DEPENDENCIES, Node};
 use super::scalars::weight;
 use super::unevaluated::prefix_length;
+use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
 use crate::{SchemaError, shortened};
 
 impl<'a> Comparison<'a> {
@@ -34,7 +38,7 @@ impl<'a> Comparison<'a> {
 
     fn pattern_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         all_of(reader.entries("patternProperties").map(|(pattern, needed)| {
-            self.budget.spend(2 + pattern.len() / 32)?;
+            self.budget.spend(2 + pattern.len() / BYTES_PER_HASH_STEP)?;
             let name = Name { matches: Some(pattern), ..Name::default() };
             self.member(needed, writer, Member::Property(name), &format!("{path}/patternProperties/{pattern}"))
         }))
@@ -46,6 +50,7 @@ impl<'a> Comparison<'a> {
         self.member(needed, writer, Member::Property(name), &format!("{path}/additionalProperties"))
     }
 
+    /// Compares all subschemas that apply to the property with the name `text`.
     fn property(&mut self, reader: Node<'a>, writer: Constraint<'a>, text: &'a str, path: &str) -> Checked {
         let path = format!("{path}/properties/{text}");
         let name = Name { text: Some(text), ..Name::default() };
@@ -94,7 +99,7 @@ impl<'a> Comparison<'a> {
 
     fn dependencies(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
         all_of(reader.entries(keyword).map(|(name, needed)| {
-            self.budget.spend(4 + name.len() / 16)?;
+            self.budget.spend(4 + name.len() / BYTES_PER_LOOKUP_STEP)?;
             self.dependency(needed, writer, name, &shortened(format!("{path}/{keyword}/{name}")))
         }))
     }
@@ -127,6 +132,7 @@ impl<'a> Comparison<'a> {
     }
 
     pub(super) fn arrays(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        // Both schemas treat all items from this index on alike, so it stands for all of them.
         let last = prefix_length(reader).max(self.written_prefix(writer)?);
         self.budget.spend(last)?;
 

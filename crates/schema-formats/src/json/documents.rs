@@ -1,4 +1,7 @@
-//! A JSON Schema with its references, and the URLs and anchors in them.
+//! A JSON Schema with its references, and an index of the URLs and anchors in them.
+//!
+//! A *document* is the whole JSON of the schema or of one reference. A *resource* is a document, or a subschema whose `$id` is a
+//! URL. An *anchor* names a subschema within its resource, so that `"$ref": "#name"` can find it.
 
 use std::collections::HashMap;
 
@@ -6,6 +9,7 @@ use serde_json::Value;
 
 use super::dialect::Dialect;
 use super::node::Node;
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, ReferencedText, SchemaError};
 
 /// Keywords whose value is a schema or a list of schemas.
@@ -33,22 +37,49 @@ pub(super) const SCHEMA_MAPS: [&str; 6] =
 const MAX_POINTER_BYTES: usize = 4_096;
 /// The name under which `"$recursiveAnchor": true` is kept with the dynamic anchors.
 pub(super) const RECURSIVE_ANCHOR: &str = "";
+/// The memory for an entry of the index, apart from its texts.
+const INDEX_ENTRY_BYTES: usize = 256;
+/// An id or anchor gets at most this many entries: two in `anchors`, and one in `dynamic_anchors`.
+const ENTRIES_PER_NAME: usize = 3;
+/// The work of visiting a subschema, apart from building its pointer.
+const VISIT_STEPS: usize = 4;
+/// Parsing JSON costs one step for this many bytes.
+const BYTES_PER_PARSE_STEP: usize = 2;
 
-/// The index of a document, and a JSON pointer.
-pub(super) type Place = (usize, String);
+/// Where a subschema is.
+#[derive(Clone)]
+pub(super) struct Place {
+    /// An index into `Documents::values`.
+    pub(super) document: usize,
+    /// The JSON pointer within the document. It is empty for the document's root.
+    pub(super) pointer: String,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct AnchorKey {
+    /// The [`address`] of the resource in which the anchor can be used.
+    pub(super) resource: usize,
+    pub(super) name: String,
+}
+
+impl AnchorKey {
+    pub(super) fn new(resource: &Value, name: &str) -> Self {
+        Self { resource: address(resource), name: name.to_owned() }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Documents {
-    /// The schema, then its references.
+    /// The documents: first the schema itself, then its references.
     pub(super) values: Vec<Value>,
-    /// The name of each of them as a reference.
+    /// The reference name of each document. The schema itself has an empty name.
     pub(super) names: Vec<String>,
     /// The places of schemas, by the name of a reference or by `$id`.
     pub(super) urls: HashMap<String, Place>,
     /// The places in `urls` by the last segment of their URL, for relative URLs.
     file_names: HashMap<String, Place>,
-    /// The places of anchors, by the address of a resource or document in `values`, and the anchor.
-    pub(super) anchors: HashMap<(usize, String), Place>,
+    pub(super) anchors: HashMap<AnchorKey, Place>,
+    /// The places of each dynamic anchor in all documents, by its name.
     pub(super) dynamic_anchors: HashMap<String, Vec<Place>>,
     /// Whether validators of different drafts can disagree, because `$schema` is missing.
     pub(super) depends_on_draft: bool,
@@ -66,15 +97,16 @@ impl Documents {
             values.push(value);
             names.push(reference.name.clone());
         }
-        let unindexed = Self { values, names, ..Self::default() };
 
+        // Nodes borrow the documents, so the index is built in a second value, and the two are merged at the end.
+        let unindexed = Self { values, names, ..Self::default() };
         let mut index = Self::default();
         for document in 0..unindexed.values.len() {
             let root = Node::of_document(&unindexed, document, Dialect::AllKeywords);
             visit(root, "", budget, &mut |node, pointer| index.add(node, root, pointer, budget))?;
         }
         for (reference, document) in references.iter().zip(1..) {
-            index.add_url(&reference.name, (document, String::new()));
+            index.add_url(&reference.name, Place { document, pointer: String::new() });
         }
         Ok(Self { values: unindexed.values, names: unindexed.names, ..index })
     }
@@ -82,15 +114,18 @@ impl Documents {
     /// Adds the id and the anchors of one subschema to the index.
     fn add(&mut self, node: Node<'_>, root: Node<'_>, pointer: &str, budget: &Budget) -> Result<(), SchemaError> {
         let schema = node.value;
-        let place = || (node.document, pointer.to_owned());
+        let place = || Place { document: node.document, pointer: pointer.to_owned() };
+
+        // Draft 4 writes `id` for `$id`. An id is either a URL or, with `#` in front, an anchor.
         let id = schema["$id"].as_str().or(schema["id"].as_str());
         let id_anchor = id.and_then(|id| id.strip_prefix('#'));
         let recursive_anchor = (schema["$recursiveAnchor"] == true).then_some(RECURSIVE_ANCHOR);
-        let dynamic = [schema["$dynamicAnchor"].as_str(), recursive_anchor];
-        let anchors = [schema["$anchor"].as_str(), id_anchor].into_iter().chain(dynamic).flatten();
+        let dynamic_anchors = [schema["$dynamicAnchor"].as_str(), recursive_anchor];
+        let static_anchors = [schema["$anchor"].as_str(), id_anchor];
+        let anchors = static_anchors.into_iter().chain(dynamic_anchors).flatten();
 
         for name in id.into_iter().chain(anchors.clone()) {
-            budget.reserve(3 * (256 + pointer.len() + name.len()))?;
+            budget.reserve(ENTRIES_PER_NAME * (INDEX_ENTRY_BYTES + pointer.len() + name.len()))?;
         }
 
         if let Some(url) = id
@@ -99,11 +134,12 @@ impl Documents {
             self.add_url(url.trim_end_matches('#'), place());
         }
         for anchor in anchors {
-            self.anchors.insert((address(node.resource), anchor.to_owned()), place());
-            // Generated schemas often give ids to subschemas, and still mean the whole document by `#`.
-            self.anchors.entry((address(root.value), anchor.to_owned())).or_insert_with(place);
+            self.anchors.insert(AnchorKey::new(node.resource, anchor), place());
+            // The anchor is also usable in the whole document: generated schemas often give ids to subschemas, and still
+            // mean the whole document by `#`.
+            self.anchors.entry(AnchorKey::new(root.value, anchor)).or_insert_with(place);
         }
-        for anchor in dynamic.into_iter().flatten() {
+        for anchor in dynamic_anchors.into_iter().flatten() {
             self.dynamic_anchors.entry(anchor.to_owned()).or_default().push(place());
         }
         self.depends_on_draft |= node.depends_on_draft();
@@ -115,27 +151,29 @@ impl Documents {
         self.urls.insert(url.to_owned(), place);
     }
 
-    /// `undeclared` is the dialect of a schema without `$schema`.
+    /// The root of the schema itself. `undeclared` is its dialect if it has no `$schema`.
     pub(super) fn root(&self, undeclared: Dialect) -> Node<'_> {
         Node::of_document(self, 0, Dialect::declared_by(&self.values[0]).unwrap_or(undeclared))
     }
 
-    /// The schema whose URL is this one, or else the longest end of it.
+    /// Finds a schema by the longest known suffix of the URL: `a/b/c.json`, then `b/c.json`, then `c.json`. If no suffix is
+    /// known, it takes a schema with the same file name.
     pub(super) fn place_of(&self, url: &str) -> Option<&Place> {
         const MAX_SEGMENTS: usize = 32;
-        let mut end = url;
+        let mut suffix = url;
         for _ in 0..MAX_SEGMENTS {
-            if let Some(place) = self.urls.get(end) {
+            if let Some(place) = self.urls.get(suffix) {
                 return Some(place);
             }
-            let Some((_, rest)) = end.split_once('/') else { break };
-            end = rest;
+            let Some((_, rest)) = suffix.split_once('/') else { break };
+            suffix = rest;
         }
         self.file_names.get(file_name(url))
     }
 
     pub(super) fn resource(&self, url: &str) -> Option<&Value> {
-        self.place_of(url).and_then(|(document, pointer)| self.values[*document].pointer(pointer))
+        let place = self.place_of(url)?;
+        self.values[place.document].pointer(&place.pointer)
     }
 }
 
@@ -148,21 +186,35 @@ fn file_name(url: &str) -> &str {
     url.rsplit('/').next().unwrap_or(url)
 }
 
-/// Parses JSON after counting what its tree needs, which can be 150 times the size of the text.
+/// Charges the budget for parsing JSON, and then parses it.
 pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
-    budget.spend(text.len() / 2)?;
+    budget.spend(text.len() / BYTES_PER_PARSE_STEP)?;
+    budget.reserve(estimated_tree_bytes(text))?;
+    serde_json::from_str(text).map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
+}
 
+/// Estimates the memory of the parsed JSON from its punctuation. It can be 150 times the size of the text.
+fn estimated_tree_bytes(text: &str) -> usize {
+    /// Even a small object allocates a map node with room for 11 entries.
+    const OBJECT_BYTES: usize = 640;
+    /// An array starts with room for 4 items.
+    const ARRAY_BYTES: usize = 128;
+    /// Each item or entry after the first.
+    const MEMBER_BYTES: usize = 112;
+    /// The allocation of a string, apart from its characters.
+    const STRING_BYTES: usize = 16;
+
+    // Twice the text's size covers the characters of all keys and strings.
     let mut bytes = 2 * text.len();
     let mut in_string = false;
     let mut escaped = false;
     for byte in text.bytes() {
         bytes += match byte {
             _ if in_string => 0,
-            // A node of a map has room for 11 entries, and a list for 4 items at first.
-            b'{' => 640,
-            b'[' => 128,
-            b',' => 112,
-            b'"' => 16,
+            b'{' => OBJECT_BYTES,
+            b'[' => ARRAY_BYTES,
+            b',' => MEMBER_BYTES,
+            b'"' => STRING_BYTES,
             _ => 0,
         };
         if byte == b'"' && !escaped {
@@ -170,9 +222,7 @@ pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
         }
         escaped = byte == b'\\' && !escaped;
     }
-    budget.reserve(bytes)?;
-
-    serde_json::from_str(text).map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
+    bytes
 }
 
 /// Visits a schema and all its subschemas with their JSON pointers.
@@ -182,7 +232,7 @@ pub(super) fn visit<'a>(
     budget: &Budget,
     each: &mut impl FnMut(Node<'a>, &str) -> Result<(), SchemaError>,
 ) -> Result<(), SchemaError> {
-    budget.spend(4 + pointer.len() / 32)?;
+    budget.spend(VISIT_STEPS + pointer.len() / BYTES_PER_HASH_STEP)?;
     if pointer.len() > MAX_POINTER_BYTES {
         return Err(SchemaError::new(format!("a path has more than {MAX_POINTER_BYTES} bytes: #{pointer}")));
     }
@@ -191,6 +241,7 @@ pub(super) fn visit<'a>(
     each(node, pointer)?;
     for (keyword, value) in keywords {
         if APPLICATORS.contains(&keyword.as_str()) {
+            // The value is one schema or a list of schemas. For a list, this first call visits nothing.
             visit(node.with(value), &format!("{pointer}/{keyword}"), budget, each)?;
             if let Value::Array(items) = value {
                 for (index, item) in items.iter().enumerate() {
@@ -201,6 +252,7 @@ pub(super) fn visit<'a>(
             && let Value::Object(entries) = value
         {
             for (key, entry) in entries {
+                // These are the escapes of a JSON pointer (RFC 6901).
                 let key = key.replace('~', "~0").replace('/', "~1");
                 visit(node.with(entry), &format!("{pointer}/{keyword}/{key}"), budget, each)?;
             }

@@ -1,18 +1,22 @@
 //! Which subschemas apply to a property or an item, and so what is known about its value.
+//!
+//! A *member* is a property of an object or an item of an array. `needed` is a subschema of the reader, and `written` one of the writer.
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, any_of};
 use super::node::Node;
 use super::patterns::Match;
 use super::unevaluated::Guard;
 use crate::SchemaError;
+use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
 
-/// A property or an item, or all with something in common.
+/// One member, or a class of members that the schemas treat alike.
 #[derive(Clone, Copy)]
 pub(super) enum Member<'a, 'm> {
     Property(Name<'a, 'm>),
     Item(usize),
 }
 
+/// What is known or assumed about a property's name.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Name<'a, 'm> {
     /// `None` for names that are in no `properties`.
@@ -55,12 +59,12 @@ pub(super) struct Case<'a> {
 }
 
 impl<'a> Applying<'a> {
-    /// Whether one of them applies in any case.
+    /// Whether at least one subschema applies, whichever patterns match.
     pub(super) fn is_total(&self) -> bool {
         !self.certain.is_empty() || self.additional.is_some()
     }
 
-    /// `otherwise` stands in for a missing `additional`.
+    /// Lists the alternatives for which subschemas apply. `otherwise` is used if there is no `additionalProperties`.
     pub(super) fn cases(self, otherwise: Option<Node<'a>>) -> Vec<Case<'a>> {
         if !self.certain.is_empty() {
             return vec![Case { schemas: self.certain, ..Case::default() }];
@@ -86,7 +90,7 @@ impl<'a> Comparison<'a> {
                 return Ok(Applying { certain: Vec::from_iter(item_schema(schema, index)), ..Applying::default() });
             }
         };
-        self.budget.spend(4 + name.text.unwrap_or_default().len() / 16)?;
+        self.budget.spend(4 + name.text.unwrap_or_default().len() / BYTES_PER_LOOKUP_STEP)?;
 
         let mut certain = Vec::new();
         if let Some(text) = name.text
@@ -109,7 +113,9 @@ impl<'a> Comparison<'a> {
     }
 
     fn matches(&mut self, name: Name<'a, '_>, pattern: &'a str) -> Result<Match, SchemaError> {
-        self.budget.spend((1 + name.misses.len()) * (1 + pattern.len() / 32))?;
+        // The pattern is compared with `name.matches`, and looked up in each of `name.misses`.
+        let comparisons = 1 + name.misses.len();
+        self.budget.spend(comparisons * (1 + pattern.len() / BYTES_PER_HASH_STEP))?;
         if name.matches == Some(pattern) {
             return Ok(Match::Yes);
         }
@@ -142,7 +148,8 @@ impl<'a> Comparison<'a> {
         any_of(case.schemas.iter().map(|written| self.schemas(needed, *written, path)))
     }
 
-    /// Checks all cases of the writer's own keywords, or else all that its closing schema leaves.
+    /// Checks each case in which the writer's own keywords allow the member. If that fails, and a schema with `unevaluatedProperties`
+    /// or `unevaluatedItems` encloses the writer, it checks the cases of that closing schema instead.
     pub(super) fn each_case(
         &mut self,
         writer: Constraint<'a>,

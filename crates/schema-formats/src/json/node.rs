@@ -4,12 +4,17 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use super::dialect::Dialect;
-use super::documents::{APPLICATORS, Documents, Place, RECURSIVE_ANCHOR, address};
+use super::documents::{APPLICATORS, AnchorKey, Documents, Place, RECURSIVE_ANCHOR, address};
 use super::scalars;
 use crate::{Budget, SchemaError};
 
 pub(super) const REFERENCE_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
 pub(super) const DEPENDENCIES: [&str; 3] = ["dependencies", "dependentRequired", "dependentSchemas"];
+
+/// Following a JSON pointer or joining URLs costs one step for this many bytes.
+const BYTES_PER_PATH_STEP: usize = 4;
+/// Looking at the entries of `enum` and `type` costs one step for this many of them.
+const LISTED_VALUES_PER_STEP: usize = 8;
 
 static ANYTHING: Value = Value::Bool(true);
 static MISSING: Value = Value::Null;
@@ -17,7 +22,7 @@ static MISSING: Value = Value::Null;
 #[derive(Clone, Copy)]
 pub(super) struct Node<'a> {
     pub(super) value: &'a Value,
-    /// The schema around it that has a URL; `#` refers to it.
+    /// The nearest enclosing schema that has a URL, or else the document. `#` in a reference means that schema.
     pub(super) resource: &'a Value,
     pub(super) document: usize,
     dialect: Dialect,
@@ -48,10 +53,12 @@ impl<'a> Node<'a> {
         }
     }
 
+    /// The schema `true`, which accepts every value.
     pub(super) fn anything(self) -> Self {
         self.with(&ANYTHING)
     }
 
+    /// The value of a keyword. `None` if it is missing, or if the schema's draft ignores it.
     pub(super) fn get(self, keyword: &str) -> Option<&'a Value> {
         let value = self.value.get(keyword)?;
         let applies = self.ignores_drafts || self.dialect.applies(keyword, self.value);
@@ -81,10 +88,17 @@ impl<'a> Node<'a> {
         self.keyword(keyword).as_array().map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// The work of finding out which types the schema allows.
+    pub(super) fn type_steps(self) -> usize {
+        (self.items_of("enum").len() + self.items_of("type").len()) / LISTED_VALUES_PER_STEP
+    }
+
+    /// The subschemas of a keyword whose value is an array, such as `allOf`.
     pub(super) fn list(self, keyword: &str) -> impl Iterator<Item = Self> + use<'a> {
         self.items_of(keyword).iter().map(move |value| self.with(value))
     }
 
+    /// The keys and subschemas of a keyword whose value is an object, such as `properties`.
     pub(super) fn entries(self, keyword: &str) -> impl Iterator<Item = (&'a str, Self)> + use<'a> {
         self.keyword(keyword)
             .as_object()
@@ -93,7 +107,7 @@ impl<'a> Node<'a> {
             .map(move |(key, value)| (key.as_str(), self.with(value)))
     }
 
-    /// The entries of all keywords that say what a property needs.
+    /// The entries of all [`DEPENDENCIES`]: a property's name, and the schema or list of names that its presence requires.
     pub(super) fn dependencies(self) -> impl Iterator<Item = (&'a str, Self)> {
         DEPENDENCIES.into_iter().flat_map(move |keyword| self.entries(keyword))
     }
@@ -103,7 +117,7 @@ impl<'a> Node<'a> {
         if self.dialect >= Dialect::Draft2020 { self.child("contains") } else { None }
     }
 
-    /// Whether it has keywords that count only because no draft is declared for it.
+    /// Whether this schema declares no draft, and has keywords that draft 7 would ignore.
     pub(super) fn depends_on_draft(self) -> bool {
         let others = REFERENCE_KEYWORDS.into_iter().chain(["minContains", "maxContains"]);
         let mut keywords = scalars::assertions().chain(APPLICATORS).chain(others);
@@ -111,9 +125,11 @@ impl<'a> Node<'a> {
             && keywords.any(|keyword| self.get(keyword).is_some() && !Dialect::Draft7.applies(keyword, self.value))
     }
 
-    /// The schemas that one of [`REFERENCE_KEYWORDS`] can name. Several if that depends on the way to this schema.
+    /// The schemas that one of [`REFERENCE_KEYWORDS`] can refer to. The list is empty for a missing or unresolved reference. A
+    /// dynamic reference can have several targets, because its target depends on the path by which a validator gets here.
     pub(super) fn targets(self, keyword: &str, budget: &Budget) -> Result<Vec<Self>, SchemaError> {
         let Some(reference) = self.keyword(keyword).as_str() else { return Ok(Vec::new()) };
+        // Resolving decodes the reference and follows it, so the work grows with its length.
         budget.spend(5 + reference.len() / 2)?;
         let Some(named) = self.resolve(reference, budget)? else { return Ok(Vec::new()) };
 
@@ -127,7 +143,7 @@ impl<'a> Node<'a> {
             return Ok(vec![named]);
         }
 
-        // The outermost resource with this anchor wins, and every way starts in the schema's own.
+        // The outermost resource with this anchor wins. Validation starts at the root, so an anchor there always wins.
         let anchor = if keyword == "$dynamicRef" { fragment } else { RECURSIVE_ANCHOR };
         let root = &self.documents.values[0];
         let mut candidates = Vec::new();
@@ -161,19 +177,19 @@ impl<'a> Node<'a> {
             return Ok(base.descend(&fragment).or_else(|| document.descend(&fragment)));
         }
 
-        let anchor = |node: Self| self.documents.anchors.get(&(address(node.value), fragment.to_string()));
+        let anchor = |node: Self| self.documents.anchors.get(&AnchorKey::new(node.value, &fragment));
         match anchor(base).or_else(|| anchor(document)) {
             Some(place) => self.at(place, budget),
             None => Ok(None),
         }
     }
 
-    /// A relative URL means the document next to this one, if there is one.
+    /// Looks up a URL relative to this resource's `$id`, then relative to this document's name, and then as it is.
     fn place_of(self, url: &str, budget: &Budget) -> Result<Option<&'a Place>, SchemaError> {
         let id = self.resource["$id"].as_str();
         let name = self.documents.names[self.document].as_str();
         for base in [id, Some(name)].into_iter().flatten() {
-            budget.spend(base.len() / 4)?;
+            budget.spend(base.len() / BYTES_PER_PATH_STEP)?;
             if let Some(place) = self.documents.urls.get(&joined(base, url)) {
                 return Ok(Some(place));
             }
@@ -185,9 +201,9 @@ impl<'a> Node<'a> {
         Self { ignores_drafts: self.ignores_drafts, ..Self::of_document(self.documents, document, self.inherited) }
     }
 
-    fn at(self, (document, pointer): &Place, budget: &Budget) -> Result<Option<Self>, SchemaError> {
-        budget.spend(2 + pointer.len() / 4)?;
-        Ok(self.root_of(*document).descend(pointer))
+    fn at(self, place: &Place, budget: &Budget) -> Result<Option<Self>, SchemaError> {
+        budget.spend(2 + place.pointer.len() / BYTES_PER_PATH_STEP)?;
+        Ok(self.root_of(place.document).descend(&place.pointer))
     }
 
     /// Follows a JSON pointer step by step, so that ids on the way count.

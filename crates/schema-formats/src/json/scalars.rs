@@ -1,4 +1,4 @@
-//! Compatibility of the keywords without subschemas: types, listed values and limits.
+//! Compatibility of the keywords without subschemas: types, listed values (`enum` and `const`) and limits.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -8,8 +8,9 @@ use serde_json::Value;
 use super::compatibility::Problems;
 use super::node::Node;
 use crate::Incompatibility;
+use crate::budget::BYTES_PER_HASH_STEP;
 
-/// A set of JSON's types. Integers and other numbers count as two.
+/// A set of JSON types, with one bit for each. Integers and numbers with a fraction are separate types.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Types(u8);
 
@@ -156,14 +157,16 @@ pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
 /// Work (steps) for hashing, comparing or printing a value.
 pub(super) fn weight(value: &Value) -> usize {
     1 + match value {
-        Value::String(text) => text.len() / 32,
+        Value::String(text) => text.len() / BYTES_PER_HASH_STEP,
         Value::Array(items) => items.iter().map(weight).sum(),
-        Value::Object(entries) => entries.iter().map(|(key, entry)| key.len() / 32 + weight(entry)).sum(),
+        Value::Object(entries) => {
+            entries.iter().map(|(key, entry)| key.len() / BYTES_PER_HASH_STEP + weight(entry)).sum()
+        }
         _ => 0,
     }
 }
 
-/// Work that [`compare`] has with the large values of one side.
+/// The work of [`compare`] for those keywords of one schema whose values can be large.
 pub(super) fn steps(schema: Node<'_>) -> usize {
     ["const", "enum", "pattern", "uniqueItems"].into_iter().map(|keyword| weight(schema.keyword(keyword))).sum()
 }
@@ -264,6 +267,7 @@ pub(super) fn is_same(left: &Value, right: &Value) -> bool {
 }
 
 /// A limit of numbers. A maximum is negated, so that the greater of two bounds is always the stricter one.
+/// Bounds are ordered by their fields: first by value, and at equal values an exclusive bound is stricter.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 struct Bound {
     float: f64,
@@ -300,13 +304,21 @@ fn is_multiple(written: &Value, needed: &Value) -> bool {
     let Some((divisor, needed_exponent)) = decimal(needed) else { return true };
     let Some((digits, exponent)) = decimal(written) else { return false };
 
-    match u32::try_from(needed_exponent - exponent) {
-        Ok(shift) => {
-            10u128.checked_pow(shift).and_then(|power| power.checked_mul(divisor)).is_some_and(|all| digits % all == 0)
-        }
-        // A divisor has fewer than 64 factors of 2 or 5.
-        Err(_) => (0..(exponent - needed_exponent).min(64)).fold(digits, |rest, _| rest * 10 % divisor) == 0,
+    if needed_exponent >= exponent {
+        // A scaled divisor that overflows is greater than `digits`, so it cannot divide them.
+        let power = 10u128.checked_pow(needed_exponent.abs_diff(exponent));
+        let scaled_divisor = power.and_then(|power| power.checked_mul(divisor));
+        return scaled_divisor.is_some_and(|scaled_divisor| digits % scaled_divisor == 0);
     }
+
+    // Append zeros to `digits`, and keep only the remainder. Each zero adds a factor of 2 and one of 5. The divisor fits into
+    // 64 bits, so it has fewer than 64 of either, and further zeros change nothing.
+    const MAX_USEFUL_ZEROS: i32 = 64;
+    let mut remainder = digits;
+    for _ in 0..(exponent - needed_exponent).min(MAX_USEFUL_ZEROS) {
+        remainder = remainder * 10 % divisor;
+    }
+    remainder == 0
 }
 
 /// The digits of a positive number, and the power of ten by which they are multiplied.

@@ -1,4 +1,9 @@
-//! `unevaluatedProperties` and `unevaluatedItems`. They apply to the members that no successful subschema for the same value names.
+//! Compatibility of `unevaluatedProperties` and `unevaluatedItems`.
+//!
+//! A schema with one of these keywords is a *closing* schema. The keyword applies to the members (properties or items) that no
+//! *evaluator* has a subschema for. The evaluators are the closing schema itself, and the schemas *nested* in it that apply to the
+//! same value, through `allOf`, `$ref`, `if` and the like. A nested evaluator counts only if its *guards* hold: for `then`, the
+//! guard is that `if` holds.
 
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -9,6 +14,11 @@ use super::members::{Case, Member, Name, item_keywords};
 use super::node::Node;
 use crate::SchemaError;
 use crate::limits::MAX_COMPARISON_DEPTH;
+
+/// Searching the list of enclosing schemas costs one step for this many of them.
+const ANCESTORS_PER_STEP: usize = 16;
+/// The memory that is reserved for an evaluator, and for each of its guards and subschemas.
+const EVALUATOR_ENTRY_BYTES: usize = 4 * size_of::<Guard<'static>>();
 
 /// A condition under which a subschema counts.
 #[derive(Clone, Copy)]
@@ -143,19 +153,23 @@ impl<'a> Comparison<'a> {
     ) -> Result<bool, SchemaError> {
         let node = evaluator.node;
         // An open reference is the same on both sides.
-        let mut names_it = evaluator.is_open
+        let mut covers_member = evaluator.is_open
             || (is_nested && node.get(member.unevaluated_keyword()).is_some())
             || self.applying(node, member)?.is_total();
-        if !names_it
+        if !covers_member
             && matches!(member, Member::Item(_))
             && let Some(contained) = node.evaluating_contains()
         {
-            names_it = self.case(contained, case, "#")?.is_empty();
+            covers_member = self.case(contained, case, "#")?.is_empty();
         }
-        if !names_it || evaluator.guards.is_empty() {
-            return Ok(names_it);
+        if !covers_member {
+            return Ok(false);
+        }
+        if evaluator.guards.is_empty() {
+            return Ok(true);
         }
 
+        // Each of the evaluator's guards has to follow from what the writer guarantees in this case.
         let mut known = vec![writer];
         for guard in &case.guards {
             if let Guard::Holds(schema) | Guard::Chosen(schema, _) = guard {
@@ -170,6 +184,7 @@ impl<'a> Comparison<'a> {
         Ok(true)
     }
 
+    /// Whether the reader's guard holds for all values with the writer's constraints `known` and the writer's `guards`.
     fn guard_follows(
         &mut self,
         needed: Guard<'a>,
@@ -239,7 +254,7 @@ impl<'a> Comparison<'a> {
         Ok(if certain.is_empty() { cases } else { vec![Case { schemas: certain, ..Case::default() }] })
     }
 
-    /// The schema itself, and then all that it applies to the same value.
+    /// The evaluators of a schema: first the schema itself, then the nested ones.
     fn evaluators(&mut self, schema: Node<'a>) -> Result<Evaluators<'a>, SchemaError> {
         if let Some(known) = self.evaluators.get(&address(schema.value)) {
             return Ok(known.clone());
@@ -253,25 +268,25 @@ impl<'a> Comparison<'a> {
         Ok(found)
     }
 
-    /// `way` has the addresses of the schemas around this one, and `unguarded` those that were already found without a guard.
+    /// `ancestors` has the addresses of the enclosing schemas, and `unguarded` those of the evaluators without guards so far.
     fn add_evaluators(
         &mut self,
         node: Node<'a>,
         guards: &[Guard<'a>],
-        way: &mut Vec<usize>,
+        ancestors: &mut Vec<usize>,
         unguarded: &mut HashSet<usize>,
         found: &mut Vec<Evaluator<'a>>,
     ) -> Result<(), SchemaError> {
-        self.budget.spend(NODE_STEPS + guards.len() + way.len() / 16)?;
-        if way.len() > MAX_COMPARISON_DEPTH {
+        self.budget.spend(NODE_STEPS + guards.len() + ancestors.len() / ANCESTORS_PER_STEP)?;
+        if ancestors.len() > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
-        let own = address(node.value);
-        if way.contains(&own) || unguarded.contains(&own) {
+        let node_address = address(node.value);
+        if ancestors.contains(&node_address) || unguarded.contains(&node_address) {
             return Ok(());
         }
         if guards.is_empty() {
-            unguarded.insert(own);
+            unguarded.insert(node_address);
         }
 
         // List the subschemas for the same value, each with the guard that it adds.
@@ -285,7 +300,7 @@ impl<'a> Comparison<'a> {
         }
 
         inner.extend(node.list("anyOf").map(|branch| (branch, Some(Guard::Holds(branch)))));
-        inner.extend(node.list("oneOf").map(|branch| (branch, Some(Guard::Chosen(branch, own)))));
+        inner.extend(node.list("oneOf").map(|branch| (branch, Some(Guard::Chosen(branch, node_address)))));
         if let Some(condition) = node.child("if") {
             inner.push((condition, Some(Guard::Holds(condition))));
             if let Some(part) = node.child("then") {
@@ -297,13 +312,13 @@ impl<'a> Comparison<'a> {
         }
         inner.extend(node.entries("dependentSchemas").map(|(name, part)| (part, Some(Guard::HasProperty(name)))));
 
-        self.budget.reserve((1 + guards.len() + inner.len()) * 4 * size_of::<Guard<'_>>())?;
+        self.budget.reserve((1 + guards.len() + inner.len()) * EVALUATOR_ENTRY_BYTES)?;
         found.push(Evaluator { node, guards: guards.to_vec(), is_open });
-        way.push(own);
+        ancestors.push(node_address);
         for (part, guard) in inner {
-            self.add_evaluators(part, &[guards, guard.as_slice()].concat(), way, unguarded, found)?;
+            self.add_evaluators(part, &[guards, guard.as_slice()].concat(), ancestors, unguarded, found)?;
         }
-        way.pop();
+        ancestors.pop();
         Ok(())
     }
 }
@@ -314,8 +329,10 @@ fn are_exclusive(left: Guard<'_>, right: Guard<'_>) -> bool {
     left_choice == right_choice && address(left.value) != address(right.value)
 }
 
+/// The number of leading items that each have a subschema of their own.
 pub(super) fn prefix_length(array: Node<'_>) -> usize {
-    array.items_of(item_keywords(array).0).len()
+    let (prefix_keyword, _) = item_keywords(array);
+    array.items_of(prefix_keyword).len()
 }
 
 fn longest_prefix(evaluators: &[Evaluator<'_>]) -> usize {

@@ -12,6 +12,8 @@ use crate::{Budget, SchemaError};
 
 /// Work of the meta-schema's validator for one subschema (steps).
 const SUBSCHEMA_STEPS: usize = 40;
+/// Each array or object in a list is compared with the whole list. This many such comparisons cost the list's weight.
+const COMPARISONS_PER_WEIGHT: usize = 8;
 /// Items of a list among which the cause of an error is searched.
 const MAX_SEARCHED_ITEMS: usize = 1_000;
 
@@ -19,7 +21,7 @@ pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result
     visit(root, "", budget, &mut |node, _| budget.spend(validation_steps(node.value)))?;
 
     if !meta_validator(dialect).is_valid(root.value) {
-        // For a whole schema, the validator would collect the errors of all subschemas.
+        // The error is searched one subschema at a time. Given the whole schema, the validator would collect all errors.
         visit(root, "", budget, &mut |node, pointer| {
             budget.spend(validation_steps(node.value))?;
             match first_error(&without_subschemas(node.value), dialect) {
@@ -64,7 +66,7 @@ fn validation_steps(schema: &Value) -> usize {
 fn list_steps(list: &Value) -> usize {
     let Value::Array(items) = list else { return 0 };
     let containers = items.iter().filter(|item| item.is_array() || item.is_object()).count();
-    weight(list) * (1 + containers / 8)
+    weight(list) * (1 + containers / COMPARISONS_PER_WEIGHT)
 }
 
 fn meta_validator(dialect: Dialect) -> MetaValidator<'static> {

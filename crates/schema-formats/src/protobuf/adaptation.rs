@@ -14,10 +14,9 @@ pub(super) fn allow_similar_names(file: &mut FileDescriptorProto) {
     let is_proto3 = file.syntax() == "proto3";
     let mut has_similar_names = false;
     each_message(&mut file.message_type, &mut |message| {
-        let mut names = HashSet::new();
-        let are_distinct =
-            message.field.iter().all(|field| names.insert(field.name().replace('_', "").to_ascii_lowercase()));
-        if !are_distinct {
+        let folded_names: HashSet<_> =
+            message.field.iter().map(|field| field.name().replace('_', "").to_ascii_lowercase()).collect();
+        if folded_names.len() < message.field.len() {
             has_similar_names = true;
             if !is_proto3 {
                 separate_json_names(&mut message.field);
@@ -25,13 +24,13 @@ pub(super) fn allow_similar_names(file: &mut FileDescriptorProto) {
         }
     });
 
-    // Records of proto3 are valid in proto2, where the pool only compares JSON names.
+    // Without `syntax` the file counts as proto2, for which the pool compares only JSON names. It still reads proto3 records.
     if has_similar_names && is_proto3 && enums_start_with_zero(file) {
         file.syntax = None;
     }
 }
 
-/// Fields that would have the same name in JSON keep their own.
+/// Gives fields whose JSON names collide their declared names as JSON names.
 fn separate_json_names(fields: &mut [FieldDescriptorProto]) {
     let json_name = |field: &FieldDescriptorProto| field.json_name.clone().unwrap_or_else(|| camel_case(field.name()));
     let mut uses = HashMap::<_, usize>::new();
@@ -55,10 +54,12 @@ fn enums_start_with_zero(file: &mut FileDescriptorProto) -> bool {
 
 /// Removes the faults that do not keep records from being read, and that other registries do not check.
 pub(super) fn repair(file: &mut FileDescriptorProto, budget: &Budget) -> Result<(), SchemaError> {
+    // Only `map_entry` is kept, which turns a repeated message into a map.
     retain_options(
         file,
         |option| matches!(option.name.as_slice(), [only] if only.name_part == "map_entry" && !only.is_extension),
     );
+    // Without `syntax` the file counts as proto2, whose enums may start with any number.
     if file.syntax() == "proto3" && !enums_start_with_zero(file) {
         file.syntax = None;
     }
@@ -76,7 +77,8 @@ pub(super) fn repair(file: &mut FileDescriptorProto, budget: &Budget) -> Result<
     repaired
 }
 
-/// The values of an enum are names in the scope around it, but not in Java. A name that is taken gets the enum's as a prefix.
+/// Allows duplicate numbers in enums, and resolves collisions of names. In Protobuf, unlike in Java, an enum's values are names in
+/// the enclosing scope. A value whose name is taken there gets the enum's name as a prefix.
 fn repair_enums<'a>(
     enums: &mut [EnumDescriptorProto],
     siblings: impl Iterator<Item = &'a str>,
@@ -94,11 +96,13 @@ fn repair_enums<'a>(
         let prefix = values.name().to_owned();
         let mut numbers = HashSet::new();
         for value in &mut values.value {
-            if !names.insert(value.name().to_owned()) {
+            let is_name_taken = !names.insert(value.name().to_owned());
+            if is_name_taken {
                 budget.reserve(prefix.len())?;
                 value.name = Some(format!("{prefix}_{}", value.name()));
             }
-            if !numbers.insert(value.number()) {
+            let is_number_taken = !numbers.insert(value.number());
+            if is_number_taken {
                 values.options.get_or_insert_default().allow_alias = Some(true);
             }
         }

@@ -1,4 +1,6 @@
 //! Protobuf's rules for changing messages. Fields are matched by their numbers, messages by their names.
+//!
+//! In this file, `own` is a message or field of the reader, and `written` its counterpart in the writer's schema.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -6,6 +8,7 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::ProtobufSchema;
 use super::printer::{declared_oneof, type_name};
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError};
 
 /// Work for a field or a nested message (steps), and memory for a pair of messages (bytes), both without their names.
@@ -24,6 +27,7 @@ pub(crate) fn compare(
     }
 
     let name_bytes = reader.longest_name + writer.longest_name;
+    let steps_per_member = MEMBER_STEPS + name_bytes / BYTES_PER_HASH_STEP;
     let mut problems = Vec::new();
     let mut seen = HashSet::new();
     let by_name =
@@ -33,21 +37,22 @@ pub(crate) fn compare(
     while problems.len() < MAX_INCOMPATIBILITIES
         && let Some((own, written)) = pending.pop_front()
     {
-        budget.spend(MEMBER_STEPS + name_bytes / 32)?;
+        budget.spend(steps_per_member)?;
         let Some(own) = own else {
             problems.push(Incompatibility::new(written.full_name(), "the reader lacks this message"));
             continue;
         };
-        if !seen.insert([&own, &written].map(|message| message.full_name().to_owned())) {
+        let is_new_pair = seen.insert([&own, &written].map(|message| message.full_name().to_owned()));
+        if !is_new_pair {
             continue;
         }
 
-        // Messages with one short name can meet in every combination.
+        // Each pair is charged, because a message can be compared with every message that has the same short name.
         let members = own.fields().len() + written.fields().len() + written.child_messages().len();
-        budget.spend(members * (MEMBER_STEPS + name_bytes / 32))?;
+        budget.spend(members * steps_per_member)?;
         problems.extend(compare_messages(&own, &written));
 
-        let before = pending.len();
+        let pending_before = pending.len();
         pending.extend(
             written
                 .child_messages()
@@ -63,7 +68,10 @@ pub(crate) fn compare(
                 pending.push_back((message_of(&own_field.kind()), inner));
             }
         }
-        budget.reserve((1 + pending.len() - before) * PAIR_BYTES + name_bytes)?;
+
+        // The memory is for this pair's entry in `seen`, and for the pairs that were just queued.
+        let queued_pairs = pending.len() - pending_before;
+        budget.reserve((1 + queued_pairs) * PAIR_BYTES + name_bytes)?;
     }
     Ok(problems)
 }
@@ -142,6 +150,7 @@ fn slot_name(field: &FieldDescriptor) -> String {
     }
 }
 
+/// Why the reader's field cannot read the writer's, or `None` if it can.
 fn compare_fields(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<String> {
     let own = reader.kind();
     let written = writer.kind();

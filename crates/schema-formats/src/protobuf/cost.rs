@@ -1,12 +1,15 @@
-//! What the descriptor pool will need for a file. The pool cannot be interrupted, so this is counted beforehand.
+//! Estimates the work and memory that the descriptor pool needs to add a file. The pool cannot be interrupted, so the budget
+//! is charged beforehand.
 //!
-//! It copies full names for each definition and each use, collects all errors, and searches ranges, enum values and extensions one by
-//! one. The tests compare the estimate of memory with what is allocated.
+//! The pool copies full names for each definition and each use, collects all errors, and searches ranges, enum values and extensions
+//! one by one. A small factor in front of a size is the number of copies that the estimate allows for. The tests compare the
+//! estimate of memory with what is really allocated.
 
 use prost::Message;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
 
 use super::source::SourceFile;
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
 /// The cost of a message, field, enum value or other definition: work (steps), memory that stays, and memory for copies and
@@ -19,6 +22,14 @@ const OPTION_TOKEN_STEPS: usize = 10;
 const OPTION_TOKEN_BYTES: usize = 256;
 /// Comparisons of numbers or names in one step.
 const SEARCHES_PER_STEP: usize = 16;
+/// The bytes of a name or default that count as one more lookup or search.
+const TEXT_BYTES_PER_UNIT: usize = 64;
+/// Entries of a sorted list that are moved in one step.
+const MOVES_PER_STEP: usize = 256;
+/// The path to an element of a descriptor has two 32-bit numbers for each level.
+const PATH_BYTES_PER_LEVEL: usize = 8;
+/// This many ranges or reserved names cost as much as one definition.
+const SMALL_PARTS_PER_DEFINITION: usize = 4;
 
 /// Sizes in all files so far, on which the cost of the next one depends.
 #[derive(Default)]
@@ -49,9 +60,12 @@ struct Count<'a> {
     /// Uses of types, and the scopes in which they are looked up.
     uses: usize,
     lookups: usize,
+    /// Fields with a named type and a default, which is searched among an enum's values.
     defaults: usize,
     extensions: usize,
+    /// Fields and enum values with a reserved number, once for each range that has it.
     errors: usize,
+    /// The depth of the most deeply nested definition.
     deepest: usize,
 }
 
@@ -99,30 +113,36 @@ impl Count<'_> {
         let file_name_bytes = source.descriptor.name().len();
 
         // The work consists of reading definitions, looking up names, and searching lists.
-        let option_searches = sizes.extensions + sizes.most_oneof_fields + sizes.longest_default / 64;
-        let searches = defaults * sizes.most_values + extensions * sizes.most_ranges + tokens * option_searches;
-        let lookup_steps = (lookups + tokens * deepest / 4) * (1 + longest_name / 64);
-        budget.spend(definitions * DEFINITION_STEPS + tokens * OPTION_TOKEN_STEPS + (name_bytes + file_bytes) / 32)?;
+        let searches_per_token =
+            sizes.extensions + sizes.most_oneof_fields + sizes.longest_default / TEXT_BYTES_PER_UNIT;
+        let searches = defaults * sizes.most_values + extensions * sizes.most_ranges + tokens * searches_per_token;
+        // Every fourth token of an option counts as a name that is looked up in all enclosing scopes.
+        let option_lookups = tokens * deepest / 4;
+        let lookup_steps = (lookups + option_lookups) * (1 + longest_name / TEXT_BYTES_PER_UNIT);
+        let text_steps = (name_bytes + file_bytes) / BYTES_PER_HASH_STEP;
+        budget.spend(definitions * DEFINITION_STEPS + tokens * OPTION_TOKEN_STEPS + text_steps)?;
         budget.spend(lookup_steps + searches / SEARCHES_PER_STEP)?;
 
         // This memory stays in use.
-        budget.reserve(definitions * DEFINITION_BYTES + 3 * name_bytes + 4 * file_bytes + 2 * uses * longest_name)?;
+        let type_name_bytes = uses * longest_name;
+        budget.reserve(definitions * DEFINITION_BYTES + 3 * name_bytes + 4 * file_bytes + 2 * type_name_bytes)?;
 
         // This memory is free again afterwards.
         let possible_errors = errors + extensions * sizes.most_ranges;
-        let error_bytes = possible_errors * (ERROR_BYTES + 2 * file_name_bytes + 16 * deepest);
+        let path_bytes = PATH_BYTES_PER_LEVEL * deepest;
+        let error_bytes = possible_errors * (ERROR_BYTES + 2 * (file_name_bytes + path_bytes));
         let copy_bytes = definitions * (DEFINITION_PEAK_BYTES + 6 * file_name_bytes) + 6 * name_bytes + 4 * file_bytes;
-        let option_bytes = tokens * (OPTION_TOKEN_BYTES + 2 * longest_name + 8 * deepest);
-        let peak = copy_bytes + error_bytes + 4 * uses * longest_name + option_bytes;
+        let option_bytes = tokens * (OPTION_TOKEN_BYTES + 2 * longest_name + path_bytes);
+        let peak = copy_bytes + error_bytes + 4 * type_name_bytes + option_bytes;
         budget.reserve(peak)?;
         Ok(peak)
     }
 
-    /// Returns the scope inside the definition.
+    /// Counts one definition, and returns the scope inside it.
     fn define(&mut self, scope: Scope, name: &str) -> Scope {
         let inner = Scope { name_bytes: scope.name_bytes + 1 + name.len(), depth: scope.depth + 1 };
         self.definitions += 1;
-        self.name_bytes += inner.name_bytes + 8 * inner.depth;
+        self.name_bytes += inner.name_bytes + PATH_BYTES_PER_LEVEL * inner.depth;
         self.deepest = self.deepest.max(inner.depth);
         self.sizes.longest_name = self.sizes.longest_name.max(inner.name_bytes);
         inner
@@ -203,7 +223,7 @@ impl Count<'_> {
 
         // Each value is inserted into a sorted list, which moves all greater ones.
         let moved_values = count_out_of_order(values) * count;
-        self.budget.spend(count * ranges.len() / SEARCHES_PER_STEP + moved_values / 256)?;
+        self.budget.spend(count * ranges.len() / SEARCHES_PER_STEP + moved_values / MOVES_PER_STEP)?;
 
         for value in &values.value {
             self.define(scope, value.name());
@@ -214,7 +234,7 @@ impl Count<'_> {
 
     /// Counts ranges and reserved names, each of which is printed as a line.
     fn small_parts(&mut self, scope: Scope, count: usize) {
-        self.definitions += count.div_ceil(4);
+        self.definitions += count.div_ceil(SMALL_PARTS_PER_DEFINITION);
         self.name_bytes += count * scope.depth;
     }
 }

@@ -1,12 +1,19 @@
 //! The tokens of a `.proto` file.
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
 /// What the parser needs for a token: work (steps) and memory (bytes).
 const TOKEN_STEPS: usize = 2;
 const TOKEN_BYTES: usize = 224;
+/// Skipping whitespace and comments costs one step for this many bytes.
+const SKIPPED_BYTES_PER_STEP: usize = 8;
+
+const OCTAL: u32 = 8;
+const HEX: u32 = 16;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Token {
@@ -64,7 +71,7 @@ impl<'a> Lexer<'a> {
         let memory = tokens * TOKEN_BYTES + 2 * bytes;
         self.count += tokens;
         self.reserved_bytes += memory;
-        self.budget.spend(tokens * TOKEN_STEPS + bytes / 32)?;
+        self.budget.spend(tokens * TOKEN_STEPS + bytes / BYTES_PER_HASH_STEP)?;
         self.budget.reserve(memory)
     }
 
@@ -104,7 +111,9 @@ impl<'a> Lexer<'a> {
             } else if let Some(comment) = rest.strip_prefix("/*") {
                 (_, rest) = comment.split_once("*/").ok_or_else(|| self.error("the comment has no end"))?;
             } else {
-                return self.budget.spend((self.start - self.end) / 8);
+                // `end` still belongs to the previous token.
+                let skipped_bytes = self.start - self.end;
+                return self.budget.spend(skipped_bytes / SKIPPED_BYTES_PER_STEP);
             }
         }
     }
@@ -135,35 +144,39 @@ fn unquoted(text: &[u8]) -> Result<(Token, usize), &'static str> {
         match rest.split_off_first() {
             None | Some(b'\n') => return Err("the string has no end on its line"),
             Some(byte) if *byte == text[0] => return Ok((Token::Quoted(value), text.len() - rest.len())),
-            Some(b'\\') => unescape(&mut rest, &mut value).ok_or("the string has an invalid escape sequence")?,
+            Some(b'\\') => match unescape(&mut rest).ok_or("the string has an invalid escape sequence")? {
+                Unescaped::Byte(byte) => value.push(byte),
+                Unescaped::Character(character) => value.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+            },
             Some(byte) => value.push(*byte),
         }
     }
 }
 
-/// Replaces what follows a backslash.
-fn unescape(rest: &mut &[u8], value: &mut Vec<u8>) -> Option<()> {
-    if let Some(code) = take_digits(rest, 8, 1, 3) {
+enum Unescaped {
+    Byte(u8),
+    Character(char),
+}
+
+/// Takes the escape sequence after a backslash from `rest`. `None` if it is invalid.
+fn unescape(rest: &mut &[u8]) -> Option<Unescaped> {
+    if let Some(code) = take_digits(rest, OCTAL, 1..=3) {
         // As in protoc, 0o400 and above lose their highest bit.
-        value.push(code as u8);
-        return Some(());
+        return Some(Unescaped::Byte(code as u8));
     }
 
     let character = match *rest.split_off_first()? {
-        b'x' | b'X' => {
-            value.push(take_digits(rest, 16, 1, 2)? as u8);
-            return Some(());
-        }
+        b'x' | b'X' => return Some(Unescaped::Byte(take_digits(rest, HEX, 1..=2)? as u8)),
         b'u' => {
-            let mut units = vec![take_digits(rest, 16, 4, 4)? as u16];
+            let mut units = vec![take_digits(rest, HEX, 4..=4)? as u16];
             // A high surrogate of UTF-16 needs a second escape.
             if (0xd800..0xdc00).contains(&units[0]) {
                 *rest = rest.strip_prefix(b"\\u")?;
-                units.push(take_digits(rest, 16, 4, 4)? as u16);
+                units.push(take_digits(rest, HEX, 4..=4)? as u16);
             }
             char::decode_utf16(units).next()?.ok()?
         }
-        b'U' => char::from_u32(take_digits(rest, 16, 8, 8)?)?,
+        b'U' => char::from_u32(take_digits(rest, HEX, 8..=8)?)?,
         b'a' => '\x07',
         b'b' => '\x08',
         b'f' => '\x0c',
@@ -174,20 +187,20 @@ fn unescape(rest: &mut &[u8], value: &mut Vec<u8>) -> Option<()> {
         same @ (b'?' | b'\\' | b'\'' | b'"') => char::from(same),
         _ => return None,
     };
-    value.extend(character.encode_utf8(&mut [0; 4]).bytes());
-    Some(())
+    Some(Unescaped::Character(character))
 }
 
-fn take_digits(rest: &mut &[u8], radix: u32, least: usize, most: usize) -> Option<u32> {
+/// Takes as many digits as `lengths` allows, and returns their value. `None` if there are too few.
+fn take_digits(rest: &mut &[u8], radix: u32, lengths: RangeInclusive<usize>) -> Option<u32> {
     let mut count = 0;
     let mut number = 0;
-    for byte in rest.iter().take(most) {
+    for byte in rest.iter().take(*lengths.end()) {
         let Some(digit) = char::from(*byte).to_digit(radix) else { break };
         number = number * radix + digit;
         count += 1;
     }
     *rest = &rest[count..];
-    (count >= least).then_some(number)
+    lengths.contains(&count).then_some(number)
 }
 
 /// A decimal, octal or hexadecimal integer.

@@ -1,4 +1,9 @@
 //! Resolves the names and options of a schema and of all files that it imports.
+//!
+//! Linking adds the files to a [`DescriptorPool`], imports first. The pool is stricter than other registries, which do not check
+//! options. So if it refuses the schema's own file, the *main file*, linking starts over with a lower [`Fidelity`].
+//!
+//! The *meta* options are Confluent's custom options, which [`META_FILE`] defines.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -8,17 +13,24 @@ use prost_reflect::{DescriptorPool, FileDescriptor};
 use super::cost::Sizes;
 use super::source::{self, Header, META_NUMBER, SourceFile};
 use super::{MAIN_FILE, adaptation, parser};
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, ReferencedText, SchemaError};
 
 const META_FILE: &str = "confluent/meta.proto";
+/// The work for one import statement, and for each file that the statement makes visible.
+const IMPORT_STEPS: usize = 10;
+const VISIBLE_FILE_STEPS: usize = 4;
+/// The budget allows for this many copies of a visible file's name, each with this overhead.
+const NAME_COPIES: usize = 5;
+const NAME_OVERHEAD_BYTES: usize = 64;
 
-/// How much of the schema's own file the pool gets. Other registries do not check options.
+/// How much of a file is passed to the pool, from most to least.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fidelity {
-    /// All but custom options that have no definition. Those of Confluent need no import.
+    /// Everything except custom options that have no definition. The meta options need no import.
     Complete,
     WithoutCustomOptions,
-    /// What records need. References are always read this way.
+    /// Only what is needed to encode and decode records, see [`adaptation::repair`]. Imports are always added this way.
     Repaired,
 }
 
@@ -26,8 +38,9 @@ pub(super) struct LinkedFile {
     pub(super) file: FileDescriptor,
     /// The file's syntax and imports, as they were declared.
     pub(super) header: Header,
-    /// Whether `file` has all that its text has.
+    /// Whether `file` has everything that the text declares: no option was dropped, and nothing was repaired.
     pub(super) is_complete: bool,
+    /// Whether the text uses the meta options without importing them, so that the linker has added the import.
     pub(super) lacks_meta_import: bool,
     /// Whether the text has the entries of maps as messages of their own, as Confluent's Java serializer writes them.
     pub(super) declares_map_entries: bool,
@@ -36,7 +49,7 @@ pub(super) struct LinkedFile {
     pub(super) longest_name: usize,
 }
 
-/// Links with the first fidelity that succeeds, from `fidelity` on.
+/// Links with `fidelity`, and then with each lower one, until the pool accepts the main file.
 pub(super) fn link(
     text: &str,
     references: &[ReferencedText],
@@ -51,25 +64,36 @@ pub(super) fn link(
     loop {
         // A pool that has refused a file is not usable any more.
         let mut linker = Linker::new(&texts, budget);
-        match (budget.attempt(|| linker.link_main(fidelity)), linker.next_attempt) {
-            (Ok(linked), _) => return Ok(LinkedFile { defect: linked.defect.or(defect), ..linked }),
-            (Err(error @ SchemaError::Invalid(_)), Some(next)) => {
-                fidelity = next;
-                defect = (next == Fidelity::Repaired).then_some(error);
-            }
-            (Err(error), _) => return Err(error),
-        }
+        let error = match budget.attempt(|| linker.link_main(fidelity)) {
+            Ok(linked) => return Ok(LinkedFile { defect: linked.defect.or(defect), ..linked }),
+            Err(error @ SchemaError::Invalid(_)) => error,
+            Err(budget_error) => return Err(budget_error),
+        };
+
+        let Some(lower_fidelity) = linker.next_attempt else { return Err(error) };
+        fidelity = lower_fidelity;
+        // An error counts as a defect only if dropping custom options does not cure it.
+        defect = if fidelity == Fidelity::Repaired { Some(error) } else { None };
     }
 }
 
+/// The files that become visible by importing a file.
+enum Exports {
+    /// The file's own imports are still being loaded. Importing it now would form a cycle.
+    Loading,
+    /// The names of the file itself and of its public imports, direct or indirect.
+    Loaded(BTreeSet<String>),
+}
+
+/// One attempt to link.
 struct Linker<'a> {
+    /// The texts of the main file and of the references, by file name.
     texts: &'a HashMap<&'a str, &'a str>,
     budget: &'a Budget,
     pool: DescriptorPool,
     sizes: Sizes,
-    /// For each file, the files that importing it makes visible: itself and its public imports. Empty while it is being loaded.
-    exports: HashMap<String, BTreeSet<String>>,
-    /// The first import that is not there. The schema is usable if it needs nothing from that file.
+    exports: HashMap<String, Exports>,
+    /// The error for the first import that was not found. The schema is usable if it needs nothing from that file.
     missing_import: Option<SchemaError>,
     /// The fidelity to try next if this attempt fails.
     next_attempt: Option<Fidelity>,
@@ -99,8 +123,10 @@ impl<'a> Linker<'a> {
             extensions.extend_from_slice(&message.extension);
             declares_map_entries |= adaptation::has_option(message, "map_entry");
         });
-        let lacks_meta_import = fidelity == Fidelity::Complete && self.import_meta(&mut source, &extensions)?;
+        let lacks_meta_import =
+            if fidelity == Fidelity::Complete { self.import_meta(&mut source, &extensions)? } else { false };
 
+        // A custom option is defined by an extension. Options without a definition are dropped.
         let defined: HashSet<_> = match fidelity {
             Fidelity::Complete => {
                 let imported = self.pool.all_extensions().map(|extension| extension.name().to_owned());
@@ -114,46 +140,59 @@ impl<'a> Linker<'a> {
         self.next_attempt = match fidelity {
             Fidelity::Complete if !defined.is_empty() => Some(Fidelity::WithoutCustomOptions),
             Fidelity::Repaired => None,
-            // Only a text can be repaired.
-            _ if source.serialized.is_some() => None,
-            _ => Some(Fidelity::Repaired),
+            // Only a text can be repaired, not a serialized descriptor.
+            Fidelity::Complete | Fidelity::WithoutCustomOptions if source.serialized.is_some() => None,
+            Fidelity::Complete | Fidelity::WithoutCustomOptions => Some(Fidelity::Repaired),
         };
 
         let defect = source.defect.take();
-        self.add(source, fidelity == Fidelity::Repaired)?;
+        self.add(source, fidelity)?;
         let file = self.pool.get_file_by_name(MAIN_FILE).expect("the file was added just now");
         let longest_name = self.sizes.longest_name;
         Ok(LinkedFile { file, header, is_complete, lacks_meta_import, declares_map_entries, defect, longest_name })
     }
 
-    /// Kafka Connect uses Confluent's options without importing them. Returns whether the file does so.
-    fn import_meta(&mut self, source: &mut SourceFile, own: &[FieldDescriptorProto]) -> Result<bool, SchemaError> {
-        if !source.uses_meta || own.iter().any(|extension| extension.number() == META_NUMBER as i32) {
+    /// Adds the import of the meta options, which Kafka Connect uses without importing them. Returns whether it was added.
+    fn import_meta(
+        &mut self,
+        source: &mut SourceFile,
+        own_extensions: &[FieldDescriptorProto],
+    ) -> Result<bool, SchemaError> {
+        if !source.uses_meta {
+            return Ok(false);
+        }
+        let defines_meta_itself = own_extensions.iter().any(|extension| extension.number() == META_NUMBER as i32);
+        if defines_meta_itself {
             return Ok(false);
         }
 
+        // A reference may already have brought in the definitions, under any file name.
         let loaded = self.pool.all_extensions().find(|extension| extension.number() == META_NUMBER);
         let name = match loaded {
             Some(extension) => extension.parent_file().name().to_owned(),
             None => META_FILE.to_owned(),
         };
 
-        // References may define names of that file themselves.
+        // Loading fails if a reference defines the same names as the meta file. The next attempt then does without it.
         self.next_attempt = Some(Fidelity::WithoutCustomOptions);
-        let is_lacking = !source.descriptor.dependency.contains(&name) && self.load(&name)?;
-        if is_lacking {
+        if source.descriptor.dependency.contains(&name) {
+            return Ok(false);
+        }
+
+        let exists = self.load(&name)?;
+        if exists {
             source.descriptor.dependency.push(name);
         }
-        Ok(is_lacking)
+        Ok(exists)
     }
 
     /// Adds a file and its imports to the pool. Returns whether there is such a file.
     fn load(&mut self, name: &str) -> Result<bool, SchemaError> {
         match self.exports.get(name) {
-            Some(exports) if exports.is_empty() => {
+            Some(Exports::Loading) => {
                 return Err(SchemaError::new(format!("the imports form a cycle with {name:?}")));
             }
-            Some(_) => return Ok(true),
+            Some(Exports::Loaded(_)) => return Ok(true),
             None => {}
         }
 
@@ -163,71 +202,86 @@ impl<'a> Linker<'a> {
         };
         let Some(mut source) = source else { return Ok(false) };
         self.load_imports(&mut source)?;
-        self.add(source, true)?;
+        self.add(source, Fidelity::Repaired)?;
         Ok(true)
     }
 
-    /// Replaces the file's imports by all files that it can see. The pool does not follow chains of public imports correctly.
+    /// Loads a file's imports, and rewrites the file to import every visible file directly, because the pool does not follow
+    /// chains of public imports correctly.
     fn load_imports(&mut self, source: &mut SourceFile) -> Result<(), SchemaError> {
         let file = &mut source.descriptor;
-        let public: HashSet<_> = std::mem::take(&mut file.public_dependency).into_iter().collect();
+        let public_indexes: HashSet<_> = std::mem::take(&mut file.public_dependency).into_iter().collect();
         let mut visible = BTreeSet::new();
         let mut exports = BTreeSet::from([file.name().to_owned()]);
         let mut declared = HashSet::new();
-        self.exports.insert(file.name().to_owned(), BTreeSet::new());
+        self.exports.insert(file.name().to_owned(), Exports::Loading);
 
         for (name, index) in file.dependency.iter().zip(0..) {
-            self.budget.spend(10)?;
-            if !declared.insert(name) {
+            self.budget.spend(IMPORT_STEPS)?;
+            let is_duplicate = !declared.insert(name);
+            if is_duplicate {
                 source.defect.get_or_insert_with(|| SchemaError::new(format!("{name:?} is imported twice")));
-            } else if self.load(name)? {
-                for exported in &self.exports[name] {
-                    self.budget.spend(4 + exported.len() / 32)?;
-                    if visible.insert(exported.clone()) {
-                        self.budget.reserve(5 * (64 + exported.len()))?;
-                    }
-                    if public.contains(&index) {
-                        exports.insert(exported.clone());
-                    }
-                }
-            } else {
+                continue;
+            }
+
+            let exists = self.load(name)?;
+            if !exists {
                 let error =
                     SchemaError::new(format!("import {name:?} was not found; add it to the schema's references"));
                 self.missing_import.get_or_insert_with(|| error.clone());
                 source.defect.get_or_insert(error);
+                continue;
+            }
+
+            let Exports::Loaded(exported_files) = &self.exports[name] else { continue };
+            for exported in exported_files {
+                self.budget.spend(VISIBLE_FILE_STEPS + exported.len() / BYTES_PER_HASH_STEP)?;
+                let is_new = visible.insert(exported.clone());
+                if is_new {
+                    self.budget.reserve(NAME_COPIES * (NAME_OVERHEAD_BYTES + exported.len()))?;
+                }
+                if public_indexes.contains(&index) {
+                    exports.insert(exported.clone());
+                }
             }
         }
 
         file.dependency = visible.into_iter().collect();
         file.weak_dependency = Vec::new();
-        self.exports.insert(file.name().to_owned(), exports);
+        self.exports.insert(file.name().to_owned(), Exports::Loaded(exports));
         Ok(())
     }
 
-    fn add(&mut self, mut source: SourceFile, repairs: bool) -> Result<(), SchemaError> {
-        if repairs && source.serialized.is_none() {
+    /// Adds one file to the pool. Its imports have to be there already.
+    fn add(&mut self, mut source: SourceFile, fidelity: Fidelity) -> Result<(), SchemaError> {
+        if fidelity == Fidelity::Repaired && source.serialized.is_none() {
             adaptation::repair(&mut source.descriptor, self.budget)?;
             source.option_tokens = 0;
         }
         adaptation::allow_similar_names(&mut source.descriptor);
 
         let name = source.descriptor.name().to_owned();
-        let reserved = source.reserved_bytes;
-        let peak = self.sizes.charge(&source, self.budget)?;
+        let source_bytes = source.reserved_bytes;
+        let temporary_bytes = self.sizes.charge(&source, self.budget)?;
         let added = source.add_to(&mut self.pool);
-        self.budget.release(reserved + peak);
+        self.budget.release(source_bytes + temporary_bytes);
 
-        let Err(error) = added else { return Ok(()) };
-        let reason = error.to_string();
-        let path = error.path().unwrap_or_default();
-        Err(match (&self.missing_import, self.texts.get(name.as_str())) {
-            (Some(missing), _) => SchemaError::new(format!("{missing} ({reason})")),
-            (None, Some(text)) if source::descriptor_bytes(text).is_none() => {
-                parser::error_at_path(&name, text, path, &reason, self.budget)
-            }
-            _ if name == MAIN_FILE => SchemaError::new(reason),
-            _ => SchemaError::new(format!("{name}: {reason}")),
-        })
+        added.map_err(|error| self.explain_refusal(&name, error.path().unwrap_or_default(), error.to_string()))
+    }
+
+    /// The error for a file that the pool has refused. `path` leads to the refused element of its descriptor.
+    fn explain_refusal(&self, name: &str, path: &[i32], reason: String) -> SchemaError {
+        if let Some(missing) = &self.missing_import {
+            return SchemaError::new(format!("{missing} ({reason})"));
+        }
+
+        // In a text, unlike in a serialized descriptor, the error can point to the place.
+        if let Some(text) = self.texts.get(name)
+            && source::descriptor_bytes(text).is_none()
+        {
+            return parser::error_at_path(name, text, path, &reason, self.budget);
+        }
+        if name == MAIN_FILE { SchemaError::new(reason) } else { SchemaError::new(format!("{name}: {reason}")) }
     }
 }
 

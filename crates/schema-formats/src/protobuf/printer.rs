@@ -13,8 +13,15 @@ use prost_reflect::{
 
 use super::linker::LinkedFile;
 use super::{MAX_FIELD_NUMBER, camel_case};
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::limits::MAX_PROTOBUF_DEPTH;
 use crate::{Budget, SchemaError};
+
+const INDENT: &str = "  ";
+/// The work of printing a line, apart from its length.
+const LINE_STEPS: usize = 10;
+/// While a string grows, it needs its old buffer and one of twice the size.
+const MEMORY_PER_TEXT_BYTE: usize = 3;
 
 pub(super) fn print(linked: &LinkedFile, budget: &Budget) -> Result<String, SchemaError> {
     let header = &linked.header.0;
@@ -56,16 +63,17 @@ struct Printer<'a> {
     budget: &'a Budget,
     depth: usize,
     syntax: Syntax,
-    /// Groups that are printed.
+    /// The full names of the groups that have been printed.
     groups: HashSet<String>,
 }
 
 impl Printer<'_> {
     fn line(&mut self, line: impl AsRef<str>) {
         let Ok(out) = &mut self.out else { return };
-        let bytes = 2 * self.depth + line.as_ref().len();
-        match self.budget.spend(10 + bytes / 32).and_then(|()| self.budget.reserve(3 * bytes)) {
-            Ok(()) => out.extend(["  ".repeat(self.depth).as_str(), line.as_ref(), "\n"]),
+        let bytes = INDENT.len() * self.depth + line.as_ref().len();
+        let spent = self.budget.spend(LINE_STEPS + bytes / BYTES_PER_HASH_STEP);
+        match spent.and_then(|()| self.budget.reserve(MEMORY_PER_TEXT_BYTE * bytes)) {
+            Ok(()) => out.extend([INDENT.repeat(self.depth).as_str(), line.as_ref(), "\n"]),
             Err(error) => self.out = Err(error),
         }
     }
@@ -150,7 +158,7 @@ impl Printer<'_> {
     fn members(&mut self, message: &MessageDescriptor) {
         self.reservations(message);
 
-        // Maps and groups define nested messages too, so they are printed in the order of those.
+        // A map or group field also defines a nested message. It is printed at that message's position, to keep the indexes.
         let is_nested = |field: &FieldDescriptor| field.is_map() || field.is_group();
         let fields: Vec<_> = message.fields().filter(|field| declared_oneof(field).is_none()).collect();
         for field in fields.iter().filter(|field| !is_nested(field)) {
@@ -168,6 +176,7 @@ impl Printer<'_> {
         for child in message.child_messages() {
             match defining.get(&format!(".{}", child.full_name())) {
                 Some(field) => self.own_field(field),
+                // A group in a oneof or in an extension is printed there.
                 None if groups.contains(child.full_name()) => {}
                 None => self.message(&child),
             }
@@ -211,25 +220,26 @@ impl Printer<'_> {
             options.push(format!("json_name = {}", quoted(name)));
         }
 
-        let end = format!("= {}{}", field.number(), bracketed(&options));
-        match kind {
+        let suffix = format!("= {}{}", field.number(), bracketed(&options));
+        if let Kind::Message(group) = kind
+            && field.r#type() == Type::Group
+            && self.depth < MAX_PROTOBUF_DEPTH
+        {
             // A group is printed only once: in a forged descriptor, a group may contain itself.
-            Kind::Message(group)
-                if field.r#type() == Type::Group
-                    && self.depth < MAX_PROTOBUF_DEPTH
-                    && self.groups.insert(group.full_name().to_owned()) =>
-            {
-                self.block(format!("{label}group {} {end}", group.name()), Some(group.options()), |printer| {
-                    printer.members(group)
-                });
+            let is_first_use = self.groups.insert(group.full_name().to_owned());
+            if is_first_use {
+                let head = format!("{label}group {} {suffix}", group.name());
+                self.block(head, Some(group.options()), |printer| printer.members(group));
+                return;
             }
-            _ => self.line(format!("{label}{} {} {end};", type_name(kind), field.name())),
         }
+        self.line(format!("{label}{} {} {suffix};", type_name(kind), field.name()));
     }
 
     fn extension(&mut self, extension: &ExtensionDescriptor) {
         self.block(format!("extend .{}", extension.containing_message().full_name()), None, |printer| {
-            printer.field(extension.field_descriptor_proto(), &extension.kind(), &extension.options(), true);
+            let has_label = true;
+            printer.field(extension.field_descriptor_proto(), &extension.kind(), &extension.options(), has_label);
         });
     }
 

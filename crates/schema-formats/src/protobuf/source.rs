@@ -8,10 +8,17 @@ use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorError, DescriptorPool, DynamicMessage, ReflectMessage, Value};
 
 use super::{known_files, parser};
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
 /// The number of Confluent's extensions of options, such as `confluent.field_meta`.
 pub(super) const META_NUMBER: u32 = 1088;
+/// The budget allows for this many copies of a serialized descriptor, besides its decoded form.
+const DESCRIPTOR_COPIES: usize = 4;
+/// Decoding costs one step for this many bytes of the memory that it fills.
+const DECODED_BYTES_PER_STEP: usize = 50;
+/// This many bytes of serialized options count as one token of options in a text.
+const BYTES_PER_OPTION_TOKEN: usize = 2;
 
 /// A file before its names and options are resolved.
 #[derive(Default)]
@@ -19,19 +26,19 @@ pub(super) struct SourceFile {
     pub(super) descriptor: FileDescriptorProto,
     /// The file as a dynamic message, if it came in serialized form. Only this form has its custom options.
     pub(super) serialized: Option<DynamicMessage>,
-    /// The size of all options.
+    /// The number of tokens in all options, from which the cost of resolving them is estimated.
     pub(super) option_tokens: usize,
     /// Whether it has options of `confluent/meta.proto`.
     pub(super) uses_meta: bool,
     /// Why `protoc` would refuse a file that is usable.
     pub(super) defect: Option<SchemaError>,
-    /// What the budget gets back when this is dropped.
+    /// The memory that is reserved for this value. The linker releases it when the file is in the pool.
     pub(super) reserved_bytes: usize,
 }
 
 impl SourceFile {
     pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Result<Self, SchemaError> {
-        budget.spend(text.len() / 32)?;
+        budget.spend(text.len() / BYTES_PER_HASH_STEP)?;
         match descriptor_bytes(text) {
             Some(bytes) => Self::decode(name, &bytes, budget),
             None => parser::parse(name, text, budget),
@@ -52,8 +59,8 @@ impl SourceFile {
     }
 
     fn decode(name: &str, bytes: &[u8], budget: &Budget) -> Result<Self, SchemaError> {
-        let reserved_bytes = decoded_size(bytes, 0) + 4 * bytes.len();
-        budget.spend(reserved_bytes / 50)?;
+        let reserved_bytes = decoded_size(bytes, 0) + DESCRIPTOR_COPIES * bytes.len();
+        budget.spend(reserved_bytes / DECODED_BYTES_PER_STEP)?;
         budget.reserve(reserved_bytes)?;
 
         let invalid =
@@ -71,6 +78,7 @@ impl SourceFile {
         Ok(Self { serialized: Some(serialized), ..file })
     }
 
+    /// Walks a serialized descriptor to set `option_tokens` and `uses_meta`.
     fn inspect_options(&mut self, message: &DynamicMessage) -> Result<(), SchemaError> {
         for (field, value) in message.fields() {
             // Such options are text, which would reach a parser without the limit of depth.
@@ -83,7 +91,7 @@ impl SourceFile {
             let items = value.as_list().unwrap_or(std::slice::from_ref(value));
             for inner in items.iter().filter_map(Value::as_message) {
                 if field.name() == "options" {
-                    self.option_tokens += inner.encoded_len().div_ceil(2);
+                    self.option_tokens += inner.encoded_len().div_ceil(BYTES_PER_OPTION_TOKEN);
                     self.uses_meta |= inner.unknown_fields().any(|option| option.number() == META_NUMBER);
                 }
                 self.inspect_options(inner)?;
@@ -161,7 +169,7 @@ pub(super) fn dynamic_descriptor(bytes: &[u8]) -> Result<DynamicMessage, prost::
     DynamicMessage::decode(FileDescriptorProto::default().descriptor(), bytes)
 }
 
-/// The memory (bytes) for these bytes as a dynamic message of any type: all that has a length may be a message.
+/// Estimates the memory of decoding these bytes as a dynamic message. Every length-delimited field counts as a nested message.
 fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
     const VALUE_BYTES: usize = 128;
     const MESSAGE_BYTES: usize = 1_024;

@@ -1,16 +1,21 @@
-//! Changes a value so that a schema probably accepts it, and adds and removes members.
+//! Changes a value so that a schema probably accepts it, and adds and removes members (properties and items).
+//!
+//! The changes are random guesses. Their probabilities only affect how soon a counterexample is found, because each result is validated.
 
 use serde_json::{Value, json};
 
 use super::Search;
 use super::validator::{Key, limits, members, size, size_limits};
 use crate::SchemaError;
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::json::node::Node;
 
 /// Nested subschemas that a change follows.
 const MAX_NESTING: usize = 200;
 /// Members that one change adds at most.
 pub(super) const MAX_ADDED_MEMBERS: usize = 2_000;
+/// An address that no value has. The validator does not take a scope entry with it for a loop of references.
+const NO_VALUE_ADDRESS: usize = 0;
 
 pub(super) type Changed = Result<(), SchemaError>;
 
@@ -31,11 +36,11 @@ pub(super) fn remove(value: &mut Value, key: &Key) {
 }
 
 impl<'a> Search<'a> {
-    /// Runs a change unless the value has this validity, or the attempt has gone too far.
+    /// Runs `change`, unless the value's validity is already the wanted one, or the attempt has reached its limits.
     pub(super) fn change(
         &mut self,
         schema: Node<'a>,
-        is_valid: bool,
+        wants_valid: bool,
         value: &mut Value,
         change: impl FnOnce(&mut Self, &mut Value) -> Changed,
     ) -> Changed {
@@ -43,15 +48,15 @@ impl<'a> Search<'a> {
             return Ok(());
         }
         self.remember_names(schema, 1)?;
-        if self.validator.accepts(schema, value)? == is_valid {
+        if self.validator.accepts(schema, value)? == wants_valid {
             return Ok(());
         }
 
         self.remaining -= 1;
-        // Dynamic references need the scope. With 0 as the value's address, the validator does not take this for a loop.
-        let held = self.validator.enter(schema, 0)?;
+        // The schema has to be in the validator's scope, by which dynamic references are resolved.
+        let held_bytes = self.validator.enter(schema, NO_VALUE_ADDRESS)?;
         let changed = change(self, value);
-        self.validator.leave(held);
+        self.validator.leave(held_bytes);
         changed
     }
 
@@ -60,9 +65,10 @@ impl<'a> Search<'a> {
     }
 
     pub(super) fn satisfy(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
-        self.change(schema, true, value, |this, value| {
+        let wants_valid = true;
+        self.change(schema, wants_valid, value, |this, value| {
             if !this.validator.accepts_kind(schema, value)? {
-                this.replace(schema, value, true)?;
+                this.replace(schema, value, wants_valid)?;
             }
 
             let (least, most) = size_limits(schema, value);
@@ -87,11 +93,15 @@ impl<'a> Search<'a> {
 
         if let Some(condition) = schema.child("if") {
             let holds = self.validator.accepts(condition, value)?;
-            match schema.child(if holds { "then" } else { "else" }) {
-                Some(needed) if self.validator.accepts(needed, value)? => {}
-                Some(needed) if !self.one_in(4) => self.satisfy(needed, value)?,
-                Some(_) => self.make(condition, value, !holds)?,
-                None => {}
+            if let Some(consequence) = schema.child(if holds { "then" } else { "else" })
+                && !self.validator.accepts(consequence, value)?
+            {
+                // Sometimes the condition is flipped, so that this consequence no longer applies.
+                if self.one_in(4) {
+                    self.make(condition, value, !holds)?;
+                } else {
+                    self.satisfy(consequence, value)?;
+                }
             }
         }
 
@@ -138,7 +148,11 @@ impl<'a> Search<'a> {
                 }
             }
 
-            if !is_kept && !self.let_evaluate(schema, value, &key)? {
+            if is_kept {
+                continue;
+            }
+            let may_be_evaluated = self.let_evaluate(schema, value, &key)?;
+            if !may_be_evaluated {
                 remove(value, &key);
             }
         }
@@ -193,8 +207,10 @@ impl<'a> Search<'a> {
         self.shuffle(&mut changeable);
 
         for _ in 0..count.abs_diff(wanted).min(MAX_ADDED_MEMBERS) {
-            // If more are needed, half of them are new items.
-            let index = changeable.pop_if(|_| needs_fewer || self.one_in(2)).unwrap_or(size(array));
+            // An existing item is changed. If more matching items are needed, half of them are appended instead.
+            let changes_existing = !changeable.is_empty() && (needs_fewer || self.one_in(2));
+            let existing_index = if changes_existing { changeable.pop() } else { None };
+            let index = existing_index.unwrap_or(size(array));
             if let Some(item) = self.insert(array, &Key::Index(index))? {
                 self.make(contained, item, !needs_fewer)?;
             }
@@ -206,7 +222,7 @@ impl<'a> Search<'a> {
     pub(super) fn insert<'v>(&mut self, value: &'v mut Value, key: &Key) -> Result<Option<&'v mut Value>, SchemaError> {
         match (&mut *value, key) {
             (Value::Object(entries), Key::Name(name)) => {
-                self.hold(1 + name.len() / 32)?;
+                self.hold(1 + name.len() / BYTES_PER_HASH_STEP)?;
                 if !entries.contains_key(name) {
                     entries.insert(name.clone(), self.new_member(entries.values().next())?);
                 }
@@ -243,11 +259,12 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// A change without regard to a schema, at any depth. It reaches what only several keywords together allow.
+    /// Makes a random change at any depth, regardless of the schemas. This finds documents that no single keyword leads to.
     pub(super) fn disturb(&mut self, value: &mut Value) -> Changed {
         let existing = self.choose(members(value).map(|(key, _)| key))?;
         let is_array = self.treats_as_array(value);
 
+        // Out of six calls, one removes a member, two descend into one, one replaces one, and two add one.
         match (existing, self.below(6)) {
             (Some(key), 0) => remove(value, &key),
             (Some(key), 1 | 2) => {

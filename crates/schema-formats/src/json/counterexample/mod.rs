@@ -1,7 +1,8 @@
 //! Searches for a document that a writer's schema accepts and a reader's refuses.
 //!
-//! First a document is built from the formulas of the failed proof, which suits small schemas. Then each attempt changes a document in
-//! turns until the writer accepts it and until the reader refuses it, mostly at the place that a failed comparison has named.
+//! First a document is built from the formulas of the failed proof, which suits small schemas. If that fails, a random search
+//! follows. Each attempt alternates between two changes: one that makes the writer accept the document, and one that makes the
+//! reader refuse it. The second usually follows a *route* to the place where the comparison has found a problem.
 //! Choices are pseudo-random from a fixed seed, so all brokers give the same answer.
 
 mod changes;
@@ -25,11 +26,12 @@ use validator::Validator;
 
 /// Changes of the whole document in one attempt.
 const TURNS: usize = 16;
-/// Subschemas that the shortest attempts work on. Every second one gets twice as many, every fourth one four times, and so on.
+/// The number of subschemas that the shortest attempts may work on. Every second attempt gets twice as many, every fourth one
+/// four times as many, and so on.
 const SHORTEST_ATTEMPT: usize = 100;
-/// Parts of names for all schemas.
+/// Property names are built from *words*. These are known before any schema is read.
 const FIRST_WORDS: [&str; 3] = ["", "a", "0"];
-/// Words that names prefer because they are from the subschemas that were changed last.
+/// The number of recently seen words, which new names prefer.
 const RECENT_WORDS: usize = 4;
 /// Subschemas of each side whose names are known from the start.
 const FIRST_SUBSCHEMAS: usize = 100;
@@ -38,11 +40,13 @@ const NAMES_PER_SUBSCHEMA: usize = 3;
 /// Memory (bytes) for each unit of a value's [`weight`].
 const VALUE_BYTES: usize = 700;
 
-/// One level of the way to a value in a document.
+/// One level of a route to a value in a document.
 enum Step {
     Property(String),
+    /// A property whose name matches this pattern.
     Matching(String),
     OtherProperty,
+    /// The item at this index, or any item.
     Item(Option<usize>),
 }
 
@@ -70,27 +74,28 @@ struct ExampleKey<'a> {
     variant: usize,
 }
 
-/// `problems` are those of the comparison, and not empty. In the result, a pattern that cannot be evaluated may be assumed to match.
+/// Returns a counterexample, if one is found. It may rest on a guess about a pattern that cannot be evaluated.
+/// `problems` are the findings of the failed comparison, and must not be empty.
 pub(super) fn find<'a>(
     reader: Node<'a>,
     writer: Node<'a>,
     problems: &[Incompatibility],
     budget: &'a Budget,
 ) -> Result<Option<Value>, SchemaError> {
-    let end = budget.cost().steps.saturating_add(MAX_COUNTEREXAMPLE_STEPS);
-    match exhaustive::counterexample(reader, writer, budget)? {
-        None => by_changes(reader, writer, problems, budget, end),
-        built => Ok(built),
+    let step_limit = budget.cost().steps.saturating_add(MAX_COUNTEREXAMPLE_STEPS);
+    if let Some(document) = exhaustive::counterexample(reader, writer, budget)? {
+        return Ok(Some(document));
     }
+    by_changes(reader, writer, problems, budget, step_limit)
 }
 
-/// Begins no attempt after the budget has counted `end` steps.
+/// The random search. It begins no further attempt once the budget's step count has reached `step_limit`.
 pub(super) fn by_changes<'a>(
     reader: Node<'a>,
     writer: Node<'a>,
     problems: &[Incompatibility],
     budget: &'a Budget,
-    end: usize,
+    step_limit: usize,
 ) -> Result<Option<Value>, SchemaError> {
     let mut search = Search::new(budget);
     for root in [reader, writer] {
@@ -106,12 +111,13 @@ pub(super) fn by_changes<'a>(
 
     let routes: Vec<_> = problems.iter().map(|problem| route(&problem.path)).collect();
     for attempt in 1..=MAX_COUNTEREXAMPLE_ATTEMPTS {
-        if budget.cost().steps >= end {
+        if budget.cost().steps >= step_limit {
             break;
         }
 
         search.remaining = SHORTEST_ATTEMPT << attempt.trailing_zeros();
         search.violated = None;
+        // For variety, some attempts assume that unknown patterns do not match, and some follow only the start of their route.
         search.validator.assumes_match = !search.one_in(4);
         let route = &routes[search.below(routes.len())];
         let length = if search.one_in(4) { search.below(route.len() + 1) } else { route.len() };

@@ -1,7 +1,11 @@
 //! Validates values within a budget. The library's validator cannot be interrupted, and some schemas take it exponential time.
+//!
+//! A *member* is a property or an item. `marks` has one flag for each member of a value, which is set once a subschema has
+//! evaluated the member. `unevaluatedProperties` and `unevaluatedItems` apply to the members without a mark.
 
 use serde_json::Value;
 
+use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
 use crate::json::by_keyword::all;
 use crate::json::compatibility::{ENTRY_BYTES, KEYWORDS_STEPS, too_deep};
 use crate::json::documents::address;
@@ -11,6 +15,11 @@ use crate::json::patterns::{Match, Patterns};
 use crate::json::scalars::{self, Types, weight};
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::{Budget, SchemaError};
+
+/// Searching the scope costs one step for this many entries.
+const SCOPE_ENTRIES_PER_STEP: usize = 8;
+/// The work of finding a member's subschemas, apart from its name and the patterns.
+const MEMBER_STEPS: usize = 10;
 
 /// The place of a member in an object or an array.
 pub(super) enum Key {
@@ -42,9 +51,9 @@ pub(super) fn size(value: &Value) -> usize {
 }
 
 /// The least and the greatest number that these keywords allow.
-pub(super) fn limits(schema: Node<'_>, [min, max]: [&str; 2], least: usize) -> (usize, usize) {
+pub(super) fn limits(schema: Node<'_>, [min, max]: [&str; 2], default_min: usize) -> (usize, usize) {
     let limit = |keyword, otherwise| schema.keyword(keyword).as_f64().map_or(otherwise, |limit| limit as usize);
-    (limit(min, least), limit(max, usize::MAX))
+    (limit(min, default_min), limit(max, usize::MAX))
 }
 
 pub(super) fn size_limits(schema: Node<'_>, value: &Value) -> (usize, usize) {
@@ -64,8 +73,14 @@ pub(super) struct Validator<'a> {
     pub(super) budget: &'a Budget,
     /// Whether a pattern that cannot be evaluated matches.
     pub(super) assumes_match: bool,
-    /// The schemas that are being applied, from the outermost one on, with the address of their value.
-    pub(super) scope: Vec<(Node<'a>, usize)>,
+    /// The schemas that are being applied, from the outermost one on.
+    pub(super) scope: Vec<ScopeEntry<'a>>,
+}
+
+pub(super) struct ScopeEntry<'a> {
+    schema: Node<'a>,
+    /// The address of the value that the schema is applied to.
+    value_address: usize,
 }
 
 impl<'a> Validator<'a> {
@@ -77,7 +92,7 @@ impl<'a> Validator<'a> {
     pub(super) fn enter(&mut self, schema: Node<'a>, value_address: usize) -> Result<usize, SchemaError> {
         let lists = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
         let bytes = 2 * ENTRY_BYTES * lists.map(|keyword| size(schema.keyword(keyword))).sum::<usize>();
-        self.scope.push((schema, value_address));
+        self.scope.push(ScopeEntry { schema, value_address });
         self.budget.reserve(bytes)?;
         Ok(bytes)
     }
@@ -89,7 +104,7 @@ impl<'a> Validator<'a> {
 
     /// If the value is valid, marks the members that the schema evaluates.
     fn accepts_and_marks(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
-        self.budget.spend(1 + self.scope.len() / 8 + size(value))?;
+        self.budget.spend(1 + self.scope.len() / SCOPE_ENTRIES_PER_STEP + size(value))?;
         if let Some(accepts) = schema.value.as_bool() {
             return Ok(accepts);
         }
@@ -97,7 +112,11 @@ impl<'a> Validator<'a> {
             return Err(too_deep());
         }
         // The specification leaves a loop of references undefined. Like the library, this ends it with success.
-        if self.scope.iter().any(|(open, at)| address(open.value) == address(schema.value) && *at == address(value)) {
+        let is_loop = self
+            .scope
+            .iter()
+            .any(|entry| address(entry.schema.value) == address(schema.value) && entry.value_address == address(value));
+        if is_loop {
             return Ok(true);
         }
 
@@ -129,9 +148,10 @@ impl<'a> Validator<'a> {
             && self.missing_names(schema, value)?.is_empty())
     }
 
-    /// Checks the keywords that no change of a single member can satisfy.
+    /// Checks the keywords about the value as a whole, such as `type`, the bounds of numbers and strings, and `pattern`.
     pub(super) fn accepts_kind(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        self.budget.spend(KEYWORDS_STEPS + scalars::steps(schema) + value.as_str().map_or(0, str::len) / 32)?;
+        let text_steps = value.as_str().map_or(0, str::len) / BYTES_PER_HASH_STEP;
+        self.budget.spend(KEYWORDS_STEPS + scalars::steps(schema) + text_steps)?;
         if !Types::of_schema(schema).has(Types::of_value(value)) || !scalars::is_within_limits(schema, value) {
             return Ok(false);
         }
@@ -176,12 +196,11 @@ impl<'a> Validator<'a> {
         let mut parts: Vec<_> = schema.list("allOf").collect();
         for keyword in REFERENCE_KEYWORDS {
             let targets = schema.targets(keyword, self.budget)?;
-            self.budget.spend(parts.len() + targets.len() * self.scope.len() / 8)?;
+            self.budget.spend(parts.len() + targets.len() * self.scope.len() / SCOPE_ENTRIES_PER_STEP)?;
             // A dynamic reference means the target in the outermost resource of the scope.
-            let outermost = self
-                .scope
-                .iter()
-                .find_map(|(open, _)| targets.iter().find(|target| address(target.resource) == address(open.resource)));
+            let outermost = self.scope.iter().find_map(|entry| {
+                targets.iter().find(|target| address(target.resource) == address(entry.schema.resource))
+            });
             parts.extend(outermost.or(targets.first()));
         }
 
@@ -270,9 +289,9 @@ impl<'a> Validator<'a> {
         };
         let mut found = Vec::from_iter(own.map(|own| schema.with(own)));
 
-        self.budget.spend(10)?;
+        self.budget.spend(MEMBER_STEPS)?;
         if let Key::Name(name) = key {
-            self.budget.spend(name.len() / 16)?;
+            self.budget.spend(name.len() / BYTES_PER_LOOKUP_STEP)?;
             for (pattern, subschema) in schema.entries("patternProperties") {
                 if self.matches(pattern, name)? {
                     found.push(subschema);

@@ -1,10 +1,14 @@
 //! Values and names that are likely to tell schemas apart.
+//!
+//! *Listed* values are those of `enum` and `const`. Property names are built from *words*: the names that the schemas mention,
+//! and texts for their patterns.
 
 use indexmap::IndexSet;
 use serde_json::{Value, json};
 
 use super::{ExampleKey, FIRST_WORDS, RECENT_WORDS, Search};
 use crate::SchemaError;
+use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::json::by_keyword::all;
 use crate::json::node::{DEPENDENCIES, Node};
 use crate::json::scalars::{Types, listed_values};
@@ -17,6 +21,10 @@ const MAX_TEXT_BYTES: usize = 1 << 16;
 const MAX_TRIED_NAMES: usize = 512;
 /// Different texts for one pattern and length.
 const VARIANTS: usize = 4;
+/// Building a text costs one step for this many bytes.
+const TEXT_BYTES_PER_STEP: usize = 8;
+/// The memory for a remembered word or example, apart from its text.
+const TEXT_ENTRY_BYTES: usize = 128;
 
 fn simple_values() -> Vec<Value> {
     let scalars = [json!(null), json!(true), json!(false), json!(0), json!(1), json!(-1), json!(0.5), json!(1.5)];
@@ -65,7 +73,7 @@ impl<'a> Search<'a> {
         values.swap_remove(self.below(values.len()))
     }
 
-    /// Replaces a value by one that the keywords without subschemas accept or refuse, if one is found.
+    /// Replaces a value by one whose validity is `is_valid`, judged by the keywords without subschemas. The value stays if none is found.
     pub(super) fn replace(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Result<(), SchemaError> {
         let mut simple = simple_values();
         simple.extend(self.near_limits(schema, value)?);
@@ -74,7 +82,7 @@ impl<'a> Search<'a> {
         let mut candidates: Vec<_> = listed[first..].iter().take(MAX_LISTED).chain(&simple).collect();
         self.shuffle(&mut candidates);
 
-        // The best candidate also keeps the schema failing that was violated last. Without such a one, the first that fits stays.
+        // The best candidate also fails the schema that was violated last. If there is none, the first fitting candidate is used.
         let keeps_failing = is_valid && self.violated.is_some() && !self.one_in(4);
         let violated = if keeps_failing { self.violated } else { None };
         let mut has_one = false;
@@ -141,11 +149,15 @@ impl<'a> Search<'a> {
         for number in 0..base.saturating_pow(3).min(MAX_TRIED_NAMES) {
             let digits = [number, number / base, number / base / base];
             let name = digits.map(|digit| words[digit % base].as_str()).concat();
-            self.validator.budget.spend(3 + name.len() / 8)?;
+            self.validator.budget.spend(digits.len() + name.len() / TEXT_BYTES_PER_STEP)?;
 
             let fits = !declared.contains(name.as_str())
                 && all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, &name)? == *must_match))?;
-            if fits && found.insert(name) && found.len() == count {
+            if !fits {
+                continue;
+            }
+            let is_new = found.insert(name);
+            if is_new && found.len() == count {
                 break;
             }
         }
@@ -156,7 +168,7 @@ impl<'a> Search<'a> {
     fn near_limits(&mut self, schema: Node<'a>, current: &Value) -> Result<Vec<Value>, SchemaError> {
         let mut found = numbers_near_limits(schema, current);
         for length in lengths_near_limits(schema, current) {
-            self.validator.budget.spend(length / 8)?;
+            self.validator.budget.spend(length / TEXT_BYTES_PER_STEP)?;
             found.push("a".repeat(length).into());
             if let Some(pattern) = schema.keyword("pattern").as_str() {
                 found.push(self.text_for(pattern, length)?.into());
@@ -169,10 +181,10 @@ impl<'a> Search<'a> {
     /// A text that probably matches the pattern, with at least this length.
     pub(super) fn text_for(&mut self, pattern: &'a str, length: usize) -> Result<String, SchemaError> {
         let key = ExampleKey { pattern, least_length: length, variant: self.below(VARIANTS) };
-        self.validator.budget.spend(5 + (pattern.len() + length) / 8)?;
+        self.validator.budget.spend(5 + (pattern.len() + length) / TEXT_BYTES_PER_STEP)?;
         if !self.examples.contains_key(&key) {
             let example = self.validator.patterns.example(pattern, length, key.variant)?;
-            self.validator.budget.reserve(128 + example.as_ref().map_or(0, String::len))?;
+            self.validator.budget.reserve(TEXT_ENTRY_BYTES + example.as_ref().map_or(0, String::len))?;
             self.examples.insert(key, example);
         }
 
@@ -202,13 +214,14 @@ impl<'a> Search<'a> {
 
     /// Keeps a text as a part of later names.
     fn remember(&mut self, word: &str) -> Result<(), SchemaError> {
-        self.validator.budget.spend(2 + word.len() / 16)?;
+        self.validator.budget.spend(2 + word.len() / BYTES_PER_LOOKUP_STEP)?;
         if !self.words.contains(word) {
-            self.validator.budget.reserve(128 + word.len())?;
+            self.validator.budget.reserve(TEXT_ENTRY_BYTES + word.len())?;
         }
 
-        let place = self.below(RECENT_WORDS);
-        self.recent_words[place] = self.words.insert_full(word.to_owned()).0;
+        let slot = self.below(RECENT_WORDS);
+        let (word_index, _) = self.words.insert_full(word.to_owned());
+        self.recent_words[slot] = word_index;
         Ok(())
     }
 
@@ -218,12 +231,12 @@ impl<'a> Search<'a> {
         let word_count = [1, 1, 2, 3][self.below(4)];
         for _ in 0..word_count {
             // Half of the words are recent ones.
-            let any = self.below(self.words.len());
-            let recent = self.below(2 * RECENT_WORDS);
-            let index = self.recent_words.get(recent).copied().unwrap_or(any);
+            let any_index = self.below(self.words.len());
+            let slot = self.below(2 * RECENT_WORDS);
+            let index = if slot < RECENT_WORDS { self.recent_words[slot] } else { any_index };
             name.push_str(&self.words[index]);
         }
-        self.validator.budget.spend(name.len() / 8)?;
+        self.validator.budget.spend(name.len() / TEXT_BYTES_PER_STEP)?;
         Ok(name)
     }
 }

@@ -13,28 +13,33 @@ use crate::json::unevaluated::prefix_length;
 /// A way to make a schema refuse a value.
 #[derive(Clone, Copy)]
 enum Violation<'a> {
+    /// Replace the value by one that fails `type`, `enum`, a bound or the like.
     Kind,
+    /// Give the value too few or too many members (properties or items).
     Size,
+    /// Remove a required property.
     MissingName,
+    /// Make one member fail its subschema.
     Member,
+    /// Make too few or too many items satisfy `contains`.
     Contained(Node<'a>),
+    /// Add this property, and violate what its presence requires.
     Dependency(&'a str, Node<'a>),
+    /// Violate a part of `allOf`, the target of a reference, or a dependent schema.
     Part(Node<'a>),
+    /// Violate a branch of `anyOf` or `oneOf`.
     Branch(Node<'a>),
     /// `then` or `else`, with the condition and whether it has to hold.
-    Consequence {
-        needed: Node<'a>,
-        condition: Node<'a>,
-        holds: bool,
-    },
-    /// The schema of `not`, or a second branch of `oneOf`.
+    Consequence { needed: Node<'a>, condition: Node<'a>, holds: bool },
+    /// Satisfy the schema of `not`, or a second branch of `oneOf`.
     Excluded(Node<'a>),
 }
 
 impl<'a> Search<'a> {
     /// Tries violations in random order until the schema refuses the value. `route` leads to the member that should fail.
     pub(super) fn violate(&mut self, schema: Node<'a>, value: &mut Value, route: &[Step]) -> Changed {
-        self.change(schema, false, value, |this, value| {
+        let wants_valid = false;
+        self.change(schema, wants_valid, value, |this, value| {
             let mut violations = this.violations(schema, value, route.is_empty())?;
             this.shuffle(&mut violations);
 
@@ -57,7 +62,7 @@ impl<'a> Search<'a> {
         &mut self,
         schema: Node<'a>,
         value: &Value,
-        is_here: bool,
+        is_end_of_route: bool,
     ) -> Result<Vec<Violation<'a>>, SchemaError> {
         let mut found = vec![Violation::Member];
         // A schema that refers to itself for the same value has no other violations there.
@@ -76,7 +81,7 @@ impl<'a> Search<'a> {
             }
         }
 
-        if is_here {
+        if is_end_of_route {
             found.extend([Violation::Kind, Violation::Size, Violation::MissingName]);
             if let Some(contained) = schema.child("contains") {
                 found.push(Violation::Contained(contained));
@@ -93,7 +98,10 @@ impl<'a> Search<'a> {
 
     fn apply(&mut self, violation: Violation<'a>, schema: Node<'a>, value: &mut Value, route: &[Step]) -> Changed {
         match violation {
-            Violation::Kind => self.replace(schema, value, false),
+            Violation::Kind => {
+                let wants_valid = false;
+                self.replace(schema, value, wants_valid)
+            }
             Violation::Size => self.violate_size(schema, value),
             Violation::MissingName => self.remove_one_of(schema.items_of("required"), value),
             Violation::Member => self.violate_member(schema, value, route),
@@ -120,6 +128,7 @@ impl<'a> Search<'a> {
             Violation::Consequence { needed, condition, holds } => {
                 self.make(condition, value, holds)?;
                 self.violate(needed, value, route)?;
+                // The violation may have flipped the condition.
                 self.make(condition, value, holds)
             }
             Violation::Excluded(excluded) => self.satisfy(excluded, value),
@@ -147,7 +156,7 @@ impl<'a> Search<'a> {
         self.resize(schema, value, wanted)
     }
 
-    /// One of the two numbers next to this range, as far as they exist.
+    /// Chooses `least - 1` or `most + 1`. `None` if both are out of the range of `usize`.
     fn number_outside(&mut self, least: usize, most: usize) -> Result<Option<usize>, SchemaError> {
         self.choose([least.checked_sub(1), most.checked_add(1)].into_iter().flatten())
     }
@@ -162,7 +171,9 @@ impl<'a> Search<'a> {
     }
 
     fn violate_member(&mut self, schema: Node<'a>, value: &mut Value, route: &[Step]) -> Changed {
-        let any_index = self.below(prefix_length(schema).max(size(value)) + 3);
+        /// A random index may also lie this far behind the items that exist or have their own subschemas.
+        const EXTRA_INDEXES: usize = 3;
+        let any_index = self.below(prefix_length(schema).max(size(value)) + EXTRA_INDEXES);
         let key = match route.first() {
             Some(Step::Property(name)) => Key::Name(name.clone()),
             Some(Step::Matching(text)) => {
@@ -181,11 +192,12 @@ impl<'a> Search<'a> {
         };
 
         self.insert(value, &key)?;
-        let applying = self.validator.applying(schema, &key, false)?;
+        let is_evaluated = false;
+        let applying = self.validator.applying(schema, &key, is_evaluated)?;
         let Some(needed) = self.choose(applying)? else { return Ok(()) };
         let Some(member) = member_at(value, &key) else { return Ok(()) };
 
-        // What is required around the place of the problem has to be there.
+        // The member is made valid first, so that it has its required properties and fails only where the route ends.
         self.satisfy(needed, member)?;
         self.violate(needed, member, route.get(1..).unwrap_or_default())
     }

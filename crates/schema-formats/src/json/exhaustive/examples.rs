@@ -20,6 +20,10 @@ use crate::{Budget, Cost, SchemaError};
 /// Solutions that are tried for one object or array.
 const MAX_SOLUTIONS: usize = 16;
 
+/// The work of moving one entry in the cache of queries.
+const CACHE_ENTRY_STEPS: usize = 5;
+
+/// `None` if nothing could be built.
 type Built<T> = Result<Option<T>, SchemaError>;
 type StatementsByGroup<'l> = BTreeMap<Group, Vec<Statement<'l>>>;
 
@@ -32,20 +36,21 @@ pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget
         return Ok(None);
     }
 
-    let own = budget.without_limits();
-    own.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
-    let search = Search::new(reader, writer, &own);
-    let values = counterexample::Search::new(&own);
+    let build_budget = budget.without_limits();
+    build_budget.set_limits(Cost { steps: MAX_CONSTRUCTION_STEPS, memory_bytes });
+    let search = Search::new(reader, writer, &build_budget);
+    let values = counterexample::Search::new(&build_budget);
     let built = Builder { search, values, known: IndexMap::new(), levels: 0 }.value(Query::only_for_writer());
 
-    budget.spend(own.cost().steps.min(MAX_CONSTRUCTION_STEPS))?;
+    budget.spend(build_budget.cost().steps.min(MAX_CONSTRUCTION_STEPS))?;
+    // A failure of the builder, such as the end of its budget, only means that no document was found.
     Ok(built.ok().flatten())
 }
 
 struct Builder<'a> {
     search: Search<'a>,
     values: counterexample::Search<'a>,
-    /// A query has no value while it is open, which ends recursion.
+    /// The value that was built for each query. A query in progress has `None`, like a failed one, which ends recursion.
     known: IndexMap<Query, Option<Value>>,
     levels: usize,
 }
@@ -77,9 +82,9 @@ impl<'a> Builder<'a> {
         self.levels -= 1;
 
         if let Some(value) = &found {
-            // Later queries may have failed because this one was open.
+            // Later queries may have failed only because this one was in progress, so their failures are forgotten.
             let later = self.known.split_off(index);
-            self.search.comparison.budget.spend(5 * later.len())?;
+            self.search.comparison.budget.spend(CACHE_ENTRY_STEPS * later.len())?;
             self.known.extend(later.into_iter().filter(|(_, value)| value.is_some()));
             self.known.insert(query, Some(self.values.copy(value)?));
         }
@@ -112,6 +117,7 @@ impl<'a> Builder<'a> {
         let mut solutions = 0;
         let mut known_names = HashMap::new();
 
+        // The callback returns false to make the solver try other values. True for a complete solution ends the search.
         translation.formulas.is_satisfiable(goal, budget, |values, is_complete| {
             budget.spend(values.len())?;
             let Some(groups) = statements_by_group(translation, values) else { return Ok(false) };
@@ -122,13 +128,14 @@ impl<'a> Builder<'a> {
                 let Some(built) = self.members(group, &statements)? else { return Ok(false) };
                 if only == Types::OBJECT {
                     let key = (group, built.len());
-                    let own = match known_names.remove(&key) {
-                        Some(own) => own,
+                    let group_names = match known_names.remove(&key) {
+                        Some(cached) => cached,
                         None => self.names(translation, group, built.len())?,
                     };
-                    names.extend(own.iter().cloned());
-                    known_names.insert(key, own);
-                    if names.len() < members.len() + built.len() {
+                    names.extend(group_names.iter().cloned());
+                    known_names.insert(key, group_names);
+                    let lacks_names = names.len() < members.len() + built.len();
+                    if lacks_names {
                         return Ok(false);
                     }
                 }
@@ -168,6 +175,7 @@ impl<'a> Builder<'a> {
             members.extend(self.value(together)?);
         }
 
+        // The most specific statements come first, because their members may also count for the others.
         present.sort_by_key(|statement| std::cmp::Reverse(statement.literals.len()));
         for Statement { literals, count, .. } in present {
             let mut missing = count;
@@ -211,7 +219,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// The members alone may not satisfy `propertyNames`, `minProperties` and `uniqueItems`.
+    /// Tries to change a value until it fits the query. Its members alone may not satisfy `propertyNames`, `minProperties` and `uniqueItems`.
     fn repaired(&mut self, mut value: Value, query: &Query) -> Built<Value> {
         if self.fits(&value, query)? {
             return Ok(Some(value));

@@ -1,10 +1,17 @@
 //! Formulas of propositional logic, and the search for truth values that satisfy one.
+//!
+//! Formulas are stored as a circuit. Each *gate* is an *atom* (a numbered variable) or the AND of its inputs. The search is DPLL:
+//! it derives all values that are forced, guesses one more, and backtracks at a contradiction. Its `values` have one entry for
+//! each gate, which is `None` while the gate is undecided.
 
 use std::ops::Not;
 
 use indexmap::IndexSet;
 
 use crate::{Budget, SchemaError};
+
+/// A round of propagation costs one step for this many gates and inputs.
+const SIZE_PER_STEP: usize = 4;
 
 /// A gate or its negation. Equal formulas are the same term.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -88,8 +95,9 @@ impl Formulas {
         !self.all(terms.into_iter().map(Term::not))
     }
 
-    /// Whether `goal` is true for some values of atoms that `is_consistent` accepts. That function is also called with partial
-    /// lists of values. Its second argument says whether the list is enough to make `goal` true.
+    /// Whether some values of the atoms make `goal` true and are accepted by `is_consistent`.
+    ///
+    /// `is_consistent` gets the number and value of each atom that is decided so far, and whether these already make `goal` true.
     pub(super) fn is_satisfiable(
         &self,
         goal: Term,
@@ -100,7 +108,8 @@ impl Formulas {
         goal.set(&mut pending[0], true);
 
         while let Some(mut values) = pending.pop() {
-            if !self.propagate(&mut values, budget)? {
+            let has_contradiction = !self.propagate(&mut values, budget)?;
+            if has_contradiction {
                 continue;
             }
 
@@ -122,7 +131,7 @@ impl Formulas {
         Ok(false)
     }
 
-    /// An input of the last gate that has to be false, and has no false input yet.
+    /// The next term to guess: an undecided input of the last AND gate that has to be false but has no false input yet.
     fn undecided(&self, values: &[Option<bool>]) -> Option<Term> {
         self.gates.iter().zip(values).rev().find_map(|(gate, value)| match gate {
             Gate::All(inputs) if *value == Some(false) && inputs.iter().all(|one| one.value(values) != Some(false)) => {
@@ -135,17 +144,18 @@ impl Formulas {
     /// Sets the values that follow from the others. False if they contradict each other.
     fn propagate(&self, values: &mut [Option<bool>], budget: &Budget) -> Result<bool, SchemaError> {
         loop {
-            budget.spend(2 + self.size / 4)?;
-            let before = values.iter().flatten().count();
+            budget.spend(2 + self.size / SIZE_PER_STEP)?;
+            let decided_before = values.iter().flatten().count();
 
             // One pass goes from the outputs to the inputs, and one goes back.
             for index in (0..self.gates.len()).rev().chain(0..self.gates.len()) {
-                if !self.propagate_gate(index, values) {
+                let has_contradiction = !self.propagate_gate(index, values);
+                if has_contradiction {
                     return Ok(false);
                 }
             }
 
-            if values.iter().flatten().count() == before {
+            if values.iter().flatten().count() == decided_before {
                 return Ok(true);
             }
         }
@@ -179,6 +189,7 @@ impl Formulas {
                 input.set(values, true);
             }
         } else if values[index] == Some(false) && open == 1 {
+            // All other inputs are true, so only this one can make the gate false.
             last_open.set(values, false);
         }
         true

@@ -3,6 +3,9 @@
 //! The comparison by structure takes one constraint of the writer at a time, so it misses what only several of them exclude together.
 //! Here, for each type, the schemas become one formula over statements such as "the property `a` fails this subschema". Statements
 //! about the same member have to fit together, which is the same question one level down. In doubt, a value counts as possible.
+//!
+//! A *member* is a property or an item, and a [`Group`] is a set of members that all schemas treat alike. A parameter `only` is
+//! the single JSON type that is being considered.
 
 mod examples;
 mod formulas;
@@ -24,6 +27,10 @@ use translation::{Atom, Group, Translation};
 const ATTEMPT_STEPS: [usize; 2] = [100_000, 800_000];
 /// Memory of an attempt (bytes) for each of its steps.
 const BYTES_PER_STEP: usize = 32;
+/// The fixed work for a query, for numbering a subschema, and for a statement about keywords. Their sizes add to it.
+const QUERY_STEPS: usize = 10;
+const NUMBERING_STEPS: usize = 5;
+const STATEMENT_STEPS: usize = 10;
 /// Levels of properties and items.
 const MAX_LEVELS: usize = 16;
 
@@ -43,11 +50,12 @@ struct Statement<'l> {
     is_true: bool,
 }
 
-/// Describes a value.
+/// The conditions on a value that is searched for.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct Query {
+    /// All these literals have to hold.
     holding: Vec<Literal>,
-    /// In each of these lists, at least one is wrong.
+    /// In each of these lists, at least one literal has to be false.
     excluded: Vec<Vec<Literal>>,
 }
 
@@ -59,7 +67,7 @@ impl Query {
         Self { holding: vec![writer, reader], excluded: Vec::new() }
     }
 
-    /// What holds for each member of a group: it is of no kind of which the group has none.
+    /// The conditions on every member of a group. If "at least one member has these literals" is false, each member excludes them.
     fn for_each_member(statements: &[Statement<'_>]) -> Self {
         let mut each = Self::default();
         for statement in statements.iter().filter(|statement| !statement.is_true && statement.count == 1) {
@@ -69,7 +77,8 @@ impl Query {
     }
 
     fn normalize(&mut self, budget: &Budget) -> Result<(), SchemaError> {
-        budget.spend(10 + self.holding.len().pow(2) + self.excluded.len())?;
+        // The square pays for `has_implied_failure`, which looks at pairs of literals.
+        budget.spend(QUERY_STEPS + self.holding.len().pow(2) + self.excluded.len())?;
         self.holding.sort_unstable();
         self.holding.dedup();
         Ok(())
@@ -87,13 +96,15 @@ impl Query {
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Result<bool, SchemaError> {
     for steps in ATTEMPT_STEPS {
         budget.spend(steps)?;
+        // Half of the memory is for the formulas, which grow with the steps. The attempt's own budget gets the other half, for
+        // patterns and comparisons.
         budget.temporarily(|| budget.reserve(2 * BYTES_PER_STEP * steps))?;
-        // The formulas take memory in proportion to the steps; the other half is for patterns and comparisons.
-        let own = Budget::with_limits(steps, BYTES_PER_STEP * steps);
-        let mut search = Search::new(reader, writer, &own);
+        let attempt_budget = Budget::with_limits(steps, BYTES_PER_STEP * steps);
+        let mut search = Search::new(reader, writer, &attempt_budget);
         match search.is_possible(Query::only_for_writer()) {
             Ok(is_possible) => return Ok(!is_possible),
             Err(SchemaError::Invalid(_)) => break,
+            // The attempt has used up its budget.
             Err(_) => {}
         }
     }
@@ -117,13 +128,14 @@ impl<'a> Search<'a> {
         Self { comparison, schemas, numbers: HashMap::new(), by_text: HashMap::new(), open: Vec::new() }
     }
 
-    /// Unchanged subschemas get the same number on both sides, which makes most of the two formulas equal.
+    /// The index of a subschema in `schemas`. Equivalent subschemas of reader and writer share one, so most of their formulas are equal.
     fn number(&mut self, schema: Node<'a>) -> Result<usize, SchemaError> {
         if let Some(number) = self.numbers.get(&address(schema.value)) {
             return Ok(*number);
         }
 
-        self.comparison.budget.spend(5 + 2 * scalars::weight(schema.value))?;
+        self.comparison.budget.spend(NUMBERING_STEPS + 2 * scalars::weight(schema.value))?;
+        // Equal JSON is not enough, because its references may have different targets.
         let mut number = *self.by_text.entry(schema.value).or_insert(self.schemas.len());
         let is_same = match self.schemas.get(number) {
             Some(other) => self.comparison.implies(schema, *other)? && self.comparison.implies(*other, schema)?,
@@ -141,7 +153,7 @@ impl<'a> Search<'a> {
     /// Whether a value may exist that fits the query.
     fn is_possible(&mut self, mut query: Query) -> Result<bool, SchemaError> {
         query.normalize(self.comparison.budget)?;
-        // The smallest value that fits a query has no member that fits it too.
+        // A query that recurs inside itself can be cut off: the smallest value that fits it has no member that fits it too.
         let is_member = !self.open.is_empty();
         if self.open.contains(&query) || (is_member && self.has_implied_failure(&query)?) {
             return Ok(false);
@@ -176,11 +188,12 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
+    /// Solves the query's formula for one type, and rejects the solutions whose statements no real value can meet.
     fn is_possible_as(&mut self, only: Types, query: &Query) -> Result<bool, SchemaError> {
         let budget = self.comparison.budget;
         let (goal, Translation { formulas, atoms, own, .. }) = Translation::of(self, only, query)?;
 
-        let mut known = HashMap::new();
+        let mut group_results = HashMap::new();
         formulas.is_satisfiable(goal, budget, |values, _| {
             budget.spend(values.len())?;
             let mut keywords = Vec::new();
@@ -196,14 +209,20 @@ impl<'a> Search<'a> {
                 }
             }
 
-            for (group, statements) in groups.into_iter().filter(|(_, all)| all.iter().any(|one| one.is_true)) {
+            for (group, statements) in groups {
+                // If no statement asks for a member, the empty group fits.
+                if !statements.iter().any(|statement| statement.is_true) {
+                    continue;
+                }
+
                 let is_one = matches!(group, Group::One(_));
                 let key = (is_one, statements);
-                let fits = match known.get(&key) {
+                let (_, statements) = &key;
+                let fits = match group_results.get(&key) {
                     Some(fits) => *fits,
-                    None => self.members_fit(is_one, &key.1)?,
+                    None => self.members_fit(is_one, statements)?,
                 };
-                known.insert(key, fits);
+                group_results.insert(key, fits);
                 if !fits {
                     return Ok(false);
                 }
@@ -225,7 +244,8 @@ impl<'a> Search<'a> {
         for statement in present {
             let mut query = each.clone();
             query.holding.extend(statement.literals);
-            // If fewer members are of another kind, one of these is not of that kind.
+            // With at least n members of kind A and fewer than n of kind B, some member is of kind A and not of kind B.
+            // A count of 1 is already part of `each`.
             for other in absent.iter().filter(|other| (2..=statement.count).contains(&other.count)) {
                 let mut query = query.clone();
                 query.exclude(other.literals);
@@ -241,9 +261,10 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Whether a value of this type may satisfy and fail the keywords without subschemas as stated.
+/// Checks the keywords without subschemas. Each statement is a schema, and whether the value has to satisfy its keywords.
+/// Returns false if no value of this type can meet all statements.
 fn keywords_fit(statements: &[(Node<'_>, bool)], only: Types, budget: &Budget) -> Result<bool, SchemaError> {
-    let steps: usize = statements.iter().map(|(schema, _)| 10 + scalars::steps(*schema)).sum();
+    let steps: usize = statements.iter().map(|(schema, _)| STATEMENT_STEPS + scalars::steps(*schema)).sum();
     let satisfied = statements.iter().filter(|(_, is_satisfied)| *is_satisfied).map(|(schema, _)| *schema);
     budget.spend(steps * (1 + satisfied.clone().count()))?;
 

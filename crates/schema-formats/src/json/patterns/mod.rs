@@ -1,7 +1,13 @@
 //! The patterns of `patternProperties`: which names they match, and whether two of them can match the same name.
 //!
-//! A pattern becomes automata, so nothing backtracks. Of what regular expressions cannot do, lookaheads at the start are
-//! understood, as in `^(?!x-)`, and for a given name all lookarounds outside of groups and alternatives. Otherwise the answer is "maybe".
+//! Patterns are compiled to automata, so matching never backtracks. Automata cannot express lookarounds, so a pattern is split:
+//!
+//! - into *parts*, if its only lookarounds are lookaheads at the start, as in `^(?!x-)`. Each part has an automaton, and all
+//!   of them read the whole name side by side. Parts can answer questions about all possible names.
+//! - otherwise into *pieces*: its lookarounds outside of groups and alternatives, and the texts between them. Pieces are
+//!   matched one after the other, and only against a given name.
+//!
+//! If neither works, or if an automaton runs out of memory, the answer is [`Match::Maybe`].
 
 mod lookarounds;
 
@@ -14,22 +20,56 @@ use regex_automata::nfa::thompson;
 use regex_automata::util::start;
 
 use self::lookarounds::{Piece, pieces, without_lookaheads};
+use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
-/// Memory of one automaton (bytes): for its definition, and for the states that it reaches.
+/// The memory limit for the definition of one automaton.
 pub(super) const NFA_BYTES: usize = 1 << 18;
+/// The memory limit for the states of one automaton, which it computes as it reaches them.
 const CACHE_BYTES: usize = 1 << 18;
+/// The memory for one entry of `Patterns::overlaps`.
+const OVERLAP_ENTRY_BYTES: usize = 128;
+/// The work of compiling a pattern: a fixed amount, and an amount for each of its bytes.
 pub(super) const COMPILATION_STEPS: usize = 5_000;
+pub(super) const COMPILATION_STEPS_PER_BYTE: usize = 50;
+/// The work of feeding one byte to an automaton: a fixed amount, and one more step for this many states of its definition.
+const TRANSITION_STEPS: usize = 2;
+const NFA_STATES_PER_STEP: usize = 128;
+/// The number of places by which each variant of an example rotates the bytes that it tries.
+const ROTATION_PER_VARIANT: usize = 7;
 /// A longer pattern (bytes) does not fit an automaton.
 const MAX_PATTERN_BYTES: usize = 1 << 14;
 /// Combinations of states that are searched for a name that two patterns match.
 const MAX_SEARCHED_STATES: usize = 2_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Whether a pattern matches a name. The order of the variants sets the order of [`Patterns::combinations`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Match {
-    Yes,
-    No,
     Maybe,
+    No,
+    Yes,
+}
+
+/// An index into `Patterns::automata`.
+type AutomatonId = usize;
+/// The automata for the parts of one pattern.
+type Parts = Vec<AutomatonId>;
+/// The result of each of several patterns for one name.
+type Combination = Vec<Match>;
+
+#[derive(Clone, Copy)]
+struct CompiledPiece {
+    piece: Piece,
+    automaton: AutomatonId,
+}
+
+/// What an automaton is built for.
+#[derive(Clone, Copy)]
+enum Role {
+    /// A part may match anywhere in the name.
+    Part { must_match: bool },
+    /// A piece has to match from a given offset.
+    Piece,
 }
 
 struct Automaton {
@@ -37,16 +77,17 @@ struct Automaton {
     cache: Cache,
     /// False for a negative lookahead.
     must_match: bool,
-    /// Work for one byte.
+    /// The work of reading one byte.
     steps: usize,
 }
 
 pub(super) struct Patterns<'a> {
-    /// The indexes of each pattern's automata. `None` if it is not understood.
-    compiled: HashMap<&'a str, Option<Vec<usize>>>,
-    /// The pieces of patterns that are not understood as a whole, each with its automaton.
-    pieces: HashMap<&'a str, Option<Vec<(Piece, usize)>>>,
+    /// The parts of each pattern. `None` if they cannot be compiled.
+    compiled: HashMap<&'a str, Option<Parts>>,
+    /// The pieces of the patterns without parts. `None` if those cannot be compiled either.
+    pieces: HashMap<&'a str, Option<Vec<CompiledPiece>>>,
     automata: Vec<Automaton>,
+    /// The cached results of [`Self::may_overlap`].
     overlaps: HashMap<[&'a str; 2], bool>,
     budget: &'a Budget,
 }
@@ -64,32 +105,35 @@ impl<'a> Patterns<'a> {
 
     pub(super) fn matches(&mut self, pattern: &'a str, name: &str) -> Result<Match, SchemaError> {
         let Some(parts) = self.compile(pattern)? else { return self.matches_pieces(pattern, name) };
-        self.budget.spend(self.steps(&parts) * (1 + name.len()) / 4)?;
+        // One transition for each byte and one for the end of the name, charged at a quarter of the full rate.
+        let transitions = name.len() + 1;
+        self.budget.spend(self.steps(&parts) * transitions / 4)?;
 
-        let mut end = self.start(&parts);
+        let Some(mut states) = self.start(&parts) else { return Ok(Match::Maybe) };
         for byte in name.bytes() {
-            let Some(states) = &end else { break };
-            end = self.next(&parts, states, byte);
+            let Some(next) = self.next(&parts, &states, byte) else { return Ok(Match::Maybe) };
+            states = next;
         }
-        Ok(match end.and_then(|states| self.accepts(&parts, &states)) {
-            Some(true) => Match::Yes,
-            Some(false) => Match::No,
-            None => Match::Maybe,
-        })
+        Ok(self.accepts(&parts, &states))
     }
 
-    /// Follows the offsets in the name that can be reached after each piece.
+    /// Matches piece by piece, and tracks the offsets in the name at which the next piece may begin. A plain piece advances
+    /// these offsets, and a lookaround filters them. The name matches if an offset is left at the end.
     fn matches_pieces(&mut self, pattern: &'a str, name: &str) -> Result<Match, SchemaError> {
         let Some(pieces) = self.compile_pieces(pattern)? else { return Ok(Match::Maybe) };
 
         let offsets = || (0..=name.len()).filter(|offset| name.is_char_boundary(*offset));
         let mut reached: BTreeSet<_> = offsets().collect();
-        for (piece, part) in pieces {
-            self.budget.spend(self.steps(&[part]) * (2 + name.len()).pow(2) / 2)?;
+        for CompiledPiece { piece, automaton } in pieces {
+            // The automaton may run from each offset to the end of the name, which takes quadratic time.
+            self.budget.spend(self.steps(&[automaton]) * (2 + name.len()).pow(2) / 2)?;
+
+            // A lookbehind ends at a reached offset, so it may start anywhere.
+            let starts_anywhere = matches!(piece, Piece::Behind(_));
             let mut starts = BTreeSet::new();
             let mut ends = BTreeSet::new();
-            for start in offsets().filter(|start| matches!(piece, Piece::Behind(_)) || reached.contains(start)) {
-                let Some(found) = self.ends(part, name.as_bytes(), start) else { return Ok(Match::Maybe) };
+            for start in offsets().filter(|start| starts_anywhere || reached.contains(start)) {
+                let Some(found) = self.ends(automaton, name.as_bytes(), start) else { return Ok(Match::Maybe) };
                 if !found.is_empty() {
                     starts.insert(start);
                 }
@@ -105,9 +149,9 @@ impl<'a> Patterns<'a> {
         Ok(if reached.is_empty() { Match::No } else { Match::Yes })
     }
 
-    /// The ends of all matches that begin at this offset.
-    fn ends(&mut self, part: usize, name: &[u8], offset: usize) -> Option<Vec<usize>> {
-        let Automaton { dfa, cache, .. } = &mut self.automata[part];
+    /// The end offsets of all matches that begin at `offset`. `None` if the automaton runs out of memory.
+    fn ends(&mut self, automaton: AutomatonId, name: &[u8], offset: usize) -> Option<Vec<usize>> {
+        let Automaton { dfa, cache, .. } = &mut self.automata[automaton];
         let config = start::Config::new().anchored(Anchored::Yes).look_behind(name[..offset].last().copied());
         let mut state = dfa.start_state(cache, &config).ok()?;
 
@@ -125,11 +169,11 @@ impl<'a> Patterns<'a> {
         Some(ends)
     }
 
-    /// One of the shortest texts of at least this length (bytes) that match. `variant` selects among them.
+    /// Searches breadth first for a shortest matching text of at least `min_bytes`. `variant` selects among such texts.
     pub(super) fn example(
         &mut self,
         pattern: &'a str,
-        length: usize,
+        min_bytes: usize,
         variant: usize,
     ) -> Result<Option<String>, SchemaError> {
         let Some(parts) = self.compile(pattern)? else { return Ok(None) };
@@ -137,7 +181,7 @@ impl<'a> Patterns<'a> {
         let Some(start) = self.start(&parts) else { return Ok(None) };
 
         // Each variant tries the bytes in another order, but always those of ASCII first.
-        let first = variant * 7 % bytes.len();
+        let first = variant * ROTATION_PER_VARIANT % bytes.len();
         bytes.rotate_left(first);
         bytes.sort_by_key(|byte| !byte.is_ascii());
 
@@ -146,9 +190,10 @@ impl<'a> Patterns<'a> {
         while let Some((states, text)) = pending.pop_front()
             && seen.len() <= MAX_SEARCHED_STATES
         {
+            // The work is one transition for each candidate byte, and copying the text.
             self.budget.spend(self.steps(&parts) * bytes.len() + text.len() / 8)?;
-            if text.len() >= length
-                && self.accepts(&parts, &states) == Some(true)
+            if text.len() >= min_bytes
+                && self.accepts(&parts, &states) == Match::Yes
                 && let Ok(text) = str::from_utf8(&text)
             {
                 return Ok(Some(text.to_owned()));
@@ -156,7 +201,10 @@ impl<'a> Patterns<'a> {
 
             for byte in &bytes {
                 let Some(next) = self.next(&parts, &states, *byte) else { return Ok(None) };
-                if seen.insert((next.clone(), length.min(text.len() + 1))) {
+                // Texts that reach the same states are interchangeable once they are long enough.
+                let capped_length = min_bytes.min(text.len() + 1);
+                let is_new = seen.insert((next.clone(), capped_length));
+                if is_new {
                     pending.push_back((next, [&text[..], &[*byte]].concat()));
                 }
             }
@@ -164,7 +212,7 @@ impl<'a> Patterns<'a> {
         Ok(None)
     }
 
-    /// False only if no name matches both.
+    /// Returns false only if it is certain that no name matches both patterns.
     pub(super) fn may_overlap(&mut self, left: &'a str, right: &'a str) -> Result<bool, SchemaError> {
         let (Some(first), Some(second)) = (self.compile(left)?, self.compile(right)?) else { return Ok(true) };
         if let Some(known) = self.overlaps.get(&[left, right]) {
@@ -172,39 +220,45 @@ impl<'a> Patterns<'a> {
         }
 
         let overlaps = self.may_all_accept(&[first, second].concat())?;
-        self.budget.reserve(128)?;
+        self.budget.reserve(OVERLAP_ENTRY_BYTES)?;
         self.overlaps.insert([left, right], overlaps);
         Ok(overlaps)
     }
 
-    /// Lists which of the patterns a name matches, for all names. In doubt, a combination is listed.
+    /// Lists the sets of patterns that one name can match, each as one flag for each pattern. In doubt, a set is listed.
     pub(super) fn combinations(&mut self, patterns: &[&'a str]) -> Result<Vec<Vec<bool>>, SchemaError> {
         let compiled = patterns.iter().map(|pattern| self.compile(pattern)).collect::<Result<Vec<_>, _>>()?;
-        let mut all = self.reachable(&compiled)?.unwrap_or_else(|| vec![vec![None; patterns.len()]]);
+        let mut combinations = match self.reachable(&compiled)? {
+            Some(reachable) => reachable,
+            None => vec![vec![Match::Maybe; patterns.len()]],
+        };
 
-        // An unknown result counts both ways: it gets a copy that matches, and becomes false itself at the end.
+        // `Maybe` counts both ways: a copy of the combination gets `Yes`, and the original counts as `No` below.
         for index in 0..patterns.len() {
-            self.budget.spend(all.len() * (4 + patterns.len()))?;
-            let mut matching: Vec<_> = all.iter().filter(|one| one[index].is_none()).cloned().collect();
-            for one in &mut matching {
-                one[index] = Some(true);
+            let steps_per_copy = 4 + patterns.len();
+            self.budget.spend(combinations.len() * steps_per_copy)?;
+            let mut copies: Vec<_> =
+                combinations.iter().filter(|results| results[index] == Match::Maybe).cloned().collect();
+            for copy in &mut copies {
+                copy[index] = Match::Yes;
             }
-            all.extend(matching);
+            combinations.extend(copies);
         }
-        Ok(all.into_iter().map(|one| one.into_iter().map(Option::unwrap_or_default).collect()).collect())
+        Ok(combinations.into_iter().map(to_flags).collect())
     }
 
-    /// The combinations of the patterns that are understood. `None` if their automata have too many states.
-    fn reachable(&mut self, compiled: &[Option<Vec<usize>>]) -> Result<Option<Vec<Vec<Option<bool>>>>, SchemaError> {
+    /// Visits all states that a UTF-8 name can lead to, and collects their combinations. `None` if there are too many states.
+    fn reachable(&mut self, compiled: &[Option<Parts>]) -> Result<Option<Vec<Combination>>, SchemaError> {
         let parts: Vec<_> = compiled.iter().flatten().flatten().copied().collect();
         let bytes = self.distinct_bytes(&parts)?;
         let mut found = BTreeSet::new();
         let Some(start) = self.start(&parts) else { return Ok(None) };
 
+        // The automata read bytes, so they may be inside a character. `unfinished` holds that character's bytes so far.
         let mut seen = HashSet::from([(start.clone(), 0)]);
         let mut pending = vec![(start, Vec::new())];
-        // With each state goes the start of a character that is not complete yet.
         while let Some((states, unfinished)) = pending.pop() {
+            // The work is one result for each pattern, and one transition for each candidate byte at half the full rate.
             self.budget.spend(compiled.len() + self.steps(&parts) * bytes.len() / 2)?;
             let combination = self.combination(compiled, &states);
             if unfinished.is_empty() {
@@ -215,7 +269,9 @@ impl<'a> Patterns<'a> {
                 let mut character = [&unfinished[..], &[*byte]].concat();
                 match str::from_utf8(&character) {
                     Ok(_) => character.clear(),
+                    // No character begins with these bytes.
                     Err(error) if error.error_len().is_some() => continue,
+                    // The character needs more bytes.
                     Err(_) => {}
                 }
 
@@ -223,7 +279,8 @@ impl<'a> Patterns<'a> {
                 if seen.len() > MAX_SEARCHED_STATES {
                     return Ok(None);
                 }
-                if seen.insert((next.clone(), character.len())) {
+                let is_new = seen.insert((next.clone(), character.len()));
+                if is_new {
                     pending.push((next, character));
                 }
             }
@@ -231,25 +288,27 @@ impl<'a> Patterns<'a> {
         Ok(Some(found.into_iter().collect()))
     }
 
-    /// Whether each pattern matches a name that ends in these states, which belong to the patterns' automata in order.
-    fn combination(&mut self, compiled: &[Option<Vec<usize>>], states: &[LazyStateID]) -> Vec<Option<bool>> {
+    /// The result of each pattern for a name that ends here. `states` has one state for each part, pattern after pattern.
+    fn combination(&mut self, compiled: &[Option<Parts>], states: &[LazyStateID]) -> Combination {
         let mut rest = states;
         let mut combination = Vec::new();
-        for own in compiled {
-            let Some(own) = own else {
-                combination.push(None);
+        for parts in compiled {
+            let Some(parts) = parts else {
+                combination.push(Match::Maybe);
                 continue;
             };
-            let (first, others) = rest.split_at(own.len());
-            combination.push(self.accepts(own, first));
-            rest = others;
+            let (pattern_states, later_states) = rest.split_at(parts.len());
+            combination.push(self.accepts(parts, pattern_states));
+            rest = later_states;
         }
         combination
     }
 
-    /// One byte of each range that all these automata treat alike.
-    fn distinct_bytes(&self, parts: &[usize]) -> Result<Vec<u8>, SchemaError> {
-        self.budget.spend(256 * parts.len())?;
+    /// The candidate bytes for a search: one from each range of bytes that all these automata treat alike.
+    fn distinct_bytes(&self, parts: &[AutomatonId]) -> Result<Vec<u8>, SchemaError> {
+        const BYTE_VALUES: usize = 256;
+        self.budget.spend(BYTE_VALUES * parts.len())?;
+
         let mut bytes = vec![0];
         for byte in 1..=u8::MAX {
             let mut classes = parts.iter().map(|part| self.automata[*part].dfa.byte_classes());
@@ -260,7 +319,8 @@ impl<'a> Patterns<'a> {
         Ok(bytes)
     }
 
-    fn may_all_accept(&mut self, parts: &[usize]) -> Result<bool, SchemaError> {
+    /// Searches for a name that satisfies all parts. Returns true if there is one, or if the search has to give up.
+    fn may_all_accept(&mut self, parts: &[AutomatonId]) -> Result<bool, SchemaError> {
         let bytes = self.distinct_bytes(parts)?;
         let Some(start) = self.start(parts) else { return Ok(true) };
 
@@ -268,7 +328,7 @@ impl<'a> Patterns<'a> {
         let mut pending = vec![start];
         while let Some(states) = pending.pop() {
             self.budget.spend(self.steps(parts) * bytes.len())?;
-            if seen.len() > MAX_SEARCHED_STATES || self.accepts(parts, &states) != Some(false) {
+            if seen.len() > MAX_SEARCHED_STATES || self.accepts(parts, &states) != Match::No {
                 return Ok(true);
             }
 
@@ -276,7 +336,11 @@ impl<'a> Patterns<'a> {
                 let Some(next) = self.next(parts, &states, *byte) else { return Ok(true) };
                 let has_failed =
                     parts.iter().zip(&next).any(|(part, state)| state.is_dead() && self.automata[*part].must_match);
-                if !has_failed && seen.insert(next.clone()) {
+                if has_failed {
+                    continue;
+                }
+                let is_new = seen.insert(next.clone());
+                if is_new {
                     pending.push(next);
                 }
             }
@@ -284,12 +348,13 @@ impl<'a> Patterns<'a> {
         Ok(false)
     }
 
-    fn steps(&self, parts: &[usize]) -> usize {
+    /// The work of feeding one byte to all these automata.
+    fn steps(&self, parts: &[AutomatonId]) -> usize {
         parts.iter().map(|part| self.automata[*part].steps).sum()
     }
 
-    /// The first states of these automata. Like `next` and `accepts`, it returns `None` if one has no room for further states.
-    fn start(&mut self, parts: &[usize]) -> Option<Vec<LazyStateID>> {
+    /// The start state of each automaton. `None` if one runs out of memory.
+    fn start(&mut self, parts: &[AutomatonId]) -> Option<Vec<LazyStateID>> {
         let config = start::Config::new().anchored(Anchored::Yes);
         parts
             .iter()
@@ -300,7 +365,8 @@ impl<'a> Patterns<'a> {
             .collect()
     }
 
-    fn next(&mut self, parts: &[usize], states: &[LazyStateID], byte: u8) -> Option<Vec<LazyStateID>> {
+    /// The state of each automaton after this byte. `None` if one runs out of memory.
+    fn next(&mut self, parts: &[AutomatonId], states: &[LazyStateID], byte: u8) -> Option<Vec<LazyStateID>> {
         parts
             .iter()
             .zip(states)
@@ -311,33 +377,45 @@ impl<'a> Patterns<'a> {
             .collect()
     }
 
-    fn accepts(&mut self, parts: &[usize], states: &[LazyStateID]) -> Option<bool> {
-        let mut all_accept = true;
+    /// Whether a name that ends in these states satisfies all parts.
+    fn accepts(&mut self, parts: &[AutomatonId], states: &[LazyStateID]) -> Match {
+        let mut result = Match::Yes;
         for (part, state) in parts.iter().zip(states) {
             let Automaton { dfa, cache, must_match, .. } = &mut self.automata[*part];
-            all_accept &= dfa.next_eoi_state(cache, *state).ok()?.is_match() == *must_match;
+            let Ok(final_state) = dfa.next_eoi_state(cache, *state) else { return Match::Maybe };
+            if final_state.is_match() != *must_match {
+                result = Match::No;
+            }
         }
-        Some(all_accept)
+        result
     }
 
-    fn compile(&mut self, pattern: &'a str) -> Result<Option<Vec<usize>>, SchemaError> {
-        self.budget.spend(2 + pattern.len() / 32)?;
+    /// The pattern's parts, which are compiled on first use. `None` if they cannot be compiled.
+    fn compile(&mut self, pattern: &'a str) -> Result<Option<Parts>, SchemaError> {
+        self.budget.spend(2 + pattern.len() / BYTES_PER_HASH_STEP)?;
         if pattern.len() > MAX_PATTERN_BYTES {
             return Ok(None);
         }
 
         if !self.compiled.contains_key(pattern) {
             self.budget.spend(translation_steps(pattern))?;
-            let parts = without_lookaheads(pattern)
-                .into_iter()
-                .map(|(part, must_match)| self.add(&part, "(?s:.*)", must_match));
-            let indexes = parts.collect::<Result<_, _>>()?;
-            self.compiled.insert(pattern, indexes);
+            let parts = self.add_parts(pattern)?;
+            self.compiled.insert(pattern, parts);
         }
         Ok(self.compiled[pattern].clone())
     }
 
-    fn compile_pieces(&mut self, pattern: &'a str) -> Result<Option<Vec<(Piece, usize)>>, SchemaError> {
+    fn add_parts(&mut self, pattern: &str) -> Result<Option<Parts>, SchemaError> {
+        let mut parts = Vec::new();
+        for (text, must_match) in without_lookaheads(pattern) {
+            let Some(automaton) = self.add(&text, Role::Part { must_match })? else { return Ok(None) };
+            parts.push(automaton);
+        }
+        Ok(Some(parts))
+    }
+
+    /// The pattern's pieces, which are compiled on first use. `None` if they cannot be compiled.
+    fn compile_pieces(&mut self, pattern: &'a str) -> Result<Option<Vec<CompiledPiece>>, SchemaError> {
         if pattern.len() > MAX_PATTERN_BYTES {
             return Ok(None);
         }
@@ -350,20 +428,25 @@ impl<'a> Patterns<'a> {
         Ok(self.pieces[pattern].clone())
     }
 
-    fn add_pieces(&mut self, pattern: &str) -> Result<Option<Vec<(Piece, usize)>>, SchemaError> {
+    fn add_pieces(&mut self, pattern: &str) -> Result<Option<Vec<CompiledPiece>>, SchemaError> {
         let Some(pieces) = pieces(pattern) else { return Ok(None) };
         let mut added = Vec::new();
         for (piece, text) in pieces {
-            let Some(part) = self.add(text, "", true)? else { return Ok(None) };
-            added.push((piece, part));
+            let Some(automaton) = self.add(text, Role::Piece)? else { return Ok(None) };
+            added.push(CompiledPiece { piece, automaton });
         }
         Ok(Some(added))
     }
 
-    /// Adds an automaton for the pattern with `around` on both sides, and returns its index.
-    fn add(&mut self, pattern: &str, around: &str, must_match: bool) -> Result<Option<usize>, SchemaError> {
-        self.budget.spend(COMPILATION_STEPS + 50 * pattern.len())?;
+    /// Builds an automaton. `None` if the pattern has unsupported syntax or is too large.
+    fn add(&mut self, pattern: &str, role: Role) -> Result<Option<AutomatonId>, SchemaError> {
+        const ANY_TEXT: &str = "(?s:.*)";
+        self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
         let Ok(translated) = jsonschema_regex::to_rust_regex(pattern) else { return Ok(None) };
+        let (around, must_match) = match role {
+            Role::Part { must_match } => (ANY_TEXT, must_match),
+            Role::Piece => ("", true),
+        };
 
         // Clearing the cache would invalidate the states of a search.
         let config = DFA::config().match_kind(regex_automata::MatchKind::All).cache_capacity(CACHE_BYTES);
@@ -375,13 +458,17 @@ impl<'a> Patterns<'a> {
 
         self.budget.reserve(2 * dfa.get_nfa().memory_usage() + CACHE_BYTES)?;
         let cache = dfa.create_cache();
-        let steps = 2 + dfa.get_nfa().states().len() / 128;
+        let steps = TRANSITION_STEPS + dfa.get_nfa().states().len() / NFA_STATES_PER_STEP;
         self.automata.push(Automaton { dfa, cache, must_match, steps });
         Ok(Some(self.automata.len() - 1))
     }
 }
 
-/// The translation from ECMAScript's syntax parses a pattern again after each escape.
+fn to_flags(combination: Combination) -> Vec<bool> {
+    combination.into_iter().map(|result| result == Match::Yes).collect()
+}
+
+/// The work of translating a pattern from ECMAScript's syntax. The library parses the pattern again after each escape.
 pub(super) fn translation_steps(pattern: &str) -> usize {
     pattern.len() * (1 + pattern.matches('\\').count() / 2)
 }

@@ -21,7 +21,8 @@ type Parsed<T> = Result<T, SchemaError>;
 pub(super) const NO_EDITIONS: &str =
     "Protobuf editions are not supported; write the schema with syntax = \"proto3\" or syntax = \"proto2\"";
 
-/// Numbers of the fields of descriptors, of which paths consist.
+/// Field numbers of `descriptor.proto`. A *path* names a definition by such numbers and list indexes: `[4, 0, 2, 1]` is the
+/// second field of the first message.
 mod tag {
     pub(super) const FILE_MESSAGE: i32 = 4;
     pub(super) const FILE_ENUM: i32 = 5;
@@ -47,11 +48,15 @@ pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Parsed<SourceFil
 /// An error with the line and column of the definition that has this path in the file's descriptor.
 pub(super) fn error_at_path(name: &str, text: &str, path: &[i32], reason: &str, budget: &Budget) -> SchemaError {
     let mut parser = Parser::new(name, text, path, budget);
-    match (budget.temporarily(|| parser.file().map(drop)), parser.found) {
-        (Err(error), _) => error,
-        (Ok(()), Some(offset)) => parser.lexer.error_at(offset, reason),
-        (Ok(()), None) => SchemaError::new(reason),
-    }
+    budget.temporarily(|| {
+        if let Err(error) = parser.file() {
+            return error;
+        }
+        match parser.found {
+            Some(offset) => parser.lexer.error_at(offset, reason),
+            None => SchemaError::new(reason),
+        }
+    })
 }
 
 struct Parser<'a> {
@@ -251,7 +256,7 @@ impl<'a> Parser<'a> {
         Ok((start, last))
     }
 
-    /// Notes what `protoc` refuses and Confluent's registry stores.
+    /// Notes a defect and goes on: `protoc` refuses such a file, but Confluent's registry stores it.
     fn tolerate(&mut self, offset: usize, reason: &str) {
         self.defect.get_or_insert_with(|| self.lexer.error_at(offset, reason));
     }

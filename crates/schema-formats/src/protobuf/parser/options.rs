@@ -63,8 +63,9 @@ impl Parser<'_> {
         }
 
         let integer = value.positive_int_value.map(i128::from).or(value.negative_int_value.map(i128::from));
-        // A field of an enum has only the name of its type so far.
-        let text = match field.r#type.map(|_| field.r#type()) {
+        // A field with a named type, such as an enum, has no `type` until it is linked.
+        let scalar_type = if field.r#type.is_some() { Some(field.r#type()) } else { None };
+        let text = match scalar_type {
             None | Some(Type::Bool) => value.identifier_value,
             Some(Type::String) => value.string_value.and_then(|bytes| String::from_utf8(bytes).ok()),
             Some(Type::Bytes) => value.string_value.map(|bytes| bytes.into_iter().map(escaped).collect()),
@@ -78,7 +79,7 @@ impl Parser<'_> {
     }
 
     fn option(&mut self) -> Parsed<UninterpretedOption> {
-        let count = self.lexer.count;
+        let tokens_before = self.lexer.count;
         let mut name = vec![self.option_name_part()?];
         while self.take(".")? {
             self.check_depth(name.len())?;
@@ -87,7 +88,7 @@ impl Parser<'_> {
 
         self.expect("=")?;
         let option = UninterpretedOption { name, ..self.option_value()? };
-        self.option_tokens += self.lexer.count - count;
+        self.option_tokens += self.lexer.count - tokens_before;
         Ok(option)
     }
 
@@ -126,7 +127,9 @@ impl Parser<'_> {
         let spelling = self.lexer.spelling();
         match integer_of(spelling) {
             Some(integer) if !is_negative => value.positive_int_value = Some(integer),
-            Some(integer) if integer <= 1 << 63 => value.negative_int_value = Some((integer as i64).wrapping_neg()),
+            Some(integer) if integer <= i64::MIN.unsigned_abs() => {
+                value.negative_int_value = Some((integer as i64).wrapping_neg())
+            }
             _ => {
                 let float =
                     if self.lexer.token == Token::Number { spelling.parse().ok() } else { special_float(spelling) };
@@ -142,6 +145,7 @@ impl Parser<'_> {
     /// Returns what is between two brackets, without comments. It checks the depth, which the text format's parser does not.
     fn text_format(&mut self, open: &str, close: &str) -> Parsed<String> {
         let mut text = String::new();
+        // `unclosed` counts only inner brackets like `open`, to find the end. `depth` counts brackets of all kinds.
         let mut unclosed = 0;
         let mut depth = 0usize;
         self.lexer.in_text_format = true;
@@ -171,6 +175,7 @@ impl Parser<'_> {
 
         self.lexer.in_text_format = false;
         self.lexer.advance()?;
+        // Remove the space after the last token.
         text.pop();
         Ok(text)
     }

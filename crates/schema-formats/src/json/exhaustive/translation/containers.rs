@@ -1,9 +1,13 @@
-//! Translates the keywords for objects and arrays.
+//! Translates the keywords for objects and arrays into terms of a formula.
+//!
+//! A *member* is a property or an item. An *evaluator* is a schema whose subschemas exempt members from `unevaluatedProperties`
+//! or `unevaluatedItems`, and its *guard* is the term that says when it does so.
 
 use serde_json::Value;
 
 use super::{Atom, Group, Translator, required_names};
 use crate::SchemaError;
+use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::json::exhaustive::formulas::Term;
 use crate::json::members::item_keywords;
 use crate::json::node::Node;
@@ -15,7 +19,7 @@ use crate::json::scalars::Types;
 struct UnevaluatedCase<'a> {
     /// The schemas that the member fails, as [`Translator::members`] takes them.
     failed: Vec<(Node<'a>, bool)>,
-    /// If one of these terms is true, that is harmless.
+    /// If one of these terms is true, the member counts as evaluated, so its failure does not matter.
     harmless: Vec<Term>,
 }
 
@@ -34,7 +38,7 @@ impl<'a> Translator<'_, 'a> {
         }
 
         let name = index.map(|index| self.result.names[index]);
-        self.spend(name.unwrap_or_default().len() / 16)?;
+        self.spend(name.unwrap_or_default().len() / BYTES_PER_LOOKUP_STEP)?;
         let mut found = Vec::new();
         if let Some(name) = name
             && let Some(declared) = schema.keyword("properties").get(name)
@@ -54,7 +58,7 @@ impl<'a> Translator<'_, 'a> {
     }
 
     fn matches(&mut self, pattern: &'a str, group: Group) -> Result<Term, SchemaError> {
-        self.spend(2 + pattern.len() / 16)?;
+        self.spend(2 + pattern.len() / BYTES_PER_LOOKUP_STEP)?;
         let name = match group {
             Group::One(index) => self.result.names[index],
             Group::Others(index) => {
@@ -72,8 +76,9 @@ impl<'a> Translator<'_, 'a> {
     }
 
     fn has_property(&mut self, name: &str) -> Result<Term, SchemaError> {
-        self.spend(name.len() / 16)?;
-        self.members(Group::One(self.result.names.get_index_of(name).expect("all names were collected")), &[], 1)
+        self.spend(name.len() / BYTES_PER_LOOKUP_STEP)?;
+        let index = self.result.names.get_index_of(name).expect("all names were collected");
+        self.has_member(Group::One(index))
     }
 
     pub(super) fn object(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
@@ -89,7 +94,7 @@ impl<'a> Translator<'_, 'a> {
         }
 
         if let Some(needed) = schema.child("propertyNames") {
-            terms.push(!self.members(Group::Names, &[(needed, false)], 1)?);
+            terms.push(!self.has_failing_member(Group::Names, needed)?);
         }
         let limits = ["minProperties", "maxProperties"];
         terms.push(self.within(schema, limits, 0, |this, count| this.members(Group::Names, &[], count))?);
@@ -110,6 +115,7 @@ impl<'a> Translator<'_, 'a> {
     pub(super) fn size_of_one(&mut self, values: &[Value]) -> Result<Term, SchemaError> {
         let mut sizes = Vec::new();
         for value in values {
+            // A size of exactly n means at least n members, and not at least n + 1.
             let [enough, too_many] = match (value, self.only) {
                 (Value::Array(items), Types::ARRAY) => [0, 1].map(|more| self.items(&[], items.len() as u64 + more)),
                 (Value::Object(entries), Types::OBJECT) => {
@@ -141,7 +147,8 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "at least `count` items satisfy or fail these schemas".
     fn items(&mut self, schemas: &[(Node<'a>, bool)], count: u64) -> Result<Term, SchemaError> {
-        // `enough[n]` says that enough items follow if `n` of the earlier ones have been counted.
+        // The term is built from the back: first for the items after the prefix, then with one more prefix item in each round.
+        // `enough[n]` says that the items covered so far complete the count, if `n` of the items before them qualify.
         let rest = (count.saturating_sub(self.prefix as u64)..=count).rev();
         let mut enough =
             rest.map(|missing| self.members(Group::Others(0), schemas, missing)).collect::<Result<Vec<_>, _>>()?;
@@ -165,7 +172,7 @@ impl<'a> Translator<'_, 'a> {
 
         for group in self.groups.clone() {
             for (applies, subschema) in self.applying(schema, group)? {
-                let fails = self.members(group, &[(subschema, false)], 1)?;
+                let fails = self.has_failing_member(group, subschema)?;
                 terms.push(!self.all([applies, fails]));
             }
             if let Some(rest) = rest {
@@ -187,24 +194,27 @@ impl<'a> Translator<'_, 'a> {
         let mut evaluated = Vec::new();
         let mut cases = vec![UnevaluatedCase { failed: vec![(rest, false)], harmless: Vec::new() }];
         for (index, (guard, evaluator)) in evaluators.iter().enumerate() {
-            let is_closed = Term::constant(index > 0 && evaluator.get(keyword).is_some());
+            // The first evaluator is the schema itself. A nested one with the same keyword evaluates every member.
+            let is_nested = index > 0;
+            let is_closed = Term::constant(is_nested && evaluator.get(keyword).is_some());
             let applying = self.applying(*evaluator, group)?.into_iter().map(|(applies, _)| applies);
-            let names_it = self.any(applying.chain([is_closed]));
-            evaluated.push(self.all([*guard, names_it]));
+            let covers_group = self.any(applying.chain([is_closed]));
+            evaluated.push(self.all([*guard, covers_group]));
 
             // `contains` splits each case: either the item fails it too, or it is evaluated if the guard holds.
             if self.only == Types::ARRAY
                 && let Some(contained) = evaluator.evaluating_contains()
             {
+                // Each case is copied, and has up to one entry for each earlier evaluator.
                 self.spend(cases.len() * (10 + index))?;
-                let mut counting = cases.clone();
-                for case in &mut counting {
+                let mut failing_contains = cases.clone();
+                for case in &mut failing_contains {
                     case.failed.push((contained, false));
                 }
                 for case in &mut cases {
                     case.harmless.push(*guard);
                 }
-                cases.extend(counting);
+                cases.extend(failing_contains);
             }
         }
 
@@ -216,7 +226,7 @@ impl<'a> Translator<'_, 'a> {
         Ok(())
     }
 
-    /// The schema, then those for the same value whose evaluated members count for it, and when they do.
+    /// The evaluators with their guards: first the schema itself, then its subschemas that apply to the same value.
     fn evaluators(&mut self, schema: Node<'a>) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
         let mut found = Vec::new();
         let mut pending = vec![(Term::TRUE, schema)];

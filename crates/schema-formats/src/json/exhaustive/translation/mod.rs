@@ -1,4 +1,7 @@
 //! Translates schemas into a formula that is true for exactly the values of one type that they accept.
+//!
+//! The variables of the formula are [`Atom`]s. A *member* is a property or an item, and a [`Literal`] says that a value satisfies
+//! or fails one subschema.
 
 mod containers;
 
@@ -10,6 +13,7 @@ use serde_json::Value;
 use super::formulas::{Formulas, Term};
 use super::{Literal, Query, Search};
 use crate::SchemaError;
+use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::json::compatibility::{NODE_STEPS, too_deep};
 use crate::json::documents::address;
 use crate::json::node::Node;
@@ -18,6 +22,8 @@ use crate::json::unevaluated::prefix_length;
 
 /// Nested schemas for the same value.
 const MAX_NESTING: usize = 64;
+/// The work for an atom about members, and for each of its literals.
+const ATOM_STEPS: usize = 5;
 
 /// Members that all schemas treat alike.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -43,15 +49,18 @@ pub(super) enum Atom<'a> {
 pub(super) struct Translation<'a> {
     pub(super) formulas: Formulas,
     pub(super) atoms: IndexSet<Atom<'a>>,
+    /// The schemas that [`Atom::Keywords`] refers to.
     pub(super) own: Vec<Node<'a>>,
+    /// All property names and patterns that the schemas mention.
     pub(super) names: IndexSet<&'a str>,
     pub(super) patterns: IndexSet<&'a str>,
-    /// Which of the patterns a name can match together.
+    /// The sets of patterns that one name can match, each as one flag for each of `patterns`.
     pub(super) combinations: Vec<Vec<bool>>,
 }
 
 struct Translator<'s, 'a> {
     search: &'s mut Search<'a>,
+    /// The single type of the values that the formula is about.
     only: Types,
     result: Translation<'a>,
     /// The number of items that have schemas of their own.
@@ -63,6 +72,7 @@ struct Translator<'s, 'a> {
 }
 
 impl<'a> Translation<'a> {
+    /// Returns the term for "a value of this type fits the query", and the tables that the term refers to.
     pub(super) fn of(search: &mut Search<'a>, only: Types, query: &Query) -> Result<(Term, Self), SchemaError> {
         let mut translator = Translator {
             search,
@@ -108,7 +118,8 @@ impl<'a> Translator<'_, 'a> {
     }
 
     fn atom(&mut self, atom: Atom<'a>) -> Term {
-        self.result.formulas.atom(self.result.atoms.insert_full(atom).0)
+        let (number, _) = self.result.atoms.insert_full(atom);
+        self.result.formulas.atom(number)
     }
 
     fn literals(&mut self, literals: &[Literal]) -> Result<Term, SchemaError> {
@@ -154,11 +165,11 @@ impl<'a> Translator<'_, 'a> {
             pending.extend(schema.dependencies().map(|(_, needed)| needed));
             let declared = schema.entries("properties").chain(schema.dependencies()).map(|(name, _)| name);
             for name in declared.chain(required_names(schema)) {
-                self.spend(2 + name.len() / 16)?;
+                self.spend(2 + name.len() / BYTES_PER_LOOKUP_STEP)?;
                 self.result.names.insert(name);
             }
             for (pattern, _) in schema.entries("patternProperties") {
-                self.spend(2 + pattern.len() / 16)?;
+                self.spend(2 + pattern.len() / BYTES_PER_LOOKUP_STEP)?;
                 self.result.patterns.insert(pattern);
             }
         }
@@ -166,20 +177,23 @@ impl<'a> Translator<'_, 'a> {
         self.spend(self.prefix)?;
         self.result.combinations =
             self.search.comparison.patterns.combinations(&Vec::from_iter(self.result.patterns.clone()))?;
-        let first = (0..self.result.names.len().max(self.prefix)).map(Group::One);
-        self.groups = first.chain((0..self.result.combinations.len()).map(Group::Others)).collect();
+        // An object has only names, and an array only a prefix.
+        let single_members = (0..self.result.names.len().max(self.prefix)).map(Group::One);
+        let other_members = (0..self.result.combinations.len()).map(Group::Others);
+        self.groups = single_members.chain(other_members).collect();
         Ok(())
     }
 
     /// The term for what holds for all values: an array has no gaps, and an object has names if it has properties.
     fn rules_of_groups(&mut self) -> Result<Term, SchemaError> {
-        let present = self.groups.clone().into_iter().map(|group| self.members(group, &[], 1));
+        let present = self.groups.clone().into_iter().map(|group| self.has_member(group));
         let present = present.collect::<Result<Vec<_>, _>>()?;
 
         let implications = match self.only {
+            // Each item implies the item before it.
             Types::ARRAY => present.windows(2).map(|pair| [pair[1], pair[0]]).collect(),
             _ => {
-                let has_names = self.members(Group::Names, &[], 1)?;
+                let has_names = self.has_member(Group::Names)?;
                 let has_properties = self.any(present);
                 vec![[has_names, has_properties], [has_properties, has_names]]
             }
@@ -189,9 +203,20 @@ impl<'a> Translator<'_, 'a> {
         Ok(self.all(rules))
     }
 
-    /// The term for "the group has at least `count` members that satisfy or fail these schemas".
+    /// The term for "the group is not empty".
+    fn has_member(&mut self, group: Group) -> Result<Term, SchemaError> {
+        self.members(group, &[], 1)
+    }
+
+    /// The term for "a member of the group fails this schema".
+    fn has_failing_member(&mut self, group: Group, schema: Node<'a>) -> Result<Term, SchemaError> {
+        let is_satisfied = false;
+        self.members(group, &[(schema, is_satisfied)], 1)
+    }
+
+    /// The term for "the group has at least `count` such members". Each schema comes with whether they have to satisfy or fail it.
     fn members(&mut self, group: Group, schemas: &[(Node<'a>, bool)], count: u64) -> Result<Term, SchemaError> {
-        self.spend(5 * (1 + schemas.len()))?;
+        self.spend(ATOM_STEPS * (1 + schemas.len()))?;
         if count == 0 {
             return Ok(Term::TRUE);
         }
@@ -209,7 +234,7 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "the value satisfies this schema".
     fn schema(&mut self, schema: Node<'a>) -> Result<Term, SchemaError> {
-        self.spend(2 + (schema.items_of("enum").len() + schema.items_of("type").len()) / 8)?;
+        self.spend(2 + schema.type_steps())?;
         if let Some(term) = self.terms.get(&address(schema.value)) {
             return Ok(*term);
         }
@@ -234,6 +259,8 @@ impl<'a> Translator<'_, 'a> {
         {
             terms.push(self.size_of_one(listed)?);
         }
+
+        // The keywords that were not translated above share one atom.
         let has_other_keywords = match self.only {
             Types::OBJECT => scalars::listed_values(schema).is_some(),
             Types::ARRAY => scalars::listed_values(schema).is_some() || *schema.keyword("uniqueItems") == true,
@@ -258,6 +285,7 @@ impl<'a> Translator<'_, 'a> {
     fn applicators(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.schemas(self.parts(schema)?)?;
         for keyword in ["anyOf", "oneOf"].into_iter().filter(|keyword| schema.keyword(keyword).is_array()) {
+            // `earlier` says that one of the branches so far holds. With `oneOf`, no further branch may then hold.
             let mut earlier = Term::FALSE;
             for branch in self.schemas(schema.list(keyword))? {
                 if keyword == "oneOf" {
