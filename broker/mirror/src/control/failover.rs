@@ -48,7 +48,8 @@ async fn step(services: &Services) -> Result<bool, CatalogError> {
         return Ok(true);
     }
 
-    let ends = local_ends(&services.cluster, &sealed, true).await;
+    let only_sealed = true;
+    let ends = local_ends(&services.cluster, &sealed, only_sealed).await;
     let now_ms = services.clock.now_ms();
     // If this stores something, the new version starts the next step at once.
     store(services, |image| sealed.iter().filter_map(|topic| end_topic(image, topic, &ends, now_ms)).collect()).await

@@ -1,7 +1,7 @@
 //! Why the copies of a mirror may differ from their source. A promotion is refused while there is such a problem.
 //!
-//! The catalog has all of them, so they outlive restarts, the source and the end of the mirror: what concerns a copy is in
-//! its topic, and the controller stores what it has last found at the source in the mirror.
+//! All problems are in the catalog, so they survive restarts, the loss of the source and the end of the mirror. Problems of a
+//! copy are stored with its topic. The controller's latest findings about the source are stored with the mirror.
 
 use std::collections::BTreeSet;
 
@@ -110,12 +110,14 @@ pub(super) async fn of_promotion(
     let mut findings = follow::inspect_topics(services, mirror, source).await?;
     findings.extend(groups);
     if only.is_none() {
-        findings.extend(follow::AccessFollower::default().follow(services, mirror, source, false).await?);
+        let applies_changes = false;
+        findings.extend(follow::AccessFollower::default().follow(services, mirror, source, applies_changes).await?);
     }
 
     let image = services.cluster.catalog.image();
     let current = Mirror { findings: findings.clone(), ..mirror.clone() };
-    let mut problems = stored(&image, &current, false, services.clock.now_ms());
+    let with_writable = false;
+    let mut problems = stored(&image, &current, with_writable, services.clock.now_ms());
     if let Some(ids) = only {
         let names = BTreeSet::from_iter(ids.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.as_str())));
         problems.retain(|problem| problem.topic.as_deref().is_none_or(|topic| names.contains(topic)));

@@ -197,7 +197,8 @@ impl Caller<'_> {
         decide: impl Fn(&CatalogImage) -> Decision + Send + Sync,
     ) -> Result<(), ControlError> {
         let services = &self.control.services;
-        if try_store(services, decide).await? {
+        let has_changed = try_store(services, decide).await?;
+        if has_changed {
             services.audit().log_change(self.access.session(), operation, &resource);
         }
         Ok(())
@@ -248,7 +249,9 @@ impl Caller<'_> {
         let mirror = find(&image, name)?;
         let allowed = transitions::promote(&image, mirror, topics);
         if !mirror.is_running() {
-            return allowed.and(Ok(self.status(&image, mirror).await));
+            let status = self.status(&image, mirror).await;
+            allowed?;
+            return Ok(status);
         }
 
         let ids = Vec::from_iter(topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
@@ -259,6 +262,7 @@ impl Caller<'_> {
             problems::of_promotion(services, mirror, &source, only, groups).await.map_err(invalid)
         })
         .await?;
+        // If there are problems, the caller gets their list instead of a refusal.
         if problems.is_empty() {
             allowed?;
         }
@@ -272,6 +276,7 @@ impl Caller<'_> {
     async fn promote(&self, name: &str, topics: &[String], force: bool) -> Result<(), ControlError> {
         let image = self.image();
         let mirror = find(&image, name)?;
+        // This call only refuses a wrong state early. The records are computed again when they are stored.
         transitions::promote(&image, mirror, topics)?;
         if !force && mirror.is_running() {
             let problems = self.check_promotion(name, topics).await.map(|status| status.problems).unwrap_or_default();
@@ -293,7 +298,8 @@ impl Caller<'_> {
         .await
     }
 
-    /// Stops a topic, if the caller can go on to delete it and the source still has it.
+    /// The first step of copying a topic again: stops it, so that the caller can delete it. It is refused unless the caller may
+    /// delete the topic, and the source still has it.
     async fn recopy(&self, name: &str, topic: &str) -> Result<(), ControlError> {
         let image = self.image();
         let mirror = find(&image, name)?;
@@ -365,8 +371,10 @@ impl Caller<'_> {
 
         let source = validate::source(&services.config, mirror)?;
         let mut follower = follow::AccessFollower::default();
+        let applies_changes = false;
         let findings =
-            in_time(async { follower.follow(services, mirror, &source, false).await.map_err(invalid) }).await?;
+            in_time(async { follower.follow(services, mirror, &source, applies_changes).await.map_err(invalid) })
+                .await?;
         match findings.problems.first() {
             Some(problem) => Err(invalid(&problem.message)),
             None => Ok(findings.warnings),

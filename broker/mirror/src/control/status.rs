@@ -59,7 +59,7 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
             let progress: Vec<_> =
                 (0..topic.partitions).map(|index| partitions.get(&(topic.id, index)).copied()).collect();
             add_progress(&mut status, &progress);
-            // Without a lag, the topic is never caught up.
+            // A topic with missing partitions reports no lag, so that it never looks caught up.
             if mirror.findings.problems.iter().any(|problem| problem.is_missing_partitions_of(&status.name)) {
                 status.lag_records = None;
                 status.lag_seconds = None;
@@ -80,26 +80,29 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
 
     let status =
         MirrorStatus { error: report.error, warnings, groups: report.groups, topics, ..without_topics(mirror) };
-    with_problems(status, problems::stored(image, mirror, true, now_ms), &mirror.findings.warnings)
+    let with_writable = true;
+    with_problems(status, problems::stored(image, mirror, with_writable, now_ms), &mirror.findings.warnings)
 }
 
-/// Problems that no topic's state shows are also warnings, which clients of earlier releases print.
+/// Adds problems and warnings to a status. Clients of earlier releases print only warnings, so a problem is repeated as a
+/// warning unless a topic's state already shows it.
 pub(super) fn with_problems(
     mut status: MirrorStatus,
     problems: Vec<MirrorProblem>,
     warnings: &[String],
 ) -> MirrorStatus {
-    let of_states = [MirrorProblem::SKIPPED_TOPIC, MirrorProblem::STOPPED_TOPIC, MirrorProblem::DIVERGED_TOPIC];
+    let shown_by_state = [MirrorProblem::SKIPPED_TOPIC, MirrorProblem::STOPPED_TOPIC, MirrorProblem::DIVERGED_TOPIC];
     let mut added: Vec<&String> = warnings.iter().collect();
     for problem in &problems {
-        if status.state.is_final() || !of_states.contains(&problem.reason.as_str()) {
+        if status.state.is_final() || !shown_by_state.contains(&problem.reason.as_str()) {
             added.push(&problem.message);
         }
     }
 
     let mut known = HashSet::<_>::from_iter(status.warnings.clone());
     for text in added {
-        if known.insert(text.clone()) {
+        let is_new = known.insert(text.clone());
+        if is_new {
             status.warnings.push(text.clone());
         }
     }
@@ -193,7 +196,8 @@ pub(super) fn visible(mut status: MirrorStatus, access: &Access) -> MirrorStatus
     status
 }
 
-/// One status for each mirror that a visible topic remembers. `lag_seconds` of a writable topic is the age of its ends.
+/// One status for each mirror, also a deleted one, that has copied a visible topic. For a writable topic, `lag_seconds` is the
+/// time since its mirroring ended.
 pub(super) fn origins(image: &CatalogImage, access: &Access, now_ms: i64) -> Vec<MirrorStatus> {
     let mut statuses = BTreeMap::new();
     for (topic, origin) in image.topics_with_origin().filter(|(topic, _)| access.sees_topic(topic.name.as_str())) {

@@ -18,21 +18,21 @@ use crate::fetch::PartitionProgress;
 use crate::follow::{AccessFollower, FollowError, Follower, copy_offsets, remove_stale_offsets};
 use crate::source::{Source, SourceError};
 
-/// Starts the tasks. Each ends by itself, because a change of topics must not be interrupted.
+/// Keeps one task running for each mirror. Tasks are never aborted, because a change of topics must not be interrupted.
 pub(super) async fn run(control: &Arc<Control>) {
     let catalog = &control.services.cluster.catalog;
     let mut versions = catalog.watch();
     let mut tasks = JoinSet::new();
-    let mut mirrors = HashMap::new();
+    let mut mirror_by_task = HashMap::new();
 
     loop {
         versions.mark_unchanged();
         let image = catalog.image();
-        let supervised: HashSet<Uuid> = mirrors.values().copied().collect();
+        let supervised: HashSet<Uuid> = mirror_by_task.values().copied().collect();
         for mirror in image.mirrors.values() {
             if !is_ending(mirror.state) && catalog.leads() && !supervised.contains(&mirror.id) {
                 let task = tasks.spawn(supervise(control.clone(), mirror.id));
-                mirrors.insert(task.id(), mirror.id);
+                mirror_by_task.insert(task.id(), mirror.id);
             }
         }
 
@@ -48,7 +48,7 @@ pub(super) async fn run(control: &Arc<Control>) {
                 error.id()
             }
         };
-        if let Some(mirror) = mirrors.remove(&task) {
+        if let Some(mirror) = mirror_by_task.remove(&task) {
             control.reports.lock().remove(&mirror);
         }
     }
@@ -72,7 +72,8 @@ async fn supervise(control: Arc<Control>, id: Uuid) {
             task.round().await;
         }
 
-        if task.promote().await {
+        let is_promotion_waiting = task.promote().await;
+        if is_promotion_waiting {
             sleep(limits::PROMOTE_INTERVAL).await;
         } else {
             let _ = timeout_at(task.next_round, versions.changed()).await;
@@ -90,6 +91,7 @@ struct MirrorTask<'a> {
     next_round: Instant,
     /// When the topics are looked at next. Rounds before that time only copy the groups' offsets.
     topics_due: Instant,
+    /// When ACLs, quotas and users are copied next, and stale offsets are removed.
     slow_round_due: Instant,
     access: AccessFollower,
     /// What the last rounds that looked at the topics, and at ACLs, quotas and users, have found.
@@ -120,8 +122,13 @@ impl<'a> MirrorTask<'a> {
         if Arc::ptr_eq(&mirror, &self.mirror) {
             return;
         }
-        let before = Mirror { findings: mirror.findings.clone(), ..Mirror::clone(&self.mirror) };
-        if before == *mirror { self.mirror = mirror } else { *self = Self::new(self.control, mirror) }
+
+        let old_with_new_findings = Mirror { findings: mirror.findings.clone(), ..Mirror::clone(&self.mirror) };
+        if old_with_new_findings == *mirror {
+            self.mirror = mirror;
+        } else {
+            *self = Self::new(self.control, mirror);
+        }
     }
 
     fn report<T>(&self, change: impl FnOnce(&mut MirrorReport) -> T) -> T {
@@ -173,7 +180,8 @@ impl<'a> MirrorTask<'a> {
         });
 
         if self.slow_round_due <= Instant::now() {
-            self.access_findings = self.access.follow(services, &mirror, &source, true).await?;
+            let applies_changes = true;
+            self.access_findings = self.access.follow(services, &mirror, &source, applies_changes).await?;
             remove_stale_offsets(services, &mirror, &source, &offsets.seen).await?;
             self.slow_round_due = Instant::now() + limits::SLOW_ROUND_INTERVAL;
         }
@@ -202,7 +210,7 @@ impl<'a> MirrorTask<'a> {
         Ok(())
     }
 
-    /// Stores the findings in the catalog, because a failover needs them when the source is gone, and perhaps this controller too.
+    /// Stores the findings in the catalog. A failover needs them when the source is gone, and it may run on another controller.
     async fn store_findings(&self, groups: Findings) -> Result<(), FollowError> {
         let mut findings = self.topic_findings.clone();
         findings.extend(groups);
@@ -224,7 +232,8 @@ impl<'a> MirrorTask<'a> {
 
     async fn follow_topics(&mut self, source: &Source) -> Result<(), FollowError> {
         let services = &self.control.services;
-        let topics = self.follower.follow_topics(services, &self.mirror, source, false).await?;
+        let thorough = false;
+        let topics = self.follower.follow_topics(services, &self.mirror, source, thorough).await?;
         let count = services.cluster.catalog.image().topics_of_mirror(self.mirror.id).count();
         self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * count as u32;
 
@@ -253,7 +262,7 @@ impl<'a> MirrorTask<'a> {
         Ok(())
     }
 
-    /// Returns whether a promotion is waiting for something.
+    /// Advances the promotion, if there is one. Returns whether it is waiting for something.
     async fn promote(&mut self) -> bool {
         let Some(source) = &self.source else { return false };
         let waiting = self.promotion.step(self.control, &self.mirror, source, &mut self.follower).await.err();

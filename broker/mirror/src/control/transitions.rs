@@ -1,4 +1,7 @@
 //! The records that change the states of mirrors and their topics. These are pure functions of an image.
+//!
+//! A promotion or failover first *seals* a topic, so that nothing more is copied into it. When its *ends* (the end offsets of its
+//! partitions) are known, its mirroring *ends*, and it becomes writable. Until then the topic is *active*.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -98,7 +101,8 @@ pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -
         [] => active_topics(image, mirror).collect(),
         _ => named_topics(image, mirror, names)?,
     };
-    if mirror.state.is_final() || (topics.is_empty() && !names.is_empty()) {
+    let named_topics_are_writable = !names.is_empty() && topics.is_empty();
+    if mirror.state.is_final() || named_topics_are_writable {
         return Ok(Vec::new());
     }
 

@@ -33,6 +33,14 @@ pub(super) struct LedPartition {
     pub(super) status: Arc<Mutex<PartitionStatus>>,
 }
 
+/// Why a partition is no longer fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReleaseReason {
+    /// Nothing is appended to a sealed topic, so its comparison with the source stays valid.
+    Sealed,
+    Other,
+}
+
 impl LedPartition {
     fn new(shard: Option<(ShardId, ShardView)>) -> Self {
         Self { shard, status: Arc::new(Mutex::new(PartitionStatus::new(Instant::now()))) }
@@ -52,13 +60,13 @@ impl LedPartition {
         true
     }
 
-    /// Ends the fetching. If the topic `is_sealed`, what was verified stays true, because nothing is appended.
-    fn release(&self, is_sealed: bool) {
+    /// Marks the partition as released, so that the task that fetches it lets go of it.
+    fn release(&self, reason: ReleaseReason) {
         let mut status = self.status.lock();
         status.lose_contact();
         status.released = true;
         status.error = None;
-        if !is_sealed {
+        if reason != ReleaseReason::Sealed {
             status.verified = false;
             status.stop_offset = None;
         }
@@ -67,7 +75,7 @@ impl LedPartition {
 
 impl Drop for LedPartition {
     fn drop(&mut self) {
-        self.release(false);
+        self.release(ReleaseReason::Other);
     }
 }
 
@@ -91,31 +99,34 @@ impl Assignment {
         if self.has_panicked() || !fetches_alike(&self.mirror, mirror) {
             self.router = None;
             for partition in self.partitions.values() {
-                partition.release(false);
+                partition.release(ReleaseReason::Other);
             }
         }
         self.mirror = Arc::clone(mirror);
 
         let mut before = std::mem::take(&mut self.partitions);
-        let mut own_fetched = 0;
-        let mut fetched = 0;
+        // This broker's share of the mirror's partitions sets its share of the bandwidth limit.
+        let mut partitions_here = 0;
+        let mut partitions_in_cluster = 0;
         let mut starting = Vec::new();
         for (topic, origin) in image.topics_of_mirror(mirror.id).filter(|(topic, _)| topic.active_mirror().is_some()) {
             let is_fetched = image.fetching_mirror(topic).is_some();
             if is_fetched {
-                fetched += topic.partitions as usize;
+                partitions_in_cluster += topic.partitions as usize;
             }
 
             for (index, shard) in own_partitions(topic, shards) {
                 let id = topic.partition_id(index);
                 let mut partition = before.remove(&id).unwrap_or_else(|| LedPartition::new(shard));
                 if !is_fetched || partition.shard != shard {
-                    partition.release(matches!(origin.state, TopicMirrorState::Sealed { .. }));
+                    let is_sealed = matches!(origin.state, TopicMirrorState::Sealed { .. });
+                    partition.release(if is_sealed { ReleaseReason::Sealed } else { ReleaseReason::Other });
                     partition.shard = shard;
                 }
                 if is_fetched {
-                    own_fetched += 1;
-                    if partition.resume() {
+                    partitions_here += 1;
+                    let was_released = partition.resume();
+                    if was_released {
                         starting.push(Replica::new(Arc::clone(topic), origin, index, Arc::clone(&partition.status)));
                     }
                 }
@@ -125,11 +136,16 @@ impl Assignment {
         // This releases the partitions that are no longer led here, or no longer mirrored.
         drop(before);
 
-        if own_fetched == 0 {
+        if partitions_here == 0 {
             self.router = None;
             return;
         }
-        self.usage.budget.set_limit(mirror.spec.max_bytes_per_second, own_fetched, fetched, Instant::now());
+        self.usage.budget.set_limit(
+            mirror.spec.max_bytes_per_second,
+            partitions_here,
+            partitions_in_cluster,
+            Instant::now(),
+        );
         let (context, _) = self.router.get_or_insert_with(|| start_router(broker, mirror, &self.usage));
         for replica in starting {
             context.retry(replica);

@@ -93,15 +93,16 @@ impl<'a> SourceBatches<'a> {
         if header.base_offset < self.previous_end || header.last_offset_delta < 0 {
             return Err(BatchError::Offsets);
         }
-        // No CRC covers the base offset, so a damaged one must not open a gap. Kafka reads the last stable offset before
-        // the records, so later batches are normal: the next fetch gets them again.
+        // A batch beyond the last stable offset is normal after some wanted ones: Kafka reads that offset before the records,
+        // and the next fetch gets the batch again. If it comes in place of the wanted ones, its base offset may be damaged,
+        // which no CRC would show.
         if header.last_offset() >= self.wanted.end {
             let is_missing_records = self.previous_end <= self.wanted.start && !self.wanted.is_empty();
             return if is_missing_records { Err(BatchError::Unstable) } else { Ok(None) };
         }
 
         let kind = self.classify(&header, &bytes)?;
-        // The log checks the batches that it gets.
+        // The local log checks the CRC of the batches that are appended. The skipped ones are checked here.
         if kind != BatchKind::Records && crc_of(&bytes) != header.crc {
             return Err(BatchError::Crc);
         }

@@ -90,7 +90,7 @@ impl MirrorUsage {
 
 pub(super) struct MirrorContext {
     pub(super) broker: Arc<BrokerContext>,
-    /// The mirror as it was when the tasks began. They end when a part of it that they use changes.
+    /// The mirror as it was when its tasks started. The tasks end when a setting that they use changes.
     pub(super) mirror: Arc<Mirror>,
     pub(super) usage: Arc<MirrorUsage>,
     /// Sends partitions to the task that finds their leaders. The queue is bounded by the number of partitions.
@@ -157,8 +157,9 @@ impl MirrorContext {
         if changed(&catalog.image()).is_none() {
             return Ok(false);
         }
-        let stored = catalog.change(|image| Ok::<_, std::convert::Infallible>((Vec::from_iter(changed(image)), true)));
-        Box::pin(stored).await.map_err(|ChangeError::Catalog(error)| Failure::Catalog(error))
+        let stored = catalog.change(|image| Ok::<_, std::convert::Infallible>((Vec::from_iter(changed(image)), ())));
+        Box::pin(stored).await.map_err(|ChangeError::Catalog(error)| Failure::Catalog(error))?;
+        Ok(true)
     }
 
     /// Stores and reports offsets that the source has deleted before they were copied.

@@ -1,4 +1,8 @@
 //! Where a partition is in its source's log, and how the records of a response get into the local log.
+//!
+//! A cursor starts at the last local record, and compares it with the source's. Once it has reached the local end offset, the
+//! partition is *verified*, and copying begins. A *hole* is a range of offsets without records at the source. If the mirror has a
+//! [`Stop`], a transaction is *in time* if its commit marker is not later than the stop.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +22,7 @@ use super::stop::{Markers, Stop};
 
 /// Appends are synchronous, so the tasks of clients get a turn after this time.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// Until this long before a stop, all transactions that the source has ended are in time, regardless of its clock.
+/// Allows for clock skew. While the stop is further away than this, every committed transaction counts as in time.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
 /// A partition that is being fetched from one leader of the source. Any failure ends it.
@@ -26,9 +30,9 @@ pub(super) struct Cursor {
     pub(super) replica: Replica,
     pub(super) log: Arc<Partition>,
     pub(super) leader_epoch: Option<i32>,
-    /// The next offset to fetch. It begins at the last local record, and is below `end` until that was compared.
+    /// The next offset to fetch. It is below `end` until the partition is verified.
     pub(super) position: Offset,
-    /// The local log end. Each append names it, so records that the log has lost never become a gap.
+    /// The local log end offset. Each append passes it as the expected end, so a log that has lost records fails the append.
     pub(super) end: Offset,
     /// The local log end when this cursor began.
     pub(super) first_end: Offset,
@@ -56,7 +60,7 @@ pub(super) struct SourceBounds {
 
 /// The appends of one response.
 pub(super) struct Appends {
-    /// Their flush is requested when they are awaited or dropped, so they share one.
+    /// An append requests its flush only when it is awaited or dropped. Collecting the appends lets them share one flush.
     pub(super) unflushed: Vec<LogAppendInfo>,
     running_since: Instant,
 }
@@ -132,6 +136,7 @@ impl Cursor {
             for batch in batches() {
                 self.markers.add(&batch.map_err(|error| Failure::Batch(wanted.start, error))?, stop);
             }
+            // This response only looks ahead for a marker. Its records are fetched again once the marker is known.
             if let Some(awaited) = self.markers.awaited {
                 let is_decided = self.markers.is_in_time(awaited, self.source.high_watermark).is_some();
                 if is_decided {
@@ -150,17 +155,17 @@ impl Cursor {
             }
 
             self.compare(mirror, &batch)?;
-            let until = if batch_end > self.end {
-                let Some(until) = self.copy_batch(mirror, &batch, stop, appended).await? else { break };
-                until
+            let next_position = if batch_end > self.end {
+                let Some(copied_until) = self.copy_batch(mirror, &batch, stop, appended).await? else { break };
+                copied_until
             } else {
                 batch_end
             };
 
-            self.position = until;
+            self.position = next_position;
             if self.is_verified() {
                 let epoch = batch.header.leader_epoch;
-                self.replica.last_epoch = if epoch >= 0 { Some((epoch, until)) } else { None };
+                self.replica.last_epoch = if epoch >= 0 { Some((epoch, next_position)) } else { None };
             }
             if self.stop_offset.is_some() {
                 break;
@@ -192,7 +197,10 @@ impl Cursor {
             let found = stop.in_batch(batch, self.position.max(self.end));
             self.stop_offset = found.map_err(|error| Failure::Records(self.position, error))?;
             until = self.stop_offset.unwrap_or(until);
-            is_copied &= is_in_time && until > offsets.start.max(self.end);
+            let has_records_before_stop = until > offsets.start.max(self.end);
+            if !is_in_time || !has_records_before_stop {
+                is_copied = false;
+            }
         }
 
         if is_copied {
@@ -233,9 +241,12 @@ impl Cursor {
         let Some(newest_ms) = self.newest_ms else { return Ok(()) };
         let Some(config) = mirror.log_config(topic.id).filter(|config| config.cleanup.compact) else { return Ok(()) };
 
-        if self.behind_ms(mirror, newest_ms) > config.delete_retention_ms
-            && mirror.record(topic.id, |history| history.may_miss_tombstones = true).await?
-        {
+        if self.behind_ms(mirror, newest_ms) <= config.delete_retention_ms {
+            return Ok(());
+        }
+
+        let is_newly_recorded = mirror.record(topic.id, |history| history.may_miss_tombstones = true).await?;
+        if is_newly_recorded {
             tracing::warn!(mirror = mirror.mirror.name, topic = %topic.name, "mirrored topic may have missed tombstones");
         }
         Ok(())
@@ -250,7 +261,8 @@ impl Cursor {
             }
         }
 
-        // A tombstone is later than the records before it, and one that counts was still there when the copy began.
+        // A missed tombstone is newer than the last local record. It also matters only if it still existed when copying began,
+        // so the age counts from the later of these two times.
         let began_ms = match &self.replica.topic.mirror {
             Some(origin) if origin.adopted_ends.is_empty() => origin.history.began_ms.max(mirror.mirror.created_ms),
             _ => 0,
@@ -288,7 +300,7 @@ impl Cursor {
             return Ok(());
         }
 
-        // Damage on the way must not stop the topic.
+        // A batch that was damaged in transit must not be taken for a divergence, which would stop the topic.
         if crc_of(&batch.bytes) != batch.header.crc {
             return Err(Failure::Batch(self.position, BatchError::Crc));
         }
@@ -300,6 +312,7 @@ impl Cursor {
         }
     }
 
+    /// Takes the result of a write to the local log: moves `end`, and keeps the append for its flush.
     fn write(
         &mut self,
         written: Result<Option<LogAppendInfo>, LogError>,

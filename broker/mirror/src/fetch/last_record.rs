@@ -1,5 +1,5 @@
-//! The last record of a local partition, and its comparison with the source. A source that was truncated or recreated
-//! and has grown again shows no other sign of it after a restart of this broker.
+//! The last record of a local partition, and its comparison with the source. After a restart of this broker, only this comparison
+//! can show that the source was truncated or recreated and has grown again.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
@@ -24,7 +24,8 @@ pub(super) struct LastRecord {
 }
 
 impl LastRecord {
-    /// The last record in these offsets. Gaps have any size, so it steps back exponentially and then bisects.
+    /// Finds the last record in a range of offsets. The log may end in a gap of any size, so the search steps back exponentially
+    /// until it finds a record, and then bisects the offsets after that record.
     pub(super) async fn find(log: &Partition, offsets: Range<Offset>) -> Result<Option<Self>, LogError> {
         let mut unknown = offsets;
         let mut step = 1_i64;
@@ -67,18 +68,18 @@ impl LastRecord {
             }
             BatchKind::Records => {
                 let mut differs = false;
-                let mut later = None;
+                let mut first_missing_here = None;
                 hash_records(&batch.header, &batch.bytes, |record| {
                     differs |= record.offset == self.offset && record != *self;
                     if record.offset > self.offset && mirrored.contains(&record.offset) {
-                        later.get_or_insert(record.offset);
+                        first_missing_here.get_or_insert(record.offset);
                     }
                 })?;
 
                 if differs {
                     Ok(Some(self.offset))
-                } else if later.is_some() && !is_compacted() {
-                    Ok(later)
+                } else if first_missing_here.is_some() && !is_compacted() {
+                    Ok(first_missing_here)
                 } else {
                     Ok(None)
                 }

@@ -50,6 +50,7 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
 
     let mut rest = &*inner;
     let mut plain = Vec::new();
+    // The header starts as that of an empty batch, and is updated with each record.
     let (mut header, _) = records::build_batch(&[]);
     while !rest.is_empty() {
         let (bytes, after) = split_message(rest)?;
@@ -78,7 +79,7 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
         return None;
     }
 
-    // In format 1 the inner offsets are relative, and in format 0 this changes nothing.
+    // The outer offset is that of the last inner message. Format 1 has relative inner offsets, so only this gives the real base.
     header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into())?;
     header.attributes = Attributes::new(codec, outer.attributes.log_append_time());
     let body = codec::compress(codec, &plain).ok().filter(|body| body.len() < BODY_BYTES)?;
@@ -110,6 +111,7 @@ impl<'a> Message<'a> {
         let mut value = Cow::Borrowed(self.value?);
         // With format 0, Kafka computes this checksum wrongly (KIP-57). The message's CRC covers the same bytes.
         if codec == Codec::Lz4 && self.format == 0 && value.len() > LZ4_CHECKSUM_AT {
+            // The correct checksum is the second byte of the hash of the two bytes of flags.
             let checksum = XxHash32::oneshot(0, &value[LZ4_CHECKSUM_AT - 2..LZ4_CHECKSUM_AT]) >> 8;
             value.to_mut()[LZ4_CHECKSUM_AT] = checksum as u8;
         }

@@ -1,4 +1,7 @@
-//! Shows where a stop cuts the partitions, and what it leaves out although it is earlier. It reads only around the cut.
+//! Previews a mirror's stop, the point in time up to which it copies.
+//!
+//! A partition's *cut* is the offset at which its copy will end. Timestamps need not ascend, so records from before the stop can
+//! lie behind the cut, and the preview warns of them. It reads only the batches near the cut.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -21,6 +24,7 @@ use crate::source::{OffsetQuery, Source, SourceError, SourceMetadata};
 /// Maximum number of partitions that are read at the same time. Each has a connection, and a response in memory.
 const JOBS: usize = 4;
 const SHOWN_WARNINGS: usize = 20;
+const FETCH_WAIT_MS: i32 = 1_000;
 
 /// Where the stop ends one partition, and what that leaves out.
 #[derive(Default)]
@@ -113,6 +117,7 @@ pub(crate) async fn preview(mirror: &Mirror, source: &Source, status: &mut Mirro
     let count = jobs.len();
     let mut cuts = BTreeMap::new();
     let mut jobs = stream::iter(jobs).buffer_unordered(JOBS);
+    // The loop ends after the last job or at the deadline. Partitions without a result are counted in a warning below.
     while let Ok(Some((partition, cut))) = timeout_at(deadline, jobs.next()).await {
         if let Ok(cut) = cut {
             cuts.insert(partition, cut);
@@ -154,19 +159,20 @@ async fn find_cut(
     let source_end = list_offset(source, metadata, &partition, OffsetQuery::HighWatermark).await?.unwrap_or(0);
     let after_stop = OffsetQuery::Timestamp(stop.at_ms.saturating_add(1));
     let first_late = list_offset(source, metadata, &partition, after_stop).await?;
-    let around = stop.offset.or(first_late).unwrap_or(source_end).min(source_end);
+    let estimated_cut = stop.offset.or(first_late).unwrap_or(source_end).min(source_end);
 
     let (topic, index) = partition;
     let connection = source.connection(metadata.leader(&topic, index).unwrap_or_default());
     let key = FetchKey { topic: StrBytes::from(topic), index };
 
     let mut search = CutSearch::default();
-    let mut position = (around - PREVIEW_OFFSETS).max(log_start);
-    let until = around.saturating_add(PREVIEW_OFFSETS);
+    let mut position = (estimated_cut - PREVIEW_OFFSETS).max(log_start);
+    let until = estimated_cut.saturating_add(PREVIEW_OFFSETS);
     while position < until.min(source_end) {
         let at = FetchPosition { topic_id: None, leader_epoch: None, offset: position };
-        let request = sessionless_request([(&key, &at)], MIRROR_PARTITION_FETCH_BYTES).with_max_wait_ms(1_000);
-        let response = connection.fetch(&request, false).await?;
+        let request = sessionless_request([(&key, &at)], MIRROR_PARTITION_FETCH_BYTES).with_max_wait_ms(FETCH_WAIT_MS);
+        let by_topic_id = false;
+        let response = connection.fetch(&request, by_topic_id).await?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let data = data.filter(|data| data.error_code == 0).ok_or(Failure::Deleted(position))?;
 
@@ -185,7 +191,7 @@ async fn find_cut(
 
     let end = match search.end {
         Some(end) => end,
-        None if position < source_end => around,
+        None if position < source_end => estimated_cut,
         None => source_end,
     };
     Ok(Cut { end, source_end, ..search.cut })

@@ -22,13 +22,13 @@ use super::status::PartitionStatus;
 use crate::source::{Backoff, SourceError};
 
 /// A mirrored partition on this broker.
-/// One task has it at a time: the mirror's while it waits, then the fetcher of its leader at the source.
+/// One task owns it at a time: the mirror's router while it waits, and then the fetcher for its leader at the source.
 pub(super) struct Replica {
     pub(super) topic: Arc<Topic>,
     pub(super) key: FetchKey,
     pub(super) source_id: Option<Uuid>,
     pub(super) status: Arc<Mutex<PartitionStatus>>,
-    /// A local log end with the last record below it, which saves idle partitions the search.
+    /// Caches the search for the last record: the local end offset at the time, and the record if there was one.
     pub(super) last_record: Option<(Offset, Option<LastRecord>)>,
     /// The source's leader epoch of the last mirrored batch, and the end of that batch.
     pub(super) last_epoch: Option<(i32, Offset)>,
@@ -36,6 +36,7 @@ pub(super) struct Replica {
     pub(super) divergence: Option<String>,
     pub(super) backoff: Backoff,
     pub(super) failing_since: Option<Instant>,
+    /// Since when the source's log has been shorter than the local one.
     shorter_since: Option<Instant>,
 }
 
@@ -118,7 +119,9 @@ impl Replica {
             self.shorter_since = None;
             return Ok(());
         }
-        if self.shorter_since.get_or_insert_with(Instant::now).elapsed() >= delay {
+
+        let shorter_since = *self.shorter_since.get_or_insert_with(Instant::now);
+        if shorter_since.elapsed() >= delay {
             return Err(self.truncated(&format!("it ends at offset {source_end}, below the mirrored end {end}")));
         }
         Err(Failure::Shorter { source_end, end })

@@ -113,7 +113,8 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
     // Only the controller reports the problems, so that they are counted once.
     let mut problems = Vec::new();
     if cluster.catalog.leads() {
-        let stored = stored_problems(&image, &assignment.mirror, false, broker.clock.now_ms());
+        let with_writable = false;
+        let stored = stored_problems(&image, &assignment.mirror, with_writable, broker.clock.now_ms());
         for reason in MirrorProblem::REASONS {
             let count = stored.iter().filter(|problem| problem.reason == reason).count();
             problems.push((reason, count as u64));

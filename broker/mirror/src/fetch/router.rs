@@ -46,10 +46,11 @@ impl Router {
                 Some(ended) = self.tasks.join_next() => if ended.is_err() { return },
                 Some(mut replica) = inbox.recv() => {
                     let due = Instant::now() + replica.backoff.next_delay();
-                    // All wait for the earliest one, so that one request for metadata serves them.
+                    // All waiting partitions are retried with the earliest one, so that they share one metadata request.
                     retry_at = Some(retry_at.map_or(due, |earliest: Instant| earliest.min(due)));
                     waiting.push(replica);
                 }
+                // `select!` needs a deadline even while this branch is disabled, so `refresh_at` stands in.
                 () = sleep_until(retry_at.unwrap_or(refresh_at)), if retry_at.is_some() => {
                     retry_at = None;
                     self.route(std::mem::take(&mut waiting)).await;
@@ -110,7 +111,7 @@ impl Router {
     }
 
     /// Stops the topics of diverged partitions.
-    /// These come back until the catalog has released them, so a change that fails is repeated.
+    /// The partitions are retried until the catalog shows their topic as stopped, so a failed attempt is repeated.
     async fn stop_topics(&self, diverged: Vec<Replica>) {
         let reasons: HashMap<_, _> =
             diverged.iter().filter_map(|replica| Some((replica.topic.id, replica.divergence.clone()?))).collect();
@@ -186,6 +187,7 @@ pub(super) fn leader_of<'a>(metadata: &'a SourceMetadata, replica: &Replica) -> 
     }
 }
 
+/// Opens the cursors of partitions, a limited number at a time, and sends them to their fetcher.
 async fn start(
     context: Arc<MirrorContext>,
     source: Source,

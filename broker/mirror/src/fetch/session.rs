@@ -40,7 +40,9 @@ pub(super) struct FetchSession {
     by_topic_id: bool,
     positions: BTreeMap<FetchKey, FetchPosition>,
     names: HashMap<Uuid, StrBytes>,
+    /// The partitions that were added or have advanced since the last request.
     changed: BTreeSet<FetchKey>,
+    /// The partitions that were removed since the last request, with their topic ids.
     forgotten: BTreeMap<FetchKey, Option<Uuid>>,
     /// A request with all partitions begins after this one, so that none starves at a source without sessions.
     last_served: Option<FetchKey>,
@@ -49,7 +51,9 @@ pub(super) struct FetchSession {
 impl FetchSession {
     pub(super) fn add(&mut self, key: FetchKey, position: FetchPosition) {
         // A source that still has the partition in the session would not repeat its high watermark.
-        if self.forgotten.contains_key(&key) || (self.by_topic_id && position.topic_id.is_none()) {
+        let was_just_removed = self.forgotten.contains_key(&key);
+        let lacks_topic_id = self.by_topic_id && position.topic_id.is_none();
+        if was_just_removed || lacks_topic_id {
             self.restart();
         }
 
@@ -88,8 +92,8 @@ impl FetchSession {
         self.forgotten.clear();
     }
 
-    /// The next request, and whether it names topics by their ids. Unless its response is passed to [`Self::accept`],
-    /// all partitions have to be removed.
+    /// The next request, and whether it names topics by their ids. The caller has to pass the response to [`Self::accept`],
+    /// or else remove all partitions, which restarts the session.
     pub(super) fn request(&mut self, max_bytes: usize, supports_topic_ids: bool) -> (FetchRequest, bool) {
         let changed = std::mem::take(&mut self.changed);
         let forgotten = std::mem::take(&mut self.forgotten);
@@ -117,7 +121,7 @@ impl FetchSession {
         let reported: usize = response.responses.iter().map(|topic| topic.partitions.len()).sum();
         let is_complete = self.epoch != FIRST_EPOCH || reported >= self.positions.len();
 
-        // The id 0 means that the source keeps no session.
+        // The id 0 means that the source keeps no session. Epochs wrap around to 1, because 0 would start a new session.
         self.id = response.session_id;
         self.epoch = if self.id == 0 || !is_complete { FIRST_EPOCH } else { self.epoch.checked_add(1).unwrap_or(1) };
         is_complete
@@ -130,7 +134,8 @@ impl FetchSession {
 
     /// A request for one partition beside the session, and whether it names the topic by its id.
     pub(super) fn single_request(&self, key: &FetchKey) -> (FetchRequest, bool) {
-        (sessionless_request(self.positions.get_key_value(key), 1), self.by_topic_id)
+        let max_bytes = 1;
+        (sessionless_request(self.positions.get_key_value(key), max_bytes), self.by_topic_id)
     }
 }
 

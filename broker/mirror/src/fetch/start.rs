@@ -1,5 +1,5 @@
-//! Begins to fetch partitions from their leader: compares its bounds and leader epochs with the local log, and decides
-//! where to go on. This runs again after each failure.
+//! Starts fetching partitions: compares the offsets and leader epochs of the source's leader with the local log, and decides
+//! at which offset to continue. This runs again after each failure.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -49,15 +49,15 @@ async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Repl
     let partitions: Vec<_> = replicas.iter().map(Replica::source_partition).collect();
 
     // Only the partitions that have a new leader epoch are asked where the old one ends.
-    let mut asked = Vec::new();
+    let mut asked_indexes = Vec::new();
     let mut epochs = Vec::new();
-    for (at, replica) in replicas.iter().enumerate() {
+    for (index, replica) in replicas.iter().enumerate() {
         if let Some((epoch, _)) = replica.last_epoch
             && let Some(current) = leader_epoch(metadata, replica)
             && epoch < current
         {
             let topic = replica.key.topic.to_string();
-            asked.push(at);
+            asked_indexes.push(index);
             epochs.push(EpochQuery { topic, partition: replica.key.index, leader_epoch: epoch });
         }
     }
@@ -68,16 +68,16 @@ async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Repl
         source.epoch_ends(metadata, &epochs),
     );
 
-    let mut epoch_ends: HashMap<_, _> = asked.into_iter().zip(epoch_ends).collect();
+    let mut epoch_end_by_index: HashMap<_, _> = asked_indexes.into_iter().zip(epoch_ends).collect();
     starts
         .into_iter()
         .zip(ends)
         .enumerate()
-        .map(|(at, (log_start, high_watermark))| LeaderLog {
-            leader_epoch: leader_epoch(metadata, &replicas[at]),
+        .map(|(index, (log_start, high_watermark))| LeaderLog {
+            leader_epoch: leader_epoch(metadata, &replicas[index]),
             log_start,
             high_watermark,
-            epoch_end: epoch_ends.remove(&at).unwrap_or(Ok(None)),
+            epoch_end: epoch_end_by_index.remove(&index).unwrap_or(Ok(None)),
         })
         .collect()
 }
@@ -86,6 +86,7 @@ async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLo
     let leader_epoch = leader.leader_epoch;
     match align(&mirror, &mut replica, leader).await {
         Ok(AlignedLog { log, end, last_record, source }) => {
+            // The last local record is fetched again, to compare it with the source's.
             let position = last_record.map_or(end, |last| last.offset.clamp(source.log_start, end));
             Some(Cursor {
                 replica,
@@ -119,6 +120,7 @@ struct AlignedLog {
     source: SourceBounds,
 }
 
+/// Checks that the source has not lost mirrored records, and moves the local log past the offsets that the source has deleted.
 async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog) -> Result<AlignedLog, Failure> {
     let log_start = leader.log_start?.unwrap_or(0);
     let high_watermark = leader.high_watermark?.unwrap_or(0);
@@ -132,8 +134,9 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
         return Err(Failure::Deleted(log_start));
     }
 
+    // The cached last record is valid as long as the log has the same end offset.
     let last_record = match replica.last_record {
-        Some((below, last_record)) if below == end => last_record,
+        Some((cached_end, last_record)) if cached_end == end => last_record,
         _ => LastRecord::find(&log, bounds.log_start..end).await?,
     };
     replica.last_record = Some((end, last_record));
@@ -143,15 +146,15 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
         mirror.note_loss(replica, end, log_start).await?;
     }
 
-    // A log without records begins where the source's does. Any other one gets a gap if it ends below that.
-    let mut begun_at = end;
+    // An empty local log takes over the source's log start offset. A log with records gets a gap up to that offset.
+    let mut end_before_gap = end;
     if last_record.is_none() && bounds.log_start < log_start {
         let log = Arc::clone(&log);
         let begun = mirror.broker.cluster.logs.run_to_completion(async move { log.start_at(log_start).await });
-        begun_at = begun.await.ok_or(LogError::NotLeader)??;
+        end_before_gap = begun.await.ok_or(LogError::NotLeader)??;
     }
     if log_start > end {
-        log.advance_to(begun_at, log_start)?;
+        log.advance_to(end_before_gap, log_start)?;
         end = log_start;
         replica.last_epoch = None;
     }
@@ -174,8 +177,8 @@ fn check_epoch_end(
     };
 
     if let Some(end_offset) = found
-        && let Some((epoch, seen)) = replica.last_epoch
-        && (0..seen.min(end)).contains(&end_offset)
+        && let Some((epoch, fetched_until)) = replica.last_epoch
+        && (0..fetched_until.min(end)).contains(&end_offset)
     {
         let evidence = format!("leader epoch {epoch} ends at offset {end_offset}, below the mirrored end {end}");
         return Err(replica.truncated(&evidence));

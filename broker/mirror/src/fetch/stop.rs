@@ -1,7 +1,8 @@
-//! Where a partition ends if its mirror has a stop, and which transactions are left out.
+//! A *stop* is the point in time up to which a mirror copies. This module finds the offset at which it ends a partition, and the
+//! transactions that it leaves out.
 //!
-//! A transaction counts at the time of its markers, regardless of its records' timestamps. So the fetch of a partition looks
-//! ahead for the marker before it copies a transaction's batch.
+//! A transaction is *in time* if its commit marker is not later than the stop, regardless of its records' timestamps. So the fetch
+//! of a partition looks ahead for the marker before it copies a transaction's batch.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -89,7 +90,7 @@ impl Markers {
         }
     }
 
-    /// Whether the transaction of a producer's batch has ended up to the stop; `None` until its marker is known.
+    /// Whether the transaction of the producer's batch at this offset is in time. `None` until its marker has been fetched.
     pub(super) fn is_in_time(&self, (producer, offset): (i64, Offset), high_watermark: Offset) -> Option<bool> {
         match self.producers.get(&producer) {
             Some(markers) if markers.last_in_time > offset => Some(true),

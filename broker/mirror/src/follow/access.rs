@@ -1,4 +1,5 @@
-//! Follows the source's ACLs, quotas and users. The catalog knows which ones a mirror has created, and no others are changed.
+//! Copies the source's ACLs, quotas and users, which this file calls *items*. The catalog records which items a mirror has
+//! created, and the mirror changes no others.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ pub(crate) struct AccessFollower {
     users: SourceUsers,
 }
 
-/// What the source has of the kinds that could be read.
+/// The source's items. The flags say which kinds of items could be read: only those kinds are changed here.
 #[derive(Default)]
 struct SourceAccess {
     items: BTreeMap<AccessItem, Vec<CatalogRecord>>,
@@ -31,6 +32,14 @@ struct SourceAccess {
     has_users: bool,
     /// Why single items are left out.
     invalid: Vec<String>,
+}
+
+enum ApplyOutcome {
+    Done,
+    /// The next changes would exceed a limit of the catalog.
+    LimitReached {
+        reason: String,
+    },
 }
 
 /// An item that has to change here, so that it is as at the source.
@@ -49,13 +58,13 @@ impl AccessChange<'_> {
 }
 
 impl AccessFollower {
-    /// Reads the source, and with `applies` makes the copies equal to it.
+    /// Reads the source's items, and reports problems. With `applies_changes`, it also makes the local copies equal to them.
     pub(crate) async fn follow(
         &mut self,
         services: &Services,
         mirror: &Mirror,
         source: &Source,
-        applies: bool,
+        applies_changes: bool,
     ) -> Result<Findings, FollowError> {
         let spec = &mirror.spec;
         let mut access = SourceAccess::default();
@@ -71,8 +80,11 @@ impl AccessFollower {
             access.has_users = was_read("users", self.read_users(services, source, &mut access).await, &mut findings)?;
         }
 
-        if applies && let Err(reason) = access.apply(services, mirror).await? {
-            findings.problems.push(MirrorProblem::new(MirrorProblem::ACCESS, None, reason));
+        if applies_changes {
+            let outcome = access.apply(services, mirror).await?;
+            if let ApplyOutcome::LimitReached { reason } = outcome {
+                findings.problems.push(MirrorProblem::new(MirrorProblem::ACCESS, None, reason));
+            }
         }
 
         let image = services.cluster.catalog.image();
@@ -94,6 +106,7 @@ impl AccessFollower {
         source: &Source,
         access: &mut SourceAccess,
     ) -> Result<(), SourceError> {
+        // The fingerprint is 0 until the users have been read once.
         let (fingerprint, _) = self.users;
         let known = if fingerprint == 0 { None } else { Some(fingerprint) };
         if let Some(changed) = source.users(known).await? {
@@ -219,8 +232,8 @@ impl SourceAccess {
         records
     }
 
-    /// Makes the copies equal to the source, in as many changes of the catalog as that takes. The inner error names a limit.
-    async fn apply(&self, services: &Services, mirror: &Mirror) -> Result<Result<(), String>, FollowError> {
+    /// Makes the copies equal to the source, in as many changes of the catalog as that takes.
+    async fn apply(&self, services: &Services, mirror: &Mirror) -> Result<ApplyOutcome, FollowError> {
         let session = mirror_session(&mirror.name);
         while !self.changes(&services.cluster.catalog.image(), mirror).is_empty() {
             let changed = services.cluster.catalog.change(|image| {
@@ -233,7 +246,7 @@ impl SourceAccess {
             let changes = match changed.await {
                 Ok(changes) if changes.is_empty() => break,
                 Ok(changes) => changes,
-                Err(ChangeError::Refused(reason)) => return Ok(Err(reason)),
+                Err(ChangeError::Refused(reason)) => return Ok(ApplyOutcome::LimitReached { reason }),
                 Err(ChangeError::Catalog(error)) => return Err(error.into()),
             };
 
@@ -242,7 +255,7 @@ impl SourceAccess {
                 services.audit().log_change(&session, operation, &item.to_string());
             }
         }
-        Ok(Ok(()))
+        Ok(ApplyOutcome::Done)
     }
 }
 

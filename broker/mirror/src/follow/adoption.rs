@@ -1,4 +1,7 @@
-//! Continues in an existing topic: seals it, and mirrors into it only if no record has come before the seal.
+//! Adoption: a mirror continues in an existing topic.
+//!
+//! The topic is first *sealed*, so that it refuses producers. It is adopted if its *ends* (the end offsets of its partitions) are
+//! then still those that were compared with the source.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use super::configs::overrides;
 use super::limits::TOPICS_AT_ONCE;
 use crate::control::local_ends;
 
-/// The ends of all partitions of each topic; `None` if that of one is unknown.
+/// The ends of each topic, or `None` for a topic with a partition whose end is unknown.
 pub(super) async fn topic_ends(
     cluster: &ClusterServices,
     topics: &[Arc<Topic>],
@@ -39,8 +42,8 @@ pub(super) fn sealed(topic: &Topic, origin: TopicMirror) -> Topic {
     Topic { mirror: Some(Box::new(TopicMirror { state, ..origin })), ..topic.clone() }
 }
 
-/// Decides on the sealed topics of a mirror, also on those of an earlier controller. One that has grown becomes writable again,
-/// and the next round finds it diverged.
+/// Completes the pending adoptions of a mirror, also those that an earlier controller began. A topic that has grown becomes
+/// writable again, and the next round finds that it has diverged.
 pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), CatalogError> {
     let image = services.cluster.catalog.image();
     let topics: Vec<_> = image
@@ -48,7 +51,8 @@ pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), C
         .filter(|(_, origin)| matches!(origin.state, TopicMirrorState::Adopting { .. }))
         .map(|(topic, _)| Arc::clone(topic))
         .collect();
-    let ends = topic_ends(&services.cluster, &topics, true).await;
+    let only_sealed = true;
+    let ends = topic_ends(&services.cluster, &topics, only_sealed).await;
 
     let mut changes = Vec::new();
     for (topic, ends) in topics.into_iter().zip(ends) {

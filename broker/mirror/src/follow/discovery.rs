@@ -1,4 +1,7 @@
 //! Finds the source's topics that have no local topic yet, and gives them one.
+//!
+//! Usually the local topic is created. If its name is taken, [`way_back`] decides whether the mirror *adopts* the existing topic
+//! and continues it, creates a second topic because the two have *diverged*, or skips it.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use super::{FollowError, adoption};
 use crate::control::diverged_message;
 use crate::source::{Source, SourceError, SourceMetadata, SourceTopic, code_name};
 
-/// The reason for skipping a topic that is a copy of one of this cluster's. Nothing of it is missing here.
+/// The reason for skipping a source topic that mirrors a topic of this cluster. It is only a warning, because the records are here.
 const MIRRORED_FROM_HERE: &str = "the source still mirrors this topic from this cluster; promote or fail it over there first, or rename it to a free name";
 
 /// What a mirror would do with each topic that it does not have yet. Changes nothing.
@@ -33,7 +36,8 @@ pub(crate) async fn plan(
     source: &Source,
 ) -> Result<Vec<MirrorTopicStatus>, FollowError> {
     let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
-    Discovery::new(services, mirror, source, true).run(&metadata).await
+    let is_dry_run = true;
+    Discovery::new(services, mirror, source, is_dry_run).run(&metadata).await
 }
 
 /// What the source has and the mirror lacks, and the reverse. Changes nothing.
@@ -43,9 +47,10 @@ pub(crate) async fn inspect_topics(
     source: &Source,
 ) -> Result<Findings, FollowError> {
     let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
-    let mut findings = topic_findings(&Discovery::new(services, mirror, source, true).run(&metadata).await?);
+    let is_dry_run = true;
+    let mut findings = topic_findings(&Discovery::new(services, mirror, source, is_dry_run).run(&metadata).await?);
     findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
-    findings.extend(add_partitions(services, mirror, &metadata, true).await);
+    findings.extend(add_partitions(services, mirror, &metadata, is_dry_run).await);
     Ok(findings)
 }
 
@@ -107,6 +112,13 @@ pub(super) async fn read_metadata(
     source.metadata(Some(&Vec::from_iter(names))).await
 }
 
+/// The selected source topics that the mirror does not have yet.
+struct NewTopics<'m> {
+    found: Vec<(MirrorTopicStatus, &'m SourceTopic)>,
+    /// The topics that are skipped because of their metadata or the topic limit.
+    refused: Vec<MirrorTopicStatus>,
+}
+
 pub(super) struct Discovery<'a> {
     services: &'a Services,
     mirror: &'a Mirror,
@@ -125,7 +137,7 @@ impl<'a> Discovery<'a> {
     /// Returns a status for each new topic, also for those that are skipped.
     pub(super) async fn run(&mut self, metadata: &SourceMetadata) -> Result<Vec<MirrorTopicStatus>, FollowError> {
         let image = self.services.cluster.catalog.image();
-        let (found, mut statuses) = self.new_topics(&image, metadata);
+        let NewTopics { found, refused: mut statuses } = self.new_topics(&image, metadata);
         if found.is_empty() {
             return Ok(statuses);
         }
@@ -203,12 +215,7 @@ impl<'a> Discovery<'a> {
             && image.topic(&status.name).is_none()
     }
 
-    /// The selected topics without a local one, and those of them that are skipped because of the source.
-    fn new_topics<'m>(
-        &mut self,
-        image: &CatalogImage,
-        metadata: &'m SourceMetadata,
-    ) -> (Vec<(MirrorTopicStatus, &'m SourceTopic)>, Vec<MirrorTopicStatus>) {
+    fn new_topics<'m>(&mut self, image: &CatalogImage, metadata: &'m SourceMetadata) -> NewTopics<'m> {
         let Mirror { spec, released, .. } = self.mirror;
         let known: HashSet<_> =
             image.topics_of_mirror(self.mirror.id).map(|(_, origin)| origin.source_name.as_str()).collect();
@@ -265,7 +272,7 @@ impl<'a> Discovery<'a> {
                 None => found.push((status, topic)),
             }
         }
-        (found, refused)
+        NewTopics { found, refused }
     }
 
     /// Whether the topic is a copy that this cluster has made of its own.
@@ -281,6 +288,7 @@ impl<'a> Discovery<'a> {
             || topic.active_mirror().is_some_and(|origin| origin.source_cluster_id == own_id)
     }
 
+    /// The end offsets of the partitions of each local topic that the mirror might adopt.
     async fn ends_of_existing(
         &self,
         image: &CatalogImage,
@@ -297,11 +305,12 @@ impl<'a> Discovery<'a> {
             }
         }
 
-        let ends = adoption::topic_ends(&self.services.cluster, &topics, false).await;
+        let only_sealed = false;
+        let ends = adoption::topic_ends(&self.services.cluster, &topics, only_sealed).await;
         topics.iter().zip(ends).filter_map(|(topic, ends)| Some((topic.id, ends?))).collect()
     }
 
-    /// Creates topics, which come with their ids at the source.
+    /// Creates the local topics. Each entry has the topic's status and its id at the source.
     async fn create(&mut self, topics: &[(MirrorTopicStatus, Option<Uuid>)]) -> Vec<MirrorTopicStatus> {
         let names: Vec<_> = topics.iter().map(|(status, _)| status.source_name.clone()).collect();
         let described = self.source.topic_configs(&names).await;

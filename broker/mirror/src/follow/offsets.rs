@@ -37,8 +37,8 @@ pub(crate) struct OffsetsRound {
     pub(crate) seen: HashMap<String, BTreeSet<Uuid>>,
 }
 
-/// Copies the offsets of all selected groups. The `last` copy of some topics before their promotion waits for the source's
-/// transactions, and fails if another attempt may copy more.
+/// Copies the offsets of all selected groups. With `last`, this is the final copy for those topics before their promotion: it
+/// waits for the source's open transactions, and fails on a temporary problem instead of warning.
 pub(crate) async fn copy_offsets(
     services: &Services,
     mirror: &Mirror,
@@ -85,6 +85,13 @@ enum Purpose {
     Compare,
 }
 
+/// Whether a later round may get past a problem by itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Persistence {
+    Transient,
+    Lasting,
+}
+
 async fn run(
     services: &Services,
     mirror: &Mirror,
@@ -115,22 +122,23 @@ async fn run(
     if groups.len() > MAX_GROUPS {
         copy.note(
             format!("more than {MAX_GROUPS} groups are selected, which is the limit; select fewer in groups"),
-            true,
+            Persistence::Lasting,
         );
         groups.truncate(MAX_GROUPS);
     }
 
     let mut groups = groups.into_iter().peekable();
     while groups.peek().is_some() {
-        let mut part = Vec::new();
+        let require_stable = purpose == Purpose::LastCopy;
+        let mut reads = Vec::new();
         for (group, is_share) in groups.by_ref().take(GROUPS_AT_ONCE) {
-            part.push(async move {
-                let offsets = read_group(source, &group, is_share, purpose == Purpose::LastCopy).await;
+            reads.push(async move {
+                let offsets = read_group(source, &group, is_share, require_stable).await;
                 (group, offsets)
             });
         }
 
-        for (group, offsets) in join_all(part).await {
+        for (group, offsets) in join_all(reads).await {
             let has_no_offsets = offsets.as_ref().is_ok_and(|read| read.offsets.is_empty());
             if !has_no_offsets {
                 existing.insert(group.clone());
@@ -200,9 +208,11 @@ pub(super) async fn read_group(
     is_share: Option<bool>,
     require_stable: bool,
 ) -> Result<ReadOffsets, SourceError> {
-    if is_share != Some(true) {
+    let may_be_consumer_group = is_share != Some(true);
+    if may_be_consumer_group {
         let offsets = source.group_offsets(group, require_stable).await?;
-        if is_share.is_some() || !offsets.is_empty() {
+        let is_consumer_group = is_share == Some(false) || !offsets.is_empty();
+        if is_consumer_group {
             return Ok(ReadOffsets { offsets, is_share: false });
         }
     }
@@ -231,7 +241,9 @@ impl OffsetCopy<'_> {
             Err(error) => {
                 // The round ends if the source does not answer, because each further group could take a timeout.
                 let Some(code) = error.code() else { return Err(error) };
-                self.report(&group, &error.to_string(), code == ResponseError::GroupAuthorizationFailed);
+                let is_denied = code == ResponseError::GroupAuthorizationFailed;
+                let persistence = if is_denied { Persistence::Lasting } else { Persistence::Transient };
+                self.report(&group, &error.to_string(), persistence);
                 return Ok(());
             }
         };
@@ -254,13 +266,13 @@ impl OffsetCopy<'_> {
         Some(MirroredOffset { topic: topic.id, partition, offset, metadata })
     }
 
-    fn report(&mut self, group: &str, reason: &str, is_lasting: bool) {
-        self.note(format!("offsets of group '{}' are not copied: {reason}", printable(group)), is_lasting);
+    fn report(&mut self, group: &str, reason: &str, persistence: Persistence) {
+        self.note(format!("offsets of group '{}' are not copied: {reason}", printable(group)), persistence);
     }
 
-    fn note(&mut self, message: String, is_lasting: bool) {
+    fn note(&mut self, message: String, persistence: Persistence) {
         self.round.warnings.push(message.clone());
-        if is_lasting {
+        if persistence == Persistence::Lasting {
             self.round.findings.problems.push(MirrorProblem::new(MirrorProblem::GROUP_OFFSETS, None, message));
         } else if self.transient.is_none() {
             self.transient = Some(message);
@@ -279,17 +291,22 @@ impl OffsetCopy<'_> {
         for (group, stored) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
             match stored {
                 Ok(true) => self.round.groups += 1,
+                // The group has committed on this cluster, so its offsets are no longer copied.
                 Ok(false) => {}
-                Err(error) => self.report(&group, &error.to_string(), error.is_lasting()),
+                Err(error) => {
+                    let persistence = if error.is_lasting() { Persistence::Lasting } else { Persistence::Transient };
+                    self.report(&group, &error.to_string(), persistence);
+                }
             }
         }
         Ok(())
     }
 
-    /// Lowers offsets to the local ends, and drops those of recreated topics and of partitions without a leader.
+    /// Caps offsets at the local end offsets, and drops the offsets of recreated topics and of partitions without a leader.
     async fn fit_to_copies(&mut self, batch: &mut [GroupOffsets]) -> Result<(), SourceError> {
         let topics = self.unchanged_topics(batch).await?;
-        let ends = local_ends(&self.services.cluster, &topics, false).await;
+        let only_sealed = false;
+        let ends = local_ends(&self.services.cluster, &topics, only_sealed).await;
         let unchanged: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
 
         for GroupOffsets { group, offsets, .. } in batch {
@@ -302,7 +319,7 @@ impl OffsetCopy<'_> {
                 true
             });
             if offsets.len() < count {
-                self.report(group, "a mirrored partition has no leader", false);
+                self.report(group, "a mirrored partition has no leader", Persistence::Transient);
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! One round for the topics of a mirror: new ones, and the partitions, configs and identity of those that it has.
+//! One round of following a mirror's topics: adds new topics and partitions, copies configs, and stops the topics that were
+//! recreated at the source.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -83,9 +84,10 @@ impl Follower {
         adoption::finish(services, mirror).await?;
         let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
 
+        let is_dry_run = false;
         let mut round = TopicsRound::default();
         if thorough || mirror.state == MirrorState::Mirroring {
-            let mut discovery = Discovery::new(services, mirror, source, false);
+            let mut discovery = Discovery::new(services, mirror, source, is_dry_run);
             round.skipped = discovery.run(&metadata).await?;
             if thorough && let Some(reason) = discovery.postponed {
                 return Err(FollowError::Incomplete(reason));
@@ -100,7 +102,7 @@ impl Follower {
         round.warnings.extend(diverged_registry_warning(&services.cluster.catalog, mirror));
 
         let present = self.stop_recreated(services, mirror, &metadata, &mut round.warnings).await?;
-        round.findings.extend(add_partitions(services, mirror, &metadata, false).await);
+        round.findings.extend(add_partitions(services, mirror, &metadata, is_dry_run).await);
         self.follow_configs(services, mirror, source, &present, thorough, &mut round.warnings).await?;
         Ok(TopicsRound { warnings: limit_warnings(round.warnings), ..round })
     }
@@ -127,7 +129,7 @@ impl Follower {
             }
 
             match recreation(&topic, found) {
-                // One broker of the source may not know of added partitions yet.
+                // The broker that answered may not know of added partitions yet, so this counts only in a second round.
                 Some(Recreation::FewerPartitions) if !shrunk_before.contains(&topic.id) => {
                     self.shrunk.insert(topic.id);
                 }

@@ -1,5 +1,7 @@
-//! Decides where a topic of the source is mirrored to. An existing topic is used only if it has exactly the records that the
-//! source's topic began with.
+//! The *way back* (failback): after a promotion or failover to another cluster, this cluster mirrors its former topics from there.
+//!
+//! The local topics then still exist. One is continued only if it has exactly the records that the other cluster had copied.
+//! Otherwise it has *diverged*, and the mirror copies into a new topic. *Ends* are the end offsets of a topic's partitions.
 
 use std::collections::HashMap;
 
@@ -36,7 +38,7 @@ pub(super) enum Placement {
     Unknown,
 }
 
-/// Whether the ends of `topic` matter for [`place`]. Other topics are not even looked at.
+/// Whether the mirror might continue in this existing topic. Only then does [`place`] need its ends.
 pub(super) fn may_continue(topic: &Topic, copy: Option<&MirrorTopicStatus>) -> bool {
     topic.active_mirror().is_none()
         && (topic.name.as_str() == SCHEMAS_TOPIC || copy.is_some_and(|copy| is_copy_of(copy, topic)))
@@ -66,7 +68,8 @@ pub(super) fn place(
 
     // Only the registry's topic gets here without a copy at the source. It can be used if it is empty.
     let Some(copy) = copy.filter(|copy| is_copy_of(copy, topic)) else {
-        return if ends == [0] {
+        let is_one_empty_partition = ends == [0];
+        return if is_one_empty_partition {
             Placement::InPlace(ends)
         } else {
             Placement::Skipped(format!(
@@ -77,8 +80,8 @@ pub(super) fn place(
     };
 
     let shared = shared_ends(mirror, source, copy, topic);
-    // The source's cleaner may have removed tombstones, whose keys would then live on here. For the registry that only
-    // keeps a deleted schema, while a copy under another name would let it give out ids twice.
+    // Compaction at the source may have removed tombstones since, whose keys would then never be deleted here. The registry's
+    // topic accepts that risk: at worst a deleted schema stays, whereas a copy under another name could lead to duplicate ids.
     let age_ms = i64::try_from(copy.lag_seconds.unwrap_or(0)).unwrap_or(i64::MAX).saturating_mul(1_000);
     let may_miss_tombstones =
         config.cleanup.compact && name.as_str() != SCHEMAS_TOPIC && age_ms > config.delete_retention_ms;
@@ -100,12 +103,12 @@ fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, 
     let recorded: HashMap<_, _> = copy.partitions.iter().filter_map(|one| Some((one.partition, one.end?))).collect();
 
     // An earlier way back may have got further than the source's record says.
-    let earlier = topic.mirror.as_deref().filter(|origin| {
+    let earlier_origin = topic.mirror.as_deref().filter(|origin| {
         origin.source_cluster_id == mirror.source_cluster_id
             && origin.source_id.is_some()
             && origin.source_id == source.id
     });
-    let earlier = match earlier.map(|origin| &origin.state) {
+    let earlier_ends = match earlier_origin.map(|origin| &origin.state) {
         Some(TopicMirrorState::Ended { ends, .. }) => ends.as_slice(),
         _ => &[],
     };
@@ -113,7 +116,7 @@ fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, 
     (0..topic.partitions)
         .map(|index| {
             let recorded_end = recorded.get(&index).copied().unwrap_or(0);
-            let earlier_end = earlier.get(index as usize).copied().unwrap_or(0);
+            let earlier_end = earlier_ends.get(index as usize).copied().unwrap_or(0);
             recorded_end.max(earlier_end).max(0)
         })
         .collect()

@@ -137,7 +137,8 @@ impl SourceConnection {
         Ok(FETCH_BY_ID.version_for::<FetchRequest>(connection).is_ok())
     }
 
-    /// Sends a request whose topics have both names and ids. The response has what `by_topic_id` selects, and is not checked.
+    /// Sends a Fetch whose topics have both names and ids. `by_topic_id` selects a version that uses the ids, also in the
+    /// response. The caller has to check the response's error codes.
     pub async fn fetch(&self, request: &FetchRequest, by_topic_id: bool) -> Result<FetchResponse> {
         let api = if by_topic_id { FETCH_BY_ID } else { FETCH_BY_NAME };
         let mut state = self.state.lock().await;
@@ -166,6 +167,7 @@ impl SourceConnection {
         })
     }
 
+    /// Returns the open connection, or opens a new one after the back-off.
     async fn connected<'a>(&self, state: &'a mut ConnectionState) -> Result<&'a mut Connection> {
         let connection = match state.connection.take().filter(Connection::is_usable) {
             Some(connection) => connection,

@@ -48,7 +48,8 @@ impl ListedGroups {
         SourceError::check_code(response.error_code, || format!("ListGroups at {server}"))?;
         for group in response.groups {
             // Behind a proxy, each broker may list all groups.
-            if self.protocol_types.insert(group.group_id.to_string(), group.protocol_type.to_string()).is_none() {
+            let previous = self.protocol_types.insert(group.group_id.to_string(), group.protocol_type.to_string());
+            if previous.is_none() {
                 self.bytes += group.group_id.len();
             }
             self.bytes += group.protocol_type.len();
@@ -62,7 +63,7 @@ impl ListedGroups {
 
 impl Source {
     /// The groups of all brokers with their protocol types, which are empty for groups that only commit offsets.
-    /// Fails if one broker does.
+    /// Fails if any broker fails.
     pub async fn list_groups(&self, metadata: &SourceMetadata) -> Result<BTreeMap<String, String>> {
         let requests = metadata.brokers.values().map(|server| (server.clone(), ListGroupsRequest::default())).collect();
         let mut listed = ListedGroups::default();
@@ -89,6 +90,7 @@ impl Source {
     }
 
     async fn read_offsets(&self, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
+        // The cached coordinator is taken out, and `offsets_from` puts it back if it answers.
         let known = self.shared.coordinators.lock().remove(group);
         if let Some(server) = known {
             match self.offsets_from(&server, group, kind).await {

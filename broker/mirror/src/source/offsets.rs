@@ -80,7 +80,7 @@ impl<'a, T: Clone> LeaderQuestions<'a, T> {
         self.answers.extend(question.places.iter().map(|place| (*place, answer.clone())));
     }
 
-    /// Fails what the server has not answered.
+    /// Fails the questions that this server has left open: with the request's `error`, or else as a malformed response.
     fn finish(&mut self, server: &str, error: Option<SourceError>) {
         let error =
             error.unwrap_or_else(|| SourceError::malformed(server, &format!("{} lacks a partition", self.api.name)));
@@ -140,7 +140,7 @@ impl Source {
                 for partition in &topic.partitions {
                     let value = if partition.offset >= 0 {
                         Ok(Some(partition.offset))
-                    } else if timestamp >= 0 {
+                    } else if matches!(query, OffsetQuery::Timestamp(_)) {
                         Ok(None)
                     } else {
                         Err(SourceError::malformed(server, "ListOffsets has a negative offset"))

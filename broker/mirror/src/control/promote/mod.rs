@@ -1,8 +1,13 @@
 //! Promotion: makes topics writable when they have all that their source has, and the source has stopped changing.
 //!
-//! Topics that are being promoted end together, because a transaction can span them. They are compared with the source before
-//! they are sealed and again afterwards, when their ends are final. A problem that is found then cancels the promotion,
-//! unless it is forced.
+//! The steps are:
+//!
+//! 1. Wait until each partition has the same end offset (its *end*) as at the source, and the ends have stood still for a while.
+//! 2. *Seal* the topics: they take no more records, so their ends are final.
+//! 3. Copy the groups' offsets, and compare the ends again. If the source has grown, unseal the topics and start over.
+//! 4. Make the topics writable. A problem that is found now cancels the promotion, unless it is forced.
+//!
+//! All topics of a promotion take these steps together, because a transaction can span them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -69,7 +74,7 @@ struct Step<'a> {
 }
 
 impl Promotion {
-    /// Advances the promotion as far as it can. `Ok` if there is none.
+    /// Advances the promotion as far as it can. Returns `Ok` if no promotion is left, or else what it waits for.
     pub(super) async fn step(
         &mut self,
         control: &Control,
@@ -134,7 +139,8 @@ impl Step<'_> {
         }
 
         if !have_reached_stop(&topics, &self.progress().await) {
-            return if stop_at_ms <= services.clock.now_ms() { Err(Waiting::default()) } else { Ok(()) };
+            let is_stop_in_past = stop_at_ms <= services.clock.now_ms();
+            return if is_stop_in_past { Err(Waiting::default()) } else { Ok(()) };
         }
 
         let stored = store(services, |image| match image.mirror_by_id(self.mirror.id) {
@@ -226,10 +232,15 @@ impl Step<'_> {
     /// Takes over the last changes of the source, and seals the topics unless there are new ones or new partitions.
     async fn seal(&self, topics: &[Arc<Topic>], follower: &mut Follower) -> Result<(), Waiting> {
         let services = &self.control.services;
-        follower.follow_topics(services, self.mirror, self.source, true).await.map_err(Waiting::on)?;
+        let thorough = true;
+        follower.follow_topics(services, self.mirror, self.source, thorough).await.map_err(Waiting::on)?;
         let offsets = copy_offsets(services, self.mirror, self.source, None).await.map_err(Waiting::on)?;
         remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
-        AccessFollower::default().follow(services, self.mirror, self.source, true).await.map_err(Waiting::on)?;
+        let applies_changes = true;
+        AccessFollower::default()
+            .follow(services, self.mirror, self.source, applies_changes)
+            .await
+            .map_err(Waiting::on)?;
 
         let is_stored = store(services, |image| self.seal_records(image, topics)).await.map_err(Waiting::on)?;
         if !is_stored {
@@ -253,6 +264,7 @@ impl Step<'_> {
             return Vec::new();
         }
 
+        // A mirror without topics has nothing to seal, so its promotion ends at once.
         if promoting.is_empty() {
             return end_promotion(image, self.mirror, &[], &Ends::new(), 0).unwrap_or_default();
         }
@@ -267,7 +279,8 @@ impl Step<'_> {
             return Ok(());
         }
 
-        let ends = local_ends(&services.cluster, &topics, true).await;
+        let only_sealed = true;
+        let ends = local_ends(&services.cluster, &topics, only_sealed).await;
         let unanswered = topics.iter().filter_map(|topic| {
             let id = partitions(topic).find(|id| !ends.contains_key(id))?;
             Some((topic.id, format!("partition {}: waits for its leader to store its end", id.index)))
@@ -324,6 +337,7 @@ impl Step<'_> {
             if is_whole_mirror || is_cancelled {
                 mirror.findings = findings.clone();
             }
+            // The further records have to build on the new findings, so these are applied to a copy of the image.
             let mut image = image.clone();
             image.apply(&mirror.clone().into_record());
 
@@ -380,7 +394,7 @@ pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<Strin
     (count < topic.partitions as usize).then(|| format!("the source's topic has {count} partitions"))
 }
 
-/// What a partition lacks for its promotion.
+/// Why a partition cannot be promoted yet, or `None` if it can. `at_source` is `None` if it has reached the mirror's stop.
 pub(super) fn incomplete(progress: Option<&PartitionProgress>, at_source: Option<&SourceEnd>) -> Option<String> {
     let Some(progress) = progress else { return Some("waits for a leader".to_owned()) };
     let &SourceEnd { last_stable, high_watermark } = at_source?;

@@ -1,5 +1,5 @@
-//! What no fetch response shows: released partitions, local logs that have lost records, log starts to follow, and
-//! sources whose last offsets are empty.
+//! The fetcher's periodic check. It finds what fetch responses do not show: partitions that this broker no longer mirrors, local
+//! logs that have lost records, log start offsets that have to follow the source's, and source logs that end in offsets without records.
 
 use std::sync::Arc;
 
@@ -24,6 +24,8 @@ const STALLED_CHECKS: u32 = 2;
 const PROBES: usize = 8;
 /// Maximum number of partitions whose log starts move at the same time.
 const DELETION_JOBS: usize = 16;
+/// With this epoch, `check_epoch` checks only that the partition is open.
+const ANY_LEADER_EPOCH: i32 = -1;
 
 impl Fetcher {
     pub(super) async fn check(&mut self) {
@@ -88,7 +90,11 @@ impl Fetcher {
         let epoch = leader_epoch(metadata, &cursor.replica);
         let server = leader_of(metadata, &cursor.replica)?;
 
-        let is_outdated = cursor.leader_epoch.is_some_and(|known| epoch.is_none_or(|epoch| epoch < known));
+        let is_outdated = match (cursor.leader_epoch, epoch) {
+            (Some(known), Some(reported)) => reported < known,
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
         let is_unchanged = epoch == cursor.leader_epoch && server == self.connection.server();
         if is_outdated || is_unchanged {
             Ok(())
@@ -97,12 +103,14 @@ impl Fetcher {
         }
     }
 
+    /// Deletes the local records that the source has deleted, unless the previous deletion is still running.
     fn follow_log_starts(&mut self) {
+        // Remove the previous task if it has finished.
         self.deletions.try_join_next();
 
         let mut deletions = Vec::new();
         for cursor in self.cursors.values() {
-            // A source that has not been compared may be another topic.
+            // Before verification, the source's topic may be a different one with the same name.
             let is_due = cursor.is_verified()
                 && cursor.source.log_start > cursor.log.bounds().log_start
                 && self.mirror.follows_log_start(&cursor.replica);
@@ -161,7 +169,8 @@ impl Fetcher {
         let started = Instant::now();
         let response = self.connection.fetch(&request, by_topic_id).await.ok()?;
         let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
-        let is_empty = self.charge(&response) == 0 && response.error_code == 0 && !has_waited;
+        let record_bytes = self.charge(&response);
+        let is_empty = record_bytes == 0 && response.error_code == 0 && !has_waited;
         let data = response.responses.first()?.partitions.first()?;
         let bounds = SourceBounds::of(data);
         if !is_empty || data.error_code != 0 || bounds.log_start > cursor.position {
@@ -172,7 +181,8 @@ impl Fetcher {
         let newest = cursor.log.offset_of_max_timestamp().await.ok()?;
         let later = OffsetQuery::Timestamp(newest.map_or(0, |newest| newest.timestamp.saturating_add(1).max(0)));
         let partition = cursor.replica.source_partition();
-        let metadata = self.source.metadata(Some(std::slice::from_ref(&partition.0))).await.ok()?;
+        let (topic_name, _) = &partition;
+        let metadata = self.source.metadata(Some(std::slice::from_ref(topic_name))).await.ok()?;
         let found = self.source.list_offsets(&metadata, &[partition], later).await.pop()?.ok()?;
 
         let offsets = cursor.position..bounds.last_stable;
@@ -183,7 +193,7 @@ impl Fetcher {
 
 /// Whether the partition was closed, or reopened without the records that were not durable.
 fn has_lost_records(cursor: &Cursor) -> bool {
-    cursor.log.check_epoch(-1).is_err() || cursor.log.bounds().log_end != cursor.end
+    cursor.log.check_epoch(ANY_LEADER_EPOCH).is_err() || cursor.log.bounds().log_end != cursor.end
 }
 
 async fn delete_records(log: Arc<Partition>, before: Offset) {

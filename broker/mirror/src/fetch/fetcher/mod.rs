@@ -88,6 +88,13 @@ impl Fetcher {
         loop {
             let now = Instant::now();
             let allowed_at = fetch_at.max(now + self.mirror.usage.budget.delay(now));
+            let fetch_is_due = async {
+                // Even an expired timer would add up to a millisecond to each fetch of a backlog.
+                if allowed_at > now {
+                    sleep_until(allowed_at).await;
+                }
+            };
+
             tokio::select! {
                 biased;
                 message = inbox.recv() => match message {
@@ -103,8 +110,7 @@ impl Fetcher {
                     self.check().await;
                     check_at = Instant::now() + check_interval;
                 }
-                // A timer would add up to a millisecond to each fetch of a backlog.
-                () = async { if allowed_at > now { sleep_until(allowed_at).await } }, if !self.cursors.is_empty() => {
+                () = fetch_is_due, if !self.cursors.is_empty() => {
                     // The fetchers of other source brokers may have used the budget meanwhile.
                     if self.mirror.usage.budget.delay(Instant::now()).is_zero() {
                         fetch_at = self.fetch().await;
@@ -176,7 +182,8 @@ impl Fetcher {
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64).min(MIRROR_SOURCE_THROTTLE);
         // A source that throttles withholds its response (KIP-219).
         let is_withheld = !throttle.is_zero() && bytes == 0;
-        if !self.session.accept(&response) && !is_withheld {
+        let is_complete = self.session.accept(&response);
+        if !is_complete && !is_withheld {
             let server = self.connection.server().to_owned();
             let reason = "a fetch response lacks partitions".to_owned();
             return Err(SourceError::Malformed { server, reason });
@@ -198,7 +205,7 @@ impl Fetcher {
         Ok((started + interval).max(received + throttle))
     }
 
-    /// Counts the records of a response, and returns their size.
+    /// Charges the size of a response's records to the mirror's bandwidth budget, and returns that size.
     fn charge(&self, response: &FetchResponse) -> usize {
         let bytes = response.responses.iter().flat_map(|topic| &topic.partitions).map(size_of_records).sum();
         self.mirror.usage.budget.charge(bytes, Instant::now());
@@ -207,7 +214,7 @@ impl Fetcher {
     }
 
     async fn copy_response(&mut self, response: &FetchResponse, bytes: usize, requested_ms: i64) -> Copied {
-        let room = Arc::clone(&self.undurable).acquire_many_owned(bytes.min(MIRROR_UNDURABLE_BYTES) as u32).await;
+        let permits = Arc::clone(&self.undurable).acquire_many_owned(bytes.min(MIRROR_UNDURABLE_BYTES) as u32).await;
 
         let mut copied = Copied { appended: Appends::new(), has_advanced: false, has_backlog: false };
         for topic in &response.responses {
@@ -225,7 +232,7 @@ impl Fetcher {
             }
         }
 
-        self.flush(std::mem::take(&mut copied.appended.unflushed), room);
+        self.flush(std::mem::take(&mut copied.appended.unflushed), permits);
         copied
     }
 
@@ -249,7 +256,7 @@ impl Fetcher {
     /// Passes a partition's progress on to the session and to its status.
     fn publish(&mut self, key: &FetchKey) {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
-        // The key of a response refers to its frame, and must not be kept.
+        // The session gets the replica's key, because `key` may point into a response's buffer and would keep it alive.
         self.session.advance(&cursor.replica.key, cursor.fetch_offset());
 
         let is_verified = cursor.is_verified();
@@ -264,8 +271,10 @@ impl Fetcher {
         status.verified = is_verified;
         status.stop_offset = cursor.stop_offset;
 
-        // Only progress clears the error. Otherwise a batch that always fails would look repaired by each comparison before it.
-        if is_verified && (cursor.position > cursor.first_end || cursor.position >= cursor.source.last_stable) {
+        // Verification alone does not clear the error: it succeeds on each retry, even if the next batch always fails.
+        let has_advanced = cursor.position > cursor.first_end;
+        let has_caught_up = cursor.position >= cursor.source.last_stable;
+        if is_verified && (has_advanced || has_caught_up) {
             status.error = None;
             replica.failing_since = None;
             replica.backoff.reset();
@@ -280,14 +289,16 @@ impl Fetcher {
     }
 
     /// Flushes in another task, so that the next fetch does not wait for it. The periodic check finds a failed flush.
-    fn flush(&mut self, appended: Vec<LogAppendInfo>, room: impl Send + 'static) {
+    fn flush(&mut self, appended: Vec<LogAppendInfo>, permits: impl Send + 'static) {
+        // Remove the tasks that have finished.
         while self.flushes.try_join_next().is_some() {}
+
         if !appended.is_empty() {
             self.flushes.spawn(async move {
                 for mut append in appended {
                     let _ = append.wait_until_durable().await;
                 }
-                drop(room);
+                drop(permits);
             });
         }
     }

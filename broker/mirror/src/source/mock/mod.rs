@@ -34,7 +34,7 @@ pub struct MockState {
     pub groups: BTreeMap<String, Vec<GroupOffset>>,
     /// The source's own mirrors. `None` if it is not a Lockgate cluster.
     pub mirrors: Option<Vec<MirrorStatus>>,
-    /// The highest version of each request. With one below its oldest version, the request is not supported.
+    /// The highest version of each API. A value below the API's oldest version makes the API unsupported.
     pub max_versions: HashMap<ApiKey, i16>,
     /// Fetch sessions by id.
     pub sessions: HashMap<i32, MockSession>,
@@ -68,7 +68,7 @@ pub struct MockPartition {
     pub aborted: Vec<(i64, i64, i64)>,
 }
 
-/// What the mock reads of a batch.
+/// The fields of a record batch's header that the mock needs.
 struct BatchHeader {
     base_offset: i64,
     end_offset: i64,
@@ -78,10 +78,17 @@ struct BatchHeader {
 
 impl BatchHeader {
     fn of(batch: &[u8]) -> Self {
+        // The positions of the fields in a batch of format 2.
+        const BASE_OFFSET: usize = 0;
+        const LEADER_EPOCH: usize = 12;
+        const LAST_OFFSET_DELTA: usize = 23;
+        const MAX_TIMESTAMP: usize = 35;
+
         let long = |at: usize| i64::from_be_bytes(batch[at..at + 8].try_into().expect("a header"));
         let int = |at: usize| i32::from_be_bytes(batch[at..at + 4].try_into().expect("a header"));
-        let end_offset = long(0) + i64::from(int(23)) + 1;
-        Self { base_offset: long(0), end_offset, leader_epoch: int(12), max_timestamp: long(35) }
+        let base_offset = long(BASE_OFFSET);
+        let end_offset = base_offset + i64::from(int(LAST_OFFSET_DELTA)) + 1;
+        Self { base_offset, end_offset, leader_epoch: int(LEADER_EPOCH), max_timestamp: long(MAX_TIMESTAMP) }
     }
 }
 
@@ -102,9 +109,10 @@ impl MockRequest {
 pub enum Reply {
     /// The body of a response.
     Body(Bytes),
-    /// Bytes as they are, and the end of the connection.
+    /// Sends these bytes without framing, and closes the connection.
     Raw(Bytes),
     Close,
+    /// Sends nothing, and keeps the connection open.
     Silence,
 }
 
@@ -137,9 +145,11 @@ impl MockSource {
     pub async fn start(brokers: i32) -> Self {
         let mock = Self { shared: Arc::default() };
         mock.change(|state| state.cluster_id = CLUSTER_ID.to_owned());
+
         for broker in 0..brokers {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
             mock.change(|state| state.ports.push(listener.local_addr().expect("an address").port()));
+
             let mock = mock.clone();
             tokio::spawn(async move {
                 while let Ok((socket, _)) = listener.accept().await {
@@ -168,7 +178,7 @@ impl MockSource {
         result
     }
 
-    /// Replaces a topic of that name. The brokers take turns as leaders.
+    /// Creates a topic, or replaces the one with this name. The brokers take turns as leaders.
     pub fn create_topic(&self, name: &str, partitions: i32) -> Uuid {
         let id = Uuid::new_v4();
         self.change(|state| {
@@ -182,10 +192,11 @@ impl MockSource {
 
     /// Appends one batch. Each record's key is its value.
     pub fn produce(&self, topic: &str, partition: i32, values: &[&str], timestamp: i64) {
-        let (end, epoch) = self.change(|state| {
+        let (base_offset, epoch) = self.change(|state| {
             let partition = state.partition(topic, partition);
             (partition.high_watermark, partition.leader_epoch)
         });
+
         let record = |(value, index): (&&str, i32)| Record {
             transactional: false,
             control: false,
@@ -194,7 +205,7 @@ impl MockSource {
             producer_id: -1,
             producer_epoch: -1,
             timestamp_type: TimestampType::Creation,
-            offset: end + i64::from(index),
+            offset: base_offset + i64::from(index),
             // The encoder keeps records in one batch while their sequence numbers advance with their offsets.
             sequence: index - 1,
             timestamp,
@@ -203,6 +214,7 @@ impl MockSource {
             headers: Default::default(),
         };
         let records: Vec<_> = values.iter().zip(0..).map(record).collect();
+
         let mut batch = BytesMut::new();
         let options = RecordEncodeOptions { version: 2, compression: Compression::None };
         RecordBatchEncoder::encode(&mut batch, &records, &options).expect("encoded");
@@ -233,27 +245,23 @@ impl MockSource {
         loop {
             let mut frame = vec![0; socket.read_u32().await? as usize];
             socket.read_exact(&mut frame).await?;
+
             let mut body = Bytes::from(frame);
             let header = decode_request_header_from_buffer(&mut body).expect("a header");
             let key = ApiKey::try_from(header.request_api_key).expect("a known request");
             let request = MockRequest { broker, key, version: header.request_api_version, body };
             self.shared.requests.lock().push(request.clone());
+
             let interceptor = self.shared.interceptor.lock().clone();
             let reply = match interceptor.and_then(|interceptor| interceptor(&request)) {
                 Some(reply) => reply,
                 None if key == ApiKey::Fetch => self.fetch(&request).await,
                 None => self.shared.state.lock().respond(&request),
             };
+
             match reply {
                 Reply::Body(body) => {
-                    let mut response = BytesMut::zeroed(4);
-                    let response_header = ResponseHeader::default().with_correlation_id(header.correlation_id);
-                    response_header
-                        .encode(&mut response, key.response_header_version(request.version))
-                        .expect("encoded");
-                    response.put_slice(&body);
-                    let length = response.len() as u32 - 4;
-                    response[..4].copy_from_slice(&length.to_be_bytes());
+                    let response = response_frame(&request, header.correlation_id, &body);
                     socket.write_all(&response).await?;
                     socket.flush().await?;
                 }
@@ -263,4 +271,17 @@ impl MockSource {
             }
         }
     }
+}
+
+/// Puts the length prefix and the response header in front of a response's body.
+fn response_frame(request: &MockRequest, correlation_id: i32, body: &[u8]) -> BytesMut {
+    const PREFIX_BYTES: usize = 4;
+    let mut frame = BytesMut::zeroed(PREFIX_BYTES);
+    let header = ResponseHeader::default().with_correlation_id(correlation_id);
+    header.encode(&mut frame, request.key.response_header_version(request.version)).expect("encoded");
+    frame.put_slice(body);
+
+    let length = (frame.len() - PREFIX_BYTES) as u32;
+    frame[..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    frame
 }
