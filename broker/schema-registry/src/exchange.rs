@@ -1,4 +1,7 @@
 //! Takes one request to its response: catches up with the topic, decides, and stores the change.
+//!
+//! To *decide* is to compute the response, and the records that it needs, from the replica's state. The records are appended only
+//! if the topic still ends at that state's position. Otherwise the request is decided again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +57,9 @@ struct Exchange<'a> {
     request: Arc<Request>,
     /// Why the last attempt failed; reported if the request times out.
     retry_reason: String,
-    /// Large work is queued or running.
+    /// Whether the request has exceeded the budget for small work, and waits for or runs on the worker for large work.
     is_large: bool,
+    /// The schema that an earlier decision has checked, so that a retry need not check it again.
     checked: Option<Arc<CheckedSchema>>,
 }
 
@@ -83,7 +87,12 @@ impl Exchange<'_> {
             if turn.is_none() {
                 turn = Some(registry.changing.lock().await);
             }
-            if registry.replica.position() == position && self.store(&response.records, position).await? {
+            if registry.replica.position() != position {
+                continue;
+            }
+
+            let is_stored = self.store(&response.records, position).await?;
+            if is_stored {
                 self.services.audit().log_change(self.session, self.request.method(), self.request.target());
                 drop(turn);
                 while let Err(retry_reason) = ids::store(self.services, registry.replica.position()).await {
@@ -121,6 +130,7 @@ impl Exchange<'_> {
         sleep(RETRY_PAUSE).await;
     }
 
+    /// Answers from the replica as it is, if later changes cannot alter the answer. `None` if the request needs the leader.
     async fn answer_without_leader(&mut self, turn: &mut Turn<'_>) -> Option<String> {
         // With an old catalog, the user may have lost its rights.
         let is_usable = self.services.cluster.membership.confirm_catalog().await && self.registry.replica.is_loaded();
@@ -132,7 +142,7 @@ impl Exchange<'_> {
         response.records.is_empty().then_some(response.body)
     }
 
-    /// Decides on the request with the replica's state. It gives up the turn before large work.
+    /// Decides on the request, first as small work. Before large work it releases the lock on changes, so that others can go on.
     async fn decide(&mut self, turn: &mut Turn<'_>) -> Result<(Response, Position), ApiError> {
         let workers = &self.registry.replica.workers;
         if let Some(decided) = workers.run_small(self.decision()).await? {

@@ -25,14 +25,15 @@ const READ_BYTES: usize = 128 << 10;
 const MAX_BATCH_BYTES: usize = 5 << 20;
 /// This is more than a batch needs for its header, and than each record needs besides key and value.
 const RECORD_OVERHEAD_BYTES: usize = 64;
-/// While brokers compete, the one that appended gets its answer this much later, so that the next append is another one's.
+/// While brokers compete for appends, the winner's response is delayed by this time, so that another broker wins the next one.
 const YIELD_PAUSE: Duration = Duration::from_millis(20);
+/// Brokers count as competing for this long after a conflict.
 const COMPETITION_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct SchemaLog {
     last_conflict: Mutex<Option<Instant>>,
-    /// The bucket has this topic up to this offset.
+    /// The topic's id, and the offset up to which its records are known to be in the bucket.
     persisted: Mutex<(Uuid, Offset)>,
 }
 
@@ -68,19 +69,24 @@ impl SchemaLog {
         let topic = topic.ok_or(LogError::UnknownPartition)?;
         let partition = services.cluster.partition(&topic, 0)?;
 
-        let is_appended =
-            !request.records.is_empty() && self.append(&partition, &request, services.clock.now_ms()).await?;
+        let is_appended = if request.records.is_empty() {
+            false
+        } else {
+            self.append(&partition, &request, services.clock.now_ms()).await?
+        };
 
         let bounds = partition.bounds();
         let from = request.offset.min(bounds.high_watermark).max(bounds.log_start);
-        let fetched = partition.fetch(from, READ_BYTES, true, IsolationLevel::ReadUncommitted).await?;
+        let at_least_one = true;
+        let fetched = partition.fetch(from, READ_BYTES, at_least_one, IsolationLevel::ReadUncommitted).await?;
         let high_watermark = fetched.bounds.high_watermark;
         let next_offset = if fetched.slice.is_empty() { high_watermark } else { fetched.slice.next_offset };
         let batches = read_slice(fetched.slice).await?;
 
         let (persisted_topic, persisted_end) = *self.persisted.lock();
         if persisted_topic != topic.id || persisted_end < next_offset {
-            // An id that a lost journal took back would be given to another schema.
+            // Records are returned only once they are in the bucket. If they were lost with the journal, their schema ids would
+            // be given to other schemas.
             partition.persist().await?;
             *self.persisted.lock() = (topic.id, high_watermark);
         }
@@ -92,7 +98,8 @@ impl SchemaLog {
         Ok(SchemaLogResponse { batches, next_offset, high_watermark })
     }
 
-    /// Waits until the batch at the request's offset is durable, be it this one or another. Returns whether it is this one.
+    /// Appends the records if the log ends at the request's offset, and returns whether it did. In both cases it waits until the
+    /// batch at that offset is durable.
     async fn append(
         &self,
         partition: &Partition,
@@ -129,7 +136,8 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
     let topic = NewTopic { name: SCHEMAS_TOPIC.to_owned(), partitions: 1, replication_factor: -1, configs };
 
     let session = Session::internal("Broker:schema-registry", "broker");
-    for created in create_topics(services, &session, vec![topic], false).await {
+    let validate_only = false;
+    for created in create_topics(services, &session, vec![topic], validate_only).await {
         created?;
     }
     Ok(())
@@ -139,7 +147,8 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
 pub(super) fn check_topic(services: &Services, request: &SchemaLogRequest) -> Result<bool, ApiError> {
     let image = services.cluster.catalog.image();
     let Some(topic) = image.topic_by_id(request.topic) else { return Ok(false) };
-    let config = log_config(&topic.configs, &services.topic_defaults(&image), false);
+    let is_internal = false;
+    let config = log_config(&topic.configs, &services.topic_defaults(&image), is_internal);
 
     if topic.partitions != 1 || config.cleanup.delete {
         return Err(ApiError::not_permitted(format!(

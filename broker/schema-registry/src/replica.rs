@@ -1,4 +1,4 @@
-//! This broker's copy of the registry's state. It has only records that cannot be lost any more.
+//! This broker's copy of the registry's state, which it builds from the durable records of the topic `_schemas`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,13 +45,20 @@ impl Position {
     }
 }
 
+/// The registry's state, and the position in the topic that it belongs to.
+#[derive(Clone, Default)]
+struct Snapshot {
+    state: RegistryState,
+    position: Position,
+}
+
 #[derive(Default)]
 pub struct Replica {
     pub(crate) log: SchemaLog,
     pub(crate) workers: Workers,
-    /// Readers keep a version without the lock. A change copies the parts that they share with it.
-    content: RwLock<Arc<(RegistryState, Position)>>,
-    /// When the last complete catch-up began. Locked during one.
+    /// Readers clone the `Arc` and release the lock. A writer copies the parts that it changes while readers still use them.
+    content: RwLock<Arc<Snapshot>>,
+    /// When the last complete catch-up began. A running catch-up holds this lock.
     current_at: Mutex<Option<Instant>>,
     is_loaded: AtomicBool,
     first_use: Notify,
@@ -67,11 +74,11 @@ pub(super) struct ExchangeOutcome {
 impl Replica {
     pub fn read<T>(&self, read: impl FnOnce(&RegistryState, Position) -> T) -> T {
         let content = self.content.read().clone();
-        read(&content.0, content.1)
+        read(&content.state, content.position)
     }
 
     pub(super) fn position(&self) -> Position {
-        self.content.read().1
+        self.content.read().position
     }
 
     /// Whether the replica has been at the topic's end.
@@ -92,7 +99,7 @@ impl Replica {
         }
     }
 
-    /// Catches up, and stores in the catalog what an earlier release or another registry has not.
+    /// Catches up, and brings the catalog's record of schema ids up to date. Earlier releases and other registries do not keep it.
     pub(super) async fn update_catalog(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.catch_up(services).await?;
         if !services.config.schema_registry.enabled {
@@ -117,7 +124,13 @@ impl Replica {
         }
 
         let topic = services.cluster.catalog.image().topic(SCHEMAS_TOPIC).map(|topic| topic.id);
-        if self.position().topic != topic || current_at.take_if(|at| at.elapsed() > MAX_AGE).is_some() {
+        let is_same_topic = self.position().topic == topic;
+        let is_too_old = is_same_topic && current_at.is_some_and(|at| at.elapsed() > MAX_AGE);
+        if is_too_old {
+            // If this catch-up is interrupted, the next one must not reset the replica again.
+            *current_at = None;
+        }
+        if !is_same_topic || is_too_old {
             let replica = self.clone();
             tokio::task::spawn_blocking(move || replica.reset(topic)).await?;
         }
@@ -138,7 +151,8 @@ impl Replica {
 
     fn reset(&self, topic: Option<Uuid>) {
         self.is_loaded.store(false, Ordering::Release);
-        *self.content.write() = Arc::new((RegistryState::default(), Position { topic, ..Position::default() }));
+        let position = Position { topic, ..Position::default() };
+        *self.content.write() = Arc::new(Snapshot { state: RegistryState::default(), position });
     }
 
     /// Sends a request to the topic's leader, and applies what it returns.
@@ -175,13 +189,14 @@ impl Replica {
         let decoded: Vec<_> = records.iter().filter_map(|record| Some((record.offset, decode(record)?))).collect();
 
         let mut content = self.content.write();
-        let (state, position) = Arc::make_mut(&mut content);
+        let Snapshot { state, position } = Arc::make_mut(&mut content);
         // Another request may have applied some of the records, or reset the replica.
         if position.topic != Some(request.topic) || position.next_offset < request.offset {
             return Err(SchemaLogError::Unavailable("it is being read again"));
         }
 
         for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= position.next_offset) {
+            // Each write of Lockgate ends with an owner mark. A mark with another topic's id was copied from elsewhere.
             if matches!(record, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {
                 position.own_end = offset + 1;
             }
@@ -197,7 +212,7 @@ impl Replica {
 #[cfg(test)]
 impl From<RegistryState> for Replica {
     fn from(state: RegistryState) -> Self {
-        Self { content: RwLock::new(Arc::new((state, Position::default()))), ..Self::default() }
+        Self { content: RwLock::new(Arc::new(Snapshot { state, position: Position::default() })), ..Self::default() }
     }
 }
 

@@ -30,12 +30,17 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len
     }
 
-    /// The chunk of a key, and the index at which the key is or belongs.
+    /// The index of a key's chunk, and the result of a binary search in that chunk.
     fn search<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
     where
         K: Borrow<Q>,
     {
-        let chunk = self.chunks.partition_point(|chunk| chunk[0].0.borrow() <= key).saturating_sub(1);
+        // A key belongs to the last chunk that starts at or before it, or else to the first chunk.
+        let next_chunk = self.chunks.partition_point(|chunk| {
+            let (first_key, _) = &chunk[0];
+            first_key.borrow() <= key
+        });
+        let chunk = next_chunk.saturating_sub(1);
         let Some(entries) = self.chunks.get(chunk) else { return (chunk, Err(0)) };
         (chunk, entries.binary_search_by(|(other, _)| other.borrow().cmp(key)))
     }
@@ -61,7 +66,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         K: Borrow<Q>,
     {
         let (chunk, Ok(index)) = self.search(key) else { return None };
-        Some(&mut Arc::make_mut(&mut self.chunks[chunk])[index].1)
+        let (_, value) = &mut Arc::make_mut(&mut self.chunks[chunk])[index];
+        Some(value)
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
@@ -72,7 +78,10 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 
         let entries = Arc::make_mut(&mut self.chunks[chunk]);
         match index {
-            Ok(index) => entries[index].1 = value,
+            Ok(index) => {
+                let (_, stored) = &mut entries[index];
+                *stored = value;
+            }
             Err(index) => {
                 entries.insert(index, (key, value));
                 self.len += 1;

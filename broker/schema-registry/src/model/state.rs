@@ -1,4 +1,7 @@
 //! All subjects, schemas, configs and modes in memory, with indexes by id, GUID and reference.
+//!
+//! The indexes are sorted sets of pairs. A lookup scans the pairs that have the wanted first element. A *context* is a namespace
+//! of subjects, which is a prefix of their names.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -21,6 +24,7 @@ pub struct RegistryState {
     subjects: SharedMap<Arc<str>, Arc<BTreeMap<i32, SubjectVersion>>>,
     /// The versions that have each id. Other registries count ids in each context, so one id may have several schemas.
     ids: SharedMap<(i32, VersionKey), ()>,
+    /// Each key is a schema's GUID, and an id that the schema has.
     guids: SharedMap<([u8; 16], i32), ()>,
     /// Each key is a version, and another version that refers to it.
     references: SharedMap<(VersionKey, VersionKey), ()>,
@@ -50,6 +54,7 @@ impl Referenced {
     }
 }
 
+/// The lowest possible key, at which the scan of an index starts.
 fn first_key() -> VersionKey {
     (Arc::default(), i32::MIN)
 }
@@ -141,7 +146,10 @@ impl RegistryState {
 
     /// Names of the subjects that have this schema in a version that is not deleted, without their contexts.
     pub fn subjects_of(&self, id: SchemaId) -> impl Iterator<Item = &str> {
-        self.with_schema_id(id).filter(|entry| !entry.value.deleted).map(|entry| subject::split(entry.subject).1)
+        self.with_schema_id(id).filter(|entry| !entry.value.deleted).map(|entry| {
+            let (_context, name) = subject::split(entry.subject);
+            name
+        })
     }
 
     pub(crate) fn entry(&self, subject: &str, version: i32) -> Option<Entry<'_>> {
@@ -166,15 +174,22 @@ impl RegistryState {
         entries.filter(move |entry| with_deleted || !entry.value.deleted)
     }
 
+    /// A subject's versions that are not soft-deleted, oldest first.
+    pub(crate) fn live_versions<'a>(&'a self, subject: &str) -> impl DoubleEndedIterator<Item = Entry<'a>> + use<'a> {
+        let with_deleted = false;
+        self.versions(subject, with_deleted)
+    }
+
     /// All versions of a subject, or of a context if `scope` has no name in it.
     pub(crate) fn entries_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = Entry<'a>> {
         let (_, name) = subject::split(scope);
-        let (of_context, own) = if name.is_empty() {
-            (Some(self.subjects().filter(|name| subject::has_prefix(name, scope))), None)
-        } else {
-            (None, Some(scope))
-        };
-        of_context.into_iter().flatten().chain(own).flat_map(|name| self.versions(name, true))
+        let is_context = name.is_empty();
+        let context_subjects = is_context.then(|| self.subjects().filter(|name| subject::has_prefix(name, scope)));
+        let single_subject = if is_context { None } else { Some(scope) };
+
+        let subjects = context_subjects.into_iter().flatten().chain(single_subject);
+        let with_deleted = true;
+        subjects.flat_map(move |name| self.versions(name, with_deleted))
     }
 
     pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = Entry<'_>> {
@@ -216,9 +231,12 @@ impl RegistryState {
     }
 
     pub(crate) fn effective_mode(&self, subject: &str) -> Mode {
-        let modes = Self::scopes(subject).into_iter().filter_map(|scope| self.modes.get(&scope).copied());
-        // The first mode counts, unless any of them is the override.
-        modes.min_by_key(|mode| *mode != Mode::ReadOnlyOverride).unwrap_or_default()
+        let modes = Self::scopes(subject).map(|scope| self.modes.get(&scope).copied());
+        if modes.contains(&Some(Mode::ReadOnlyOverride)) {
+            return Mode::ReadOnlyOverride;
+        }
+        // The narrowest scope with a mode wins.
+        modes.into_iter().flatten().next().unwrap_or_default()
     }
 
     /// The schemas of references and of their references. If two have the same name, the nearer one counts.
@@ -245,7 +263,7 @@ impl RegistryState {
         Ok(found)
     }
 
-    /// What it takes to load a version. Nothing if it cannot be loaded.
+    /// The work and memory of parsing a version. Zero if it cannot be parsed.
     pub(crate) fn cost(&self, entry: Entry<'_>, work: &Work) -> Cost {
         let schema = &entry.value.schema;
         let budget = work.budget.without_limits();

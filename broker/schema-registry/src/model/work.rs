@@ -20,11 +20,13 @@ pub struct Work {
 
 impl Work {
     pub fn small() -> Self {
-        Self::new(Budget::with_limits(SMALL_WORK_STEPS, SMALL_WORK_BYTES), true)
+        let is_small = true;
+        Self::new(Budget::with_limits(SMALL_WORK_STEPS, SMALL_WORK_BYTES), is_small)
     }
 
     pub fn large() -> Self {
-        Self::new(Budget::for_request(), false)
+        let is_small = false;
+        Self::new(Budget::for_request(), is_small)
     }
 
     pub(crate) fn new(budget: Budget, is_small: bool) -> Self {
@@ -43,6 +45,7 @@ impl Work {
 
     /// Whether the work was cancelled or has exceeded its budget. Its result means nothing then.
     pub fn has_ended(&self) -> bool {
+        // A budget without limits fails only if it is cancelled.
         self.is_exceeded() || self.budget.without_limits().spend(0).is_err()
     }
 
@@ -57,37 +60,39 @@ impl Work {
 
     /// Parses a subject's new version.
     ///
-    /// Loading the subject's latest version may cost more than one budget (`latest`). Large work then gets the least multiple
-    /// of the budget that covers this cost. The new version has to fit into the same multiple, so budgets cannot be raised
-    /// version by version.
+    /// The subject's latest version may be too large for the normal budget, and the subject must still be able to evolve. Large
+    /// work therefore gets the smallest multiple of the normal budget that covers `cost_of_latest`. The new version has to fit
+    /// into the same multiple, so a client cannot raise its budget version by version.
     ///
     /// `parse` parses the given text, or with `None` the one that was sent. `stored_text` selects the text that would be stored.
     pub(crate) fn parse_next_version(
         &self,
-        latest: impl FnOnce() -> Cost,
+        cost_of_latest: impl FnOnce() -> Cost,
         parse: impl Fn(Option<&str>, &Budget) -> Result<Schema, SchemaError>,
         stored_text: fn(&Schema) -> &str,
     ) -> Result<Schema, SchemaError> {
-        let latest = if self.is_small { Cost::default() } else { latest() };
+        let latest = if self.is_small { Cost::default() } else { cost_of_latest() };
         let unit = self.unit;
-        let needed = |cost: usize, unit: usize| if unit == 0 { 1 } else { cost.div_ceil(unit).max(1) };
-        let multiple = needed(latest.steps, unit.steps).max(needed(latest.memory_bytes, unit.memory_bytes));
-        let limits = |more: Cost| Cost {
-            steps: unit.steps.saturating_mul(multiple).saturating_add(more.steps),
-            memory_bytes: unit.memory_bytes.saturating_mul(multiple).saturating_add(more.memory_bytes),
+        let multiple = units_needed(latest.steps, unit.steps).max(units_needed(latest.memory_bytes, unit.memory_bytes));
+        let limits = Cost {
+            steps: unit.steps.saturating_mul(multiple),
+            memory_bytes: unit.memory_bytes.saturating_mul(multiple),
         };
 
-        self.budget.set_limits(limits(Cost::default()));
+        self.budget.set_limits(limits);
         let parsed = self.run(|budget| parse(None, budget))?;
         if multiple > 1 {
             // The stored text decides the next multiple, and may cost more than the one that was sent.
-            let again = self.budget.without_limits();
-            again.set_limits(limits(Cost::default()));
-            parse(Some(stored_text(&parsed)), &again)?;
+            let fresh_budget = self.budget.without_limits();
+            fresh_budget.set_limits(limits);
+            parse(Some(stored_text(&parsed)), &fresh_budget)?;
         }
 
-        // A schema that takes nearly all of the multiple still has to be compared.
-        self.budget.set_limits(limits(latest));
+        // Parsing may have used nearly all of the budget, so the comparison that follows gets some more.
+        self.budget.set_limits(Cost {
+            steps: limits.steps.saturating_add(latest.steps),
+            memory_bytes: limits.memory_bytes.saturating_add(latest.memory_bytes),
+        });
         Ok(parsed)
     }
 
@@ -103,6 +108,11 @@ impl Work {
             work(&self.budget.without_limits())
         }
     }
+}
+
+/// The number of units that cover a cost, and at least one.
+fn units_needed(cost: usize, unit: usize) -> usize {
+    if unit == 0 { 1 } else { cost.div_ceil(unit).max(1) }
 }
 
 /// Unpacks the referenced texts, and parses a schema with them.

@@ -13,8 +13,9 @@ impl Handler<'_> {
     fn authorize_deletion(&self, subject: &str) -> Result<(), ApiError> {
         self.require(Action::Delete, subject)?;
 
+        let with_deleted = true;
         if let Some(target) = self.alias_target(subject)
-            && self.state.versions(subject, true).next().is_none()
+            && self.state.versions(subject, with_deleted).next().is_none()
         {
             let error = ApiError::no_subject(subject);
             let advice = "delete that subject by its own name, or remove the alias with DELETE /config";
@@ -28,7 +29,9 @@ impl Handler<'_> {
         self.authorize_deletion(subject)?;
         let version = parse_version(version)?;
         let permanent = self.request.flag("permanent");
-        let entry = self.find_version(subject, version, permanent || version.is_some())?;
+        // A soft deletion of "latest" means the latest version that is not deleted yet.
+        let with_deleted = permanent || version.is_some();
+        let entry = self.find_version(subject, version, with_deleted)?;
         let version = entry.version;
 
         check_order(
@@ -42,7 +45,8 @@ impl Handler<'_> {
 
         let value = if permanent { None } else { Some(SubjectVersion { deleted: true, ..entry.value.clone() }) };
         let mut records = vec![RegistryRecord::Version { subject: subject.to_owned(), version, value }];
-        if !permanent && self.state.versions(subject, false).count() == 1 {
+        // The subject's config and mode are deleted with its last version.
+        if !permanent && self.state.live_versions(subject).count() == 1 {
             records.extend(self.settings_removal(subject));
         }
         Ok(Response::changing(json!(version), records))
@@ -50,10 +54,11 @@ impl Handler<'_> {
 
     pub(super) fn delete_subject(&self, subject: &str) -> Answer {
         self.authorize_deletion(subject)?;
-        let latest = self.find_version(subject, None, true)?.version;
+        let with_deleted = true;
+        let latest = self.find_version(subject, None, with_deleted)?.version;
         let permanent = self.request.flag("permanent");
 
-        let is_deleted = self.state.versions(subject, false).next().is_none();
+        let is_deleted = self.state.live_versions(subject).next().is_none();
         check_order(&format!("Subject '{subject}'"), code::SUBJECT_SOFT_DELETED, is_deleted, permanent)?;
         self.require_writable(subject)?;
         for entry in self.state.versions(subject, permanent) {

@@ -13,6 +13,9 @@ use crate::model::state::Entry;
 use crate::model::stored_schema::{Annotations, StoredSchema, annotations};
 use crate::model::{ApiError, subject, work};
 
+/// The version with which a reference means the latest one.
+const LATEST_VERSION: i32 = -1;
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SchemaBody {
@@ -65,7 +68,7 @@ fn hash(normalized: &str) -> [u8; 16] {
     guid_of(normalized, &[], "")
 }
 
-/// A text without the differences that need no parser of schemas.
+/// A schema in a form that can be compared without its parser: as a JSON value if possible, or else as trimmed text.
 fn plain_value(schema: &StoredSchema) -> Value {
     let text = schema.text();
     let text = text.trim_start_matches('\u{feff}').trim();
@@ -90,13 +93,13 @@ impl Handler<'_> {
         // Unless the request names an id, the schema inherits the annotations that it does not give.
         let given = annotations(body.metadata, body.rule_set);
         let has_annotations = !given.is_empty();
-        let mut all = match self.state.versions(subject, false).next_back() {
+        let mut merged = match self.state.live_versions(subject).next_back() {
             Some(latest) if id.is_none() => latest.value.schema.annotations.clone(),
             _ => Annotations::new(),
         };
-        all.extend(given);
+        merged.extend(given);
 
-        let stored = Arc::new(StoredSchema::new(kind, &body.schema.unwrap_or_default(), references, all));
+        let stored = Arc::new(StoredSchema::new(kind, &body.schema.unwrap_or_default(), references, merged));
         Ok(NewSchema { stored, has_annotations, id, version: body.version.filter(|version| *version > 0) })
     }
 
@@ -114,7 +117,7 @@ impl Handler<'_> {
 
     fn checked_reference(&self, subject: &str, reference: SchemaReference) -> Result<SchemaReference, ApiError> {
         let target = subject::qualified(&reference.subject, subject::context_of(subject));
-        let version = if reference.version == -1 { None } else { Some(reference.version) };
+        let version = if reference.version == LATEST_VERSION { None } else { Some(reference.version) };
         let found = self
             .find_version(&target, version, self.request.flag("deleted"))
             .map_err(|error| ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message)));
@@ -143,7 +146,7 @@ impl Handler<'_> {
             references.sort();
         }
 
-        let latest = self.state.versions(subject, false).next_back();
+        let latest = self.state.live_versions(subject).next_back();
         let parsed = self.work.parse_next_version(
             || latest.map(|latest| self.state.cost(latest, self.work)).unwrap_or_default(),
             |text, budget| work::parse(sent.kind, text.unwrap_or(&sent.text()), &referenced, budget),
@@ -167,7 +170,7 @@ impl Handler<'_> {
 
         if known.normalized_hash.get().is_none() && !self.work.has_ended() {
             let found = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
-            // A failure is not remembered if the end of the work may have caused it.
+            // A failure to parse is not cached if cancellation or the budget may have caused it.
             if found.is_some() || !self.work.has_ended() {
                 known.normalized_hash.get_or_init(|| found);
             }
@@ -176,7 +179,7 @@ impl Handler<'_> {
     }
 
     /// Release 0.1.0 has stored some Protobuf schemas without Confluent's options. Their producers still have to find them.
-    /// A [`search`](Self::search) comes first, and has hashed the versions.
+    /// Call [`search`](Self::search) first, which computes the versions' hashes.
     pub(super) fn find_without_options(
         &self,
         subject: &str,
@@ -220,8 +223,15 @@ impl Handler<'_> {
         let mut wanted = None;
         for entry in candidates.filter(|entry| sent.matches(&entry.value.schema)) {
             let known = &entry.value.schema;
-            let paid = self.work.run_on_stored(|budget| budget.spend(known.text_len() + sent.stored.text_len()));
-            if paid.is_ok() && plain_value(known) == *wanted.get_or_insert_with(|| plain_value(&sent.stored)) {
+            let charged = self.work.run_on_stored(|budget| budget.spend(known.text_len() + sent.stored.text_len()));
+            if charged.is_err() {
+                continue;
+            }
+
+            // The sent text is converted only once, and only after the budget has allowed it.
+            let known_value = plain_value(known);
+            let sent_value = wanted.get_or_insert_with(|| plain_value(&sent.stored));
+            if known_value == *sent_value {
                 return Some(entry);
             }
         }

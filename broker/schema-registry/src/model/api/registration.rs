@@ -16,8 +16,8 @@ use crate::model::state::{Entry, Referenced};
 use crate::model::stored_schema::StoredSchema;
 use crate::model::{ApiError, RegistryRecord, code, subject};
 
-/// A schema that has passed the checks of a registration. They are not repeated after changes of other subjects, because a long
-/// check would then never be the first to be stored.
+/// A schema that has passed the checks of a registration. A retry skips the checks if their inputs are unchanged. Otherwise a
+/// registration with slow checks could be overtaken forever by changes to other subjects.
 #[derive(Debug)]
 pub struct CheckedSchema {
     new: NewSchema,
@@ -59,11 +59,12 @@ impl Handler<'_> {
         let sent = self.new_schema(subject)?;
 
         // An earlier attempt may have checked the schema. Otherwise it is looked up, and parsed if it is new.
+        let search_deleted = false;
         let (new, unchecked) = match self.checked {
             Some(checked) if self.check_inputs(subject, &sent).is_ok_and(|inputs| inputs == checked.inputs) => {
                 (checked.new.clone(), None)
             }
-            _ => match self.search(subject, &sent, false)? {
+            _ => match self.search(subject, &sent, search_deleted)? {
                 Search::Found(known) => return self.formatted(known).map(Into::into),
                 Search::Missing(new, parsed) => (new, Some(parsed)),
             },
@@ -72,7 +73,9 @@ impl Handler<'_> {
         self.require_writable(subject)?;
         self.check_version_limit()?;
 
-        let latest = self.state.versions(subject, true).next_back().map_or(0, |entry| entry.version);
+        // The numbers of soft-deleted versions are not reused.
+        let with_deleted = true;
+        let latest = self.state.versions(subject, with_deleted).next_back().map_or(0, |entry| entry.version);
         let next = latest.checked_add(1);
         let Some(version) = new.version.or(next) else {
             return Err(ApiError::not_permitted("The subject has run out of version numbers."));
@@ -105,9 +108,12 @@ impl Handler<'_> {
         let limit = SharedLimit::fixed(MAX_VERSIONS);
         let (_, versions) = self.state.counts();
         let is_admitted = limit.admits(versions as u64, 1, || {
-            // Versions are stored without a principal, so a client holds those of the subjects that it may write.
-            let own = self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
-            let held = own.flat_map(|subject| self.state.versions(subject, true)).take(limit.little() as usize);
+            // The limit asks how many versions this client has. Versions have no owner, so those of all subjects that the client
+            // may write are counted, but no further than the limit needs to know.
+            let writable = self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
+            let with_deleted = true;
+            let held =
+                writable.flat_map(|subject| self.state.versions(subject, with_deleted)).take(limit.little() as usize);
             Some(held.count() as u64)
         });
 
@@ -124,7 +130,7 @@ impl Handler<'_> {
             subject: subject.to_owned(),
             sent: sent.stored.clone(),
             referenced: self.state.referenced(subject, &sent.stored.references)?,
-            versions: self.state.versions(subject, false).map(|entry| entry.value.clone()).collect(),
+            versions: self.state.live_versions(subject).map(|entry| entry.value.clone()).collect(),
             config: self.state.effective_config(subject),
             mode: self.state.effective_mode(subject),
         })
@@ -133,8 +139,9 @@ impl Handler<'_> {
     fn check(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
         self.validate(subject, new, parsed)?;
 
+        let level_override = None;
         let problems =
-            self.incompatibilities(subject, (&new.stored, parsed), None, self.state.versions(subject, false))?;
+            self.incompatibilities(subject, (&new.stored, parsed), level_override, self.state.live_versions(subject))?;
         if !problems.is_empty() {
             let message =
                 format!("Schema being registered is incompatible with an earlier schema for subject \"{subject}\"");
@@ -143,8 +150,8 @@ impl Handler<'_> {
         Ok(())
     }
 
-    /// The rules for new schemas. What an earlier release or another registry has accepted stays usable in other subjects, and
-    /// can get further versions.
+    /// Applies the stricter rules for new schemas. An earlier release or another registry may have accepted schemas that break
+    /// them, so the rules are waived if the context has this schema already, or if the subject's latest version breaks them too.
     fn validate(&self, subject: &str, new: &NewSchema, parsed: &Schema) -> Result<(), ApiError> {
         if self.same_schema(subject, new).is_some() {
             return Ok(());
@@ -156,7 +163,7 @@ impl Handler<'_> {
     }
 
     fn is_latest_invalid(&self, subject: &str) -> bool {
-        let Some(entry) = self.state.versions(subject, false).next_back() else { return false };
+        let Some(entry) = self.state.live_versions(subject).next_back() else { return false };
         let Ok(latest) = self.state.parse(entry, self.work) else { return false };
         matches!(self.work.run(|budget| latest.validate(budget)), Err(SchemaError::Invalid(_)))
     }
@@ -230,11 +237,16 @@ impl Handler<'_> {
     pub(super) fn test_compatibility(&self, subject: &str, version: Option<&str>) -> Answer {
         self.require(Action::Read, subject)?;
         let versions: Vec<_> = match version {
-            None => self.state.versions(subject, false).collect(),
+            None => self.state.live_versions(subject).collect(),
             Some(text) => match parse_version(text)? {
-                None => self.state.versions(subject, false).rev().take(1).collect(),
+                // The request names the latest version.
+                None => self.state.live_versions(subject).rev().take(1).collect(),
                 Some(version) => {
-                    vec![self.find_version(subject, Some(version), false).map_err(|_| ApiError::no_version(version))?]
+                    let with_deleted = false;
+                    vec![
+                        self.find_version(subject, Some(version), with_deleted)
+                            .map_err(|_| ApiError::no_version(version))?,
+                    ]
                 }
             },
         };
