@@ -59,6 +59,7 @@ impl ListEntry {
         Ok(Some(ResourceIdentityData { data: encode(&identity, &self.identity_type)? }))
     }
 
+    /// The import id for an identity. The inner error is for the user, and the outer one fails the RPC.
     pub(super) async fn import_id(
         &self,
         identity: &ResourceIdentityData,
@@ -97,7 +98,8 @@ impl ListEntry {
             }
 
             let identity = self.identity(&state)?;
-            if identities.insert(identity.clone()) {
+            let is_new_identity = identities.insert(identity.clone());
+            if is_new_identity {
                 let state = match state_type {
                     Some(kind) => encode(&state, kind)?,
                     None => None,

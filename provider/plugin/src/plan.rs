@@ -50,7 +50,8 @@ impl ResourcePlan<Value> {
 pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, config: Value) -> ResourcePlan<Value> {
     let prior_attribute = |name: &str| prior.as_ref().map_or(&Value::Null, |prior| prior.attr(name));
     let mut state = Value::object::<String>([]);
-    let mut computed = Vec::new();
+    // These attributes keep their prior values for now, so that they do not count as changes themselves.
+    let mut unknown_on_change = Vec::new();
     for attribute in &schema.attributes {
         let name = attribute.name;
         let is_configured = !config.attr(name).is_null();
@@ -61,7 +62,7 @@ pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, c
         } else if attribute.keeps_prior && !prior_attribute(name).is_null() {
             prior_attribute(name).clone()
         } else {
-            computed.push(name);
+            unknown_on_change.push(name);
             prior_attribute(name).clone()
         };
         state.set_attr(name, value);
@@ -69,7 +70,7 @@ pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, c
 
     let has_changes = prior.as_ref() != Some(&state);
     if has_changes {
-        for name in computed {
+        for name in unknown_on_change {
             state.set_attr(name, Value::Unknown);
         }
     }

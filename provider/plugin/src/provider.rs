@@ -90,14 +90,15 @@ pub trait Resource: Send + Sync + 'static {
         state
     }
 
-    /// Checks a create or update that was planned by the schema, and may change the plan. Terraform (1.11) plans again before
-    /// it applies, in another process and with the private data of the state: only the destroying half of a replacement gets
-    /// the private data that is set here.
+    /// Checks a create or update that was planned by the schema, and may change the plan.
+    ///
+    /// Private data that is set here reaches only the `delete` of a replacement. For other changes, Terraform (1.11)
+    /// discards it: the apply runs in another process, and plans again with the private data of the stored state.
     async fn plan(&self, _plan: &mut ResourcePlan<Self::Model>, _private: &mut PrivateState) -> Diagnostics {
         Diagnostics::new()
     }
 
-    /// Checks a planned destroy, which gets the private data that is set here.
+    /// Checks a planned destroy. Private data that is set here is passed to `delete`.
     async fn plan_destroy(&self, _prior: &Self::Model, _private: &mut PrivateState) -> Diagnostics {
         Diagnostics::new()
     }
@@ -289,8 +290,8 @@ pub trait Provider: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Terraform has passed a resource that this process applied earlier. So it uses the process for several plans and applies,
-    /// as `terraform test` does with a provider block in a test file.
+    /// Called when Terraform passes a resource that this process has created. That shows that it uses the process for several
+    /// plans and applies, as `terraform test` does with a provider block in a test file.
     fn set_reused(&self) {}
 
     /// The import id for a `moved` block from another type of resource, which had this state.

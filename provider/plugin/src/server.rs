@@ -112,7 +112,8 @@ impl GrpcProvider {
         }
     }
 
-    /// Decodes the private state for a read or a plan, and tells the provider if it comes from this process.
+    /// Decodes the private state for a read or a plan. If this very process has created the resource, Terraform reuses the
+    /// process for several runs, as `terraform test` may, and the provider is told so.
     fn prior_private(&self, bytes: &[u8]) -> Result<PrivateState, Status> {
         let private = decode_private(bytes)?;
         if private.get(CREATED_BY) == Some(&self.token) {
@@ -191,7 +192,7 @@ fn decode_private(bytes: &[u8]) -> Result<PrivateState, Status> {
     PrivateState::decode(bytes).map_err(|e| Status::invalid_argument(format!("the private state is damaged: {e}")))
 }
 
-/// The errors for write-only values in a configuration of a Terraform that would keep them in the state.
+/// An error for each write-only attribute that is set. It is for Terraform before 1.11, which would store such values.
 fn write_only_errors(attributes: &[super::Attribute], parent: &AttributePath, config: &Value) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
     for attribute in attributes.iter().filter(|attribute| !config.attr(attribute.name).is_null()) {

@@ -183,11 +183,12 @@ fn decimal(text: &str, path: &AttributePath) -> Result<Value, WireError> {
 fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::Value, WireError> {
     Ok(match (value, kind) {
         (Value::Null, _) => rmpv::Value::Nil,
+        // Terraform encodes a plain unknown value as the extension type 0, and ignores its content.
         (Value::Unknown, _) => rmpv::Value::Ext(0, vec![0]),
         (Value::Bool(b), Type::Bool) => rmpv::Value::Boolean(*b),
         (Value::String(s), Type::String) => rmpv::Value::from(s.as_str()),
-        // Numbers are always sent as text: to `plan -refresh-only -detailed-exitcode`, Terraform 1.11 takes an integer in
-        // msgpack and the same integer in its JSON state for different numbers.
+        // Numbers are always sent as text. Otherwise `plan -refresh-only -detailed-exitcode` of Terraform 1.11 reports a
+        // difference between an integer in msgpack and the same integer in its JSON state.
         (Value::Number(number), Type::Number) => rmpv::Value::from(number.to_string()),
         (Value::List(elements), Type::List(element) | Type::Set(element)) => {
             let mut packed = Vec::new();
