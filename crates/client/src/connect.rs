@@ -100,12 +100,15 @@ impl ConnectClient {
         retry_timeout: Duration,
     ) -> Result<Option<Value>, ConnectError> {
         let deadline = Instant::now() + retry_timeout;
-        let mut urls = self.urls.iter().cycle().enumerate();
+        let mut attempts = 0;
         loop {
-            let (attempt, url) = urls.next().expect("there is a URL");
+            let url = &self.urls[attempts % self.urls.len()];
+            attempts += 1;
+
             let what = format!("sending {method} {path} to {url}");
             let error = match self.send(url, method, path, body).await {
                 Ok((200..=299, body)) => return Ok(Some(body)),
+                // Only Connect itself repeats the status in the body. Another 404 comes from a worker that is still starting.
                 Ok((404, body)) if body["error_code"] == 404 => return Ok(None),
                 Ok((401 | 403, _)) => {
                     let reason = "the login was refused; check connect.username and connect.password".to_owned();
@@ -126,7 +129,7 @@ impl ConnectClient {
             };
 
             // Each worker is tried once before the first pause, whatever the deadline.
-            if attempt + 1 >= self.urls.len() {
+            if attempts >= self.urls.len() {
                 if Instant::now() >= deadline {
                     return Err(error);
                 }
@@ -135,6 +138,7 @@ impl ConnectClient {
         }
     }
 
+    /// Sends one request. Returns the HTTP status and the body, which is null if it is not JSON.
     async fn send(&self, url: &Url, method: &str, path: &str, body: Option<&Value>) -> Result<(u16, Value)> {
         let mut request = hyper::Request::builder()
             .method(method)

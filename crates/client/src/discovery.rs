@@ -32,7 +32,7 @@ pub(crate) struct ClusterFiles {
     pub(crate) cluster_id: String,
     pub(crate) bootstrap_servers: Vec<String>,
     pub(crate) ca_pem: String,
-    /// The current credential, then the next one.
+    /// The current credential, followed by the next one while the password is being rotated.
     pub(crate) credentials: Vec<Credential>,
 }
 
@@ -129,7 +129,8 @@ async fn read(bucket: &Bucket, name: &str, what: &'static str, who: &'static str
     read_with_hint(bucket, name, what, who, NOT_STARTED_OR_GONE).await
 }
 
-/// Reads a text below the cluster's URL. `hint` says why it may be missing.
+/// Reads a text below the cluster's URL. For errors, `what` describes the object, `who` says who may read it, and `hint`
+/// says why it may be missing.
 async fn read_with_hint(
     bucket: &Bucket,
     name: &str,

@@ -1,4 +1,6 @@
 //! A [`Profile`]: everything needed to open a connection, read and checked.
+//!
+//! A profile may have several logins, which are tried in turn. An `attempt` is the index of one of them.
 
 use std::fmt;
 use std::path::Path;
@@ -11,7 +13,9 @@ use lockgate_common::pem;
 use lockgate_common::pem::PemError;
 use lockgate_common::text;
 
-use crate::connection::{ConnectionSettings, DecodeLimits, InProcessBroker, Login, TlsCredentials, system_authorities};
+use crate::connection::{
+    AddressFilter, ConnectionSettings, DecodeLimits, InProcessBroker, Login, TlsCredentials, system_authorities,
+};
 use crate::discovery;
 use crate::error::{Error, Result};
 use crate::login::SaslSettings;
@@ -21,19 +25,21 @@ use crate::tunnel::SharedSshSession;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Lets a client connect to any IP address.
+const ANY_ADDRESS: AddressFilter = |_| true;
 
 /// Addresses of the servers, and the credentials of both sides.
 #[derive(Clone, Debug)]
 pub struct Profile {
     servers: Vec<String>,
     tls: Option<TlsCredentials>,
-    /// The CA of `tls` is the system's list.
+    /// Whether `tls` trusts the system's certificate authorities, instead of a configured CA.
     has_system_ca: bool,
     /// The logins to try, in order. Empty means no SASL.
     logins: Vec<Login>,
     cluster: Option<ClusterUrl>,
     cluster_id: Option<String>,
-    /// The way to the servers, if it is not direct.
+    /// The SSH session through which the servers are reached. `None` for direct connections.
     pub(crate) ssh: Option<SharedSshSession>,
     pub(crate) in_process: Option<InProcessBroker>,
     pub(crate) connect_timeout: Duration,
@@ -145,7 +151,7 @@ impl Profile {
             None => None,
         };
         let logins = match &settings.sasl {
-            Some(sasl) => vec![sasl.login(&settings.aws, |_| true)?],
+            Some(sasl) => vec![sasl.login(&settings.aws, ANY_ADDRESS)?],
             None => Vec::new(),
         };
 
@@ -179,9 +185,9 @@ impl Profile {
         }
     }
 
-    /// A profile for another user, with the same servers and the same way to them.
+    /// A profile for another user, with the same servers, TLS settings and SSH session.
     pub fn with_user(&self, sasl: &SaslSettings) -> Result<Self> {
-        Ok(Self { logins: vec![sasl.login(&AwsIdentity::default(), |_| true)?], ..self.clone() })
+        Ok(Self { logins: vec![sasl.login(&AwsIdentity::default(), ANY_ADDRESS)?], ..self.clone() })
     }
 
     /// The addresses to try, in order.
@@ -189,7 +195,7 @@ impl Profile {
         &self.servers
     }
 
-    /// The cluster id that the cluster URL promises.
+    /// The cluster id that is stored under the cluster URL. `None` without such a URL.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
     }
@@ -220,7 +226,7 @@ impl Profile {
         (0..self.attempts().max(other.attempts())).all(|attempt| self.credential(attempt) == other.credential(attempt))
     }
 
-    /// How many credentials there are to try (at least one attempt, without SASL too).
+    /// The number of logins to try. Without SASL there is still one attempt.
     pub(crate) fn attempts(&self) -> usize {
         self.logins.len().max(1)
     }
@@ -241,8 +247,8 @@ impl Profile {
         }
     }
 
-    /// The login, if it has no password. For such logins this client opens and secures krafka's connections: krafka lacks
-    /// Kerberos, and the other mechanisms then need only one implementation.
+    /// The login that the local proxy performs in place of krafka, the library of producers and consumers. That is every login
+    /// without a password: krafka lacks Kerberos, and the other mechanisms then need only one implementation.
     pub(crate) fn relayed_login(&self) -> Option<&Login> {
         self.login(0).filter(|login| !matches!(login, Login::Password(_)))
     }
@@ -256,7 +262,7 @@ impl Profile {
         ConnectionSettings {
             tls: self.tls(),
             login: self.login(attempt),
-            is_allowed: |_| true,
+            is_allowed: ANY_ADDRESS,
             limits: DecodeLimits::NONE,
             ssh: self.ssh.as_ref(),
             in_process: self.in_process.as_ref(),
@@ -308,7 +314,7 @@ fn load_tls(settings: &TlsSettings) -> Result<TlsCredentials> {
     Ok(TlsCredentials { ca_pem: ca, client, server_name: settings.server_name.clone() })
 }
 
-/// Parses inline text or a file.
+/// Parses PEM that is given inline or as a file. Returns `None` if neither is given.
 pub(crate) fn read_pem(
     what: &'static str,
     inline: Option<&str>,
@@ -323,7 +329,7 @@ pub(crate) fn read_pem(
         (Some(text), None) => {
             parse(text).map_err(|error| Error::Settings(format!("The text of the {what} cannot be used: {error}.")))
         }
-        // Every other message would name the path, and so show the key.
+        // The path is really PEM text, maybe a private key. The errors below would print it.
         (None, Some(path)) if path.to_string_lossy().contains("-----BEGIN") => {
             return Err(Error::Settings(format!(
                 "The setting for the file of the {what} holds PEM text: put the file's path there, or use the setting that takes the text."

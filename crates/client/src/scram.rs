@@ -93,14 +93,14 @@ pub(crate) struct ScramClient {
     first_message_bare: String,
 }
 
-/// What a client sends last, and how it knows the server.
+/// The client's final message, and the verifier for the server's answer to it.
 #[derive(Debug)]
 pub(crate) struct ScramProof {
     pub(crate) final_message: String,
     pub(crate) verifier: ServerVerifier,
 }
 
-/// Knows the signature that only a server with the user's credential can make.
+/// Checks the server's signature, which only a server with the user's credential can make.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     server_key: hmac::Key,
@@ -122,13 +122,14 @@ impl ScramClient {
         format!("{GS2_HEADER}{}", self.first_message_bare)
     }
 
-    /// Answers the server's first message. Takes a while.
+    /// Answers the server's first message. This runs PBKDF2, so call it on a thread that may block.
     pub(crate) fn prove(&self, challenge: &[u8]) -> Result<ScramProof, ScramError> {
         let text = std::str::from_utf8(challenge).map_err(|_| ScramError::Encoding("first"))?;
         let Challenge { nonce, salt, iterations } = Challenge::parse(text)?;
 
         // The server has to extend the nonce, or an earlier login could be replayed.
-        if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
+        let extends_client_nonce = nonce.starts_with(&self.nonce) && nonce.len() > self.nonce.len();
+        if !extends_client_nonce {
             return Err(ScramError::Nonce);
         }
         if !ITERATIONS.contains(&iterations) {

@@ -143,13 +143,15 @@ impl Settings {
         Ok(Self { ssh, ..self.or_cluster(env)? })
     }
 
+    /// The part of [`Self::or`] that merges everything but SSH.
     fn or_cluster(mut self, env: Settings) -> Result<Self> {
         self.check("the settings")?;
         if self.cluster.is_some() {
             return Ok(self);
         }
 
-        if self.bootstrap_servers.is_none() && self.tls.is_none() && self.sasl.is_none() {
+        let has_own_connection = self.bootstrap_servers.is_some() || self.tls.is_some() || self.sasl.is_some();
+        if !has_own_connection {
             env.check("the LOCKGATE_ environment variables")?;
             let Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, .. } = self;
             return Ok(Self { aws, admin_user, connect_timeout, request_timeout, isolation_level, ..env });
@@ -166,8 +168,9 @@ impl Settings {
 
         self.tls = self.tls.or(env.tls);
         self.sasl = match (self.sasl, env.sasl) {
-            (Some(own), Some(env)) => Some(own.or(env)),
-            (own, env) => own.or(env),
+            (Some(own), Some(from_env)) => Some(SaslSettings::or(own, from_env)),
+            (Some(only), None) | (None, Some(only)) => Some(only),
+            (None, None) => None,
         };
         Ok(self)
     }
@@ -183,6 +186,7 @@ impl Settings {
         self.cluster.is_none() && self.bootstrap_servers.is_none()
     }
 
+    /// Refuses TLS or SASL settings beside a cluster URL. `source` says in the error where the settings come from.
     fn check(&self, source: &str) -> Result<()> {
         if self.cluster.is_none() {
             return Ok(());

@@ -30,7 +30,7 @@ impl Admin {
     }
 }
 
-/// Sends requests to the leader of a partition. It repeats none, but looks the leader up again after an error.
+/// Sends requests to the leader of a partition. It never retries, but the request after an error looks the leader up again.
 pub struct PartitionLeader {
     admin: Admin,
     partition: TopicPartition,
@@ -65,7 +65,7 @@ impl PartitionLeader {
 
     /// Returns the batch that has this offset.
     pub async fn fetch(&mut self, offset: i64) -> Result<Bytes> {
-        // The first batch of a response is sent whatever its size.
+        // A broker sends the first batch whatever its size, so a limit of one byte asks for exactly one batch.
         let partition = FetchPartition::default()
             .with_partition(self.partition.partition)
             .with_fetch_offset(offset)
@@ -91,6 +91,7 @@ impl PartitionLeader {
         }
     }
 
+    /// Takes the cached leader, or looks it up. The caller puts it back only after a success, so an error clears the cache.
     async fn take_leader(&mut self) -> Result<BrokerAddress> {
         if let Some(leader) = self.leader.take() {
             return Ok(leader);

@@ -1,5 +1,7 @@
-//! [`Admin`], and how its requests reach a broker: over one connection to a bootstrap server, opened on first use and again when it
-//! broke.
+//! [`Admin`], and how its requests reach a broker.
+//!
+//! Most requests share one connection to a bootstrap server, which is opened on first use and reopened after it breaks.
+//! A profile may have several credentials to try. A `credential` in this file is the index of one of them.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -48,7 +50,7 @@ impl Api {
     }
 }
 
-/// A broker of a cluster, and where it says that clients reach it.
+/// A broker's id, and its advertised address as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BrokerAddress {
     pub(super) id: i32,
@@ -78,7 +80,7 @@ pub struct Admin {
 pub(crate) struct AdminShared {
     profile: Profile,
     connections: Mutex<Connections>,
-    /// The proxy for krafka's clients, made for the first of them.
+    /// The local proxy for producers and consumers, which use the library krafka. It is started on first use.
     pub(crate) socks: OnceCell<SocksServer>,
 }
 
@@ -87,7 +89,7 @@ struct Connections {
     bootstrap: Option<Arc<BrokerConnection>>,
     /// Index of the credential that worked, tried first when a connection is opened again.
     credential: usize,
-    /// Connections to brokers that had to be asked themselves, by `host:port`.
+    /// Direct connections to particular brokers, by `host:port`.
     brokers: HashMap<String, Arc<BrokerConnection>>,
 }
 
@@ -103,7 +105,8 @@ impl Admin {
         Self { shared: Arc::new(AdminShared { profile, connections: Mutex::default(), socks: OnceCell::new() }) }
     }
 
-    /// Finds the cluster that the settings name, and connects. A password that was replaced between the two is read again.
+    /// Finds the cluster that the settings name, and connects. After a refused login it reads the credentials again, and
+    /// retries if they have changed: the password may have just been rotated.
     pub async fn open(settings: Settings) -> Result<Self> {
         let mut profile = Profile::from_settings(settings.clone()).await?;
         loop {
@@ -112,12 +115,13 @@ impl Admin {
                 connected => return connected,
             };
 
-            let mut current = Profile::from_settings(settings.clone()).await?;
-            current.ssh = profile.ssh.clone();
-            if current.has_credentials_of(&profile) {
+            let mut reloaded = Profile::from_settings(settings.clone()).await?;
+            // Keep the SSH session that is already open.
+            reloaded.ssh = profile.ssh.clone();
+            if reloaded.has_credentials_of(&profile) {
                 return Err(refused);
             }
-            profile = current;
+            profile = reloaded;
         }
     }
 
@@ -173,8 +177,9 @@ impl Admin {
                     continue;
                 }
 
+                let has_login = self.profile().login(0).is_some();
                 return Err(match self.error_context(&connection, api).connection_error(error) {
-                    Error::Connection { what, server, reason } if self.profile().login(0).is_none() => {
+                    Error::Connection { what, server, reason } if !has_login => {
                         let reason = format!("{reason}; the port may expect SASL, and no user is set");
                         Error::Connection { what, server, reason }
                     }
@@ -209,7 +214,7 @@ impl Admin {
         })
     }
 
-    /// Sends a request that is not relayed to a broker's advertised address.
+    /// Sends a request straight to a broker's advertised address, without a relay.
     pub(super) async fn call_directly<R: Request + Sync>(
         &self,
         broker: &BrokerAddress,
@@ -254,7 +259,7 @@ impl Admin {
         ErrorContext { server: connection.server(), operation: api.name, user: None, timeout }
     }
 
-    /// Timeout that a request for a change contains. It is shorter than the client's own, so that the response still arrives.
+    /// The timeout to put into a request. It is 90% of the client's own, so that the broker's response arrives in time.
     pub(super) fn broker_timeout_ms(&self) -> i32 {
         let millis = self.shared.profile.request_timeout.as_millis() * 9 / 10;
         i32::try_from(millis).unwrap_or(i32::MAX)
@@ -276,6 +281,7 @@ impl Admin {
         Ok(connection)
     }
 
+    /// Drops the bootstrap connection, unless another caller has already replaced it.
     async fn forget(&self, broken: &Arc<BrokerConnection>) {
         let mut connections = self.shared.connections.lock().await;
         if connections.bootstrap.as_ref().is_some_and(|connection| Arc::ptr_eq(connection, broken)) {
@@ -284,11 +290,12 @@ impl Admin {
     }
 }
 
-/// Tries each credential at each bootstrap server, beginning with the credential `first`. Returns the one that was accepted, too.
-async fn connect_any_credential(profile: &Profile, first: usize) -> Result<(BrokerConnection, usize)> {
+/// Tries each credential at each bootstrap server, beginning with `preferred`. Returns the connection and the accepted
+/// credential, or the first refusal if all are refused.
+async fn connect_any_credential(profile: &Profile, preferred: usize) -> Result<(BrokerConnection, usize)> {
     let attempts = profile.attempts();
     let mut refused = None;
-    for credential in (0..attempts).map(|step| (first + step) % attempts) {
+    for credential in (0..attempts).map(|step| (preferred + step) % attempts) {
         match connect_any_server(profile, profile.servers(), credential).await {
             Ok(connection) => return Ok((connection, credential)),
             Err(error @ Error::Authentication { .. }) => refused = refused.or(Some(error)),
@@ -298,8 +305,8 @@ async fn connect_any_credential(profile: &Profile, first: usize) -> Result<(Brok
     Err(refused.unwrap_or(Error::Unreachable { tried: Vec::new() }))
 }
 
-/// Tries each server with one credential. A server that answers and refuses is worth more to the user than one that is
-/// out of reach, so its error wins.
+/// Tries each server with one credential. If all fail, it returns the first refusal, which tells the user most. Without a
+/// refusal, the error lists why each server was unreachable.
 async fn connect_any_server(profile: &Profile, servers: &[String], credential: usize) -> Result<BrokerConnection> {
     let settings = profile.connection_settings(credential);
     let mut tried = Vec::new();
@@ -322,7 +329,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             error @ Error::Ssh(SshError::ForwardingRefused(_)) => refused = refused.or(Some(error)),
             // Without the SSH host, no other server can be reached either.
             error @ Error::Ssh(_) => return Err(error),
-            // A ticket is for one server. Other credentials would be missing for all of them.
+            // A credential that cannot be obtained is missing for every server. Only Kerberos has a ticket per server.
             error @ Error::Credential { .. } if !matches!(settings.login, Some(Login::Kerberos(_))) => {
                 return Err(error);
             }
@@ -331,7 +338,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             Error::Timeout { .. } => {
                 tried.push((server.clone(), format!("no answer within {:?}", profile.connect_timeout)))
             }
-            // What a TLS port says to a client without TLS, and the other way round, is not a Kafka response.
+            // If only one side uses TLS, the reply cannot be decoded.
             Error::Answer { .. } => tried.push((server.clone(), OTHER_PROTOCOL.to_owned())),
             other => refused = refused.or(Some(other)),
         }

@@ -135,6 +135,7 @@ impl ConfigEntry {
     }
 }
 
+/// A config's value at one level, such as the topic or the broker's file, where it may have another name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ConfigSynonym {
     pub name: String,
@@ -226,16 +227,18 @@ impl Admin {
         &self,
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
-        self.describe(resources, true).await
+        let include_synonyms = true;
+        self.describe(resources, include_synonyms).await
     }
 
-    /// Describes configs without their synonyms, which are half of a long response. Values are as they were set, also where
-    /// Lockgate describes another one.
+    /// Describes configs without their synonyms, which halves the response. Where a config has a
+    /// [`ConfigEntry::configured_value`], that is returned as its value.
     pub async fn describe_config_values(
         &self,
         resources: &[ConfigResource],
     ) -> Result<Vec<(ConfigResource, Result<Vec<ConfigEntry>>)>> {
-        let mut described = self.describe(resources, false).await?;
+        let include_synonyms = false;
+        let mut described = self.describe(resources, include_synonyms).await?;
         for (_, result) in &mut described {
             let Ok(entries) = result else { continue };
             for entry in entries {
@@ -273,7 +276,7 @@ impl Admin {
         Ok(described)
     }
 
-    /// Sets and deletes keys, or with `validate_only` says what doing so would answer.
+    /// Sets and deletes keys. With `validate_only`, the broker only checks the changes.
     pub async fn alter_configs(
         &self,
         alterations: &[Alteration],

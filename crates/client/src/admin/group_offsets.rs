@@ -106,26 +106,29 @@ impl Admin {
         Ok(())
     }
 
-    /// Finds the offsets that a target means, and changes nothing. They are kept within the log, as in Kafka's tools: a consumer
-    /// whose offset does not exist would start where its config says, which is usually at the end.
+    /// Computes the new offsets for a target, and changes nothing. As in Kafka's tools, they are clamped to the log: a consumer
+    /// with an offset out of range would follow its `auto.offset.reset`, which usually skips to the end.
     pub async fn plan_offsets(
         &self,
         partitions: &[TopicPartition],
         current: &BTreeMap<TopicPartition, i64>,
         target: OffsetTarget,
     ) -> Result<BTreeMap<TopicPartition, Result<OffsetMove>>> {
-        let (firsts, spec) = match target {
-            OffsetTarget::Earliest => (BTreeMap::new(), OffsetSpec::Earliest),
-            OffsetTarget::Latest => (BTreeMap::new(), OffsetSpec::Latest),
-            OffsetTarget::Time(time_ms) => (BTreeMap::new(), OffsetSpec::AtTime(time_ms)),
-            OffsetTarget::Offset(_) | OffsetTarget::Shift(_) => {
-                (self.list_offsets(partitions, OffsetSpec::Earliest).await?, OffsetSpec::Latest)
-            }
+        // Only an offset that the user has chosen can be out of range, and needs both bounds of the log.
+        let log_starts = if matches!(target, OffsetTarget::Offset(_) | OffsetTarget::Shift(_)) {
+            self.list_offsets(partitions, OffsetSpec::Earliest).await?
+        } else {
+            BTreeMap::new()
+        };
+        let spec = match target {
+            OffsetTarget::Earliest => OffsetSpec::Earliest,
+            OffsetTarget::Time(time_ms) => OffsetSpec::AtTime(time_ms),
+            OffsetTarget::Latest | OffsetTarget::Offset(_) | OffsetTarget::Shift(_) => OffsetSpec::Latest,
         };
 
         let mut moves = BTreeMap::new();
         for (partition, listed) in self.list_offsets(partitions, spec).await? {
-            let first = firsts.get(&partition).cloned().unwrap_or(Ok(0));
+            let first = log_starts.get(&partition).cloned().unwrap_or(Ok(0));
             let planned = match (first, listed) {
                 (Ok(first), Ok(end)) => plan_move(&partition, current.get(&partition).copied(), target, first, end),
                 (Err(error), _) | (_, Err(error)) => Err(error),
@@ -136,7 +139,8 @@ impl Admin {
     }
 }
 
-/// `end` is the partition's end if the target is a number, and otherwise the offset that the broker has found for it.
+/// For `Offset` and `Shift`, `first` and `end` are the bounds of the log. For the other targets, `end` is the new offset
+/// itself, which the broker has looked up.
 fn plan_move(
     partition: &TopicPartition,
     before: Option<i64>,

@@ -90,9 +90,12 @@ pub(super) enum CoordinatorKey<'a> {
 
 impl CoordinatorKey<'_> {
     fn to_request(self) -> FindCoordinatorRequest {
+        const GROUP_KEY_TYPE: i8 = 0;
+        const TRANSACTION_KEY_TYPE: i8 = 1;
+
         let (key_type, key) = match self {
-            Self::Group(name) => (0, name),
-            Self::Transaction(id) => (1, id),
+            Self::Group(name) => (GROUP_KEY_TYPE, name),
+            Self::Transaction(id) => (TRANSACTION_KEY_TYPE, id),
         };
         FindCoordinatorRequest::default().with_key_type(key_type).with_key(str_bytes(key))
     }
@@ -106,8 +109,8 @@ impl Admin {
         Ok(listings(responses))
     }
 
-    /// The groups that can be listed at once, and the errors of the brokers whose groups are missing, in whole or in part. The id
-    /// of a single broker is `None`.
+    /// Lists groups without waiting for brokers that fail. Also returns the id and the error of each broker whose groups are
+    /// missing or incomplete. For a single broker, the id is `None`.
     pub async fn list_available_groups(&self) -> Result<(Vec<GroupListing>, Vec<(Option<i32>, Error)>)> {
         let mut responses = Vec::new();
         let mut errors = Vec::new();
@@ -174,7 +177,7 @@ impl Admin {
         Ok(groups)
     }
 
-    /// `None` if the broker knows no groups with the consumer protocol.
+    /// Describes a group with the consumer protocol. `None` if the request fails, as at a broker without that protocol.
     async fn describe_consumer_group(&self, name: &str) -> Option<Result<Group>> {
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
         let code = |response: &ConsumerGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
@@ -200,13 +203,15 @@ impl Admin {
         let mut groups = BTreeMap::new();
         for result in response.results {
             let name = result.group_id.to_string();
-            let mut code = Ok(result.error_code);
-            if error_code(result.error_code) == ErrorCode::NotCoordinator {
-                let first = |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
+            let code = if error_code(result.error_code) == ErrorCode::NotCoordinator {
+                let code_of =
+                    |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
                 let key = CoordinatorKey::Group(&name);
-                let response = self.call_coordinator(key, DELETE, &request(&[&name]), first).await;
-                code = response.map(|response| first(&response).unwrap_or(result.error_code));
-            }
+                let response = self.call_coordinator(key, DELETE, &request(&[&name]), code_of).await;
+                response.map(|response| code_of(&response).unwrap_or(result.error_code))
+            } else {
+                Ok(result.error_code)
+            };
             groups.insert(name, code.and_then(|code| check_code(code, None)));
         }
         Ok(groups)
@@ -230,7 +235,8 @@ impl Admin {
         }
     }
 
-    /// Finds a coordinator and sends it a request. Finding one also makes a cluster create its internal topic, which takes a moment.
+    /// Finds a coordinator and sends it a request. Retries until the request timeout while the coordinator is not ready, as
+    /// when the first lookup makes a cluster create its internal topic. `code` returns the error code in a response.
     pub(super) async fn call_coordinator<R: Request + Sync>(
         &self,
         key: CoordinatorKey<'_>,
@@ -238,26 +244,31 @@ impl Admin {
         request: &R,
         code: impl Fn(&R::Response) -> Option<i16>,
     ) -> Result<R::Response> {
-        let is_not_ready = |code| {
-            use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
-            matches!(error_code(code), CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
-        };
-
         let deadline = Instant::now() + self.profile().request_timeout;
         loop {
             let found = self.call(FIND_COORDINATOR, &key.to_request()).await?;
-            let is_late = Instant::now() >= deadline;
-            if !is_not_ready(found.error_code) || is_late {
-                check_code(found.error_code, found.error_message)?;
-                let coordinator = BrokerAddress::new(found.node_id.0, &found.host, found.port);
-                let response = self.call_broker(&coordinator, api, request).await?;
-                if !code(&response).is_some_and(is_not_ready) || is_late {
-                    return Ok(response);
-                }
+            let may_retry = Instant::now() < deadline;
+            if may_retry && is_coordinator_pending(found.error_code) {
+                tokio::time::sleep(COORDINATOR_PAUSE).await;
+                continue;
             }
-            tokio::time::sleep(COORDINATOR_PAUSE).await;
+            check_code(found.error_code, found.error_message)?;
+
+            let coordinator = BrokerAddress::new(found.node_id.0, &found.host, found.port);
+            let response = self.call_broker(&coordinator, api, request).await?;
+            if may_retry && code(&response).is_some_and(is_coordinator_pending) {
+                tokio::time::sleep(COORDINATOR_PAUSE).await;
+                continue;
+            }
+            return Ok(response);
         }
     }
+}
+
+/// Whether an error code says that the coordinator is loading, is not chosen yet, or has moved.
+fn is_coordinator_pending(code: i16) -> bool {
+    use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
+    matches!(error_code(code), CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
 }
 
 fn listings(responses: Vec<ListGroupsResponse>) -> Vec<GroupListing> {
@@ -304,7 +315,7 @@ fn decode_group(group: describe_groups_response::DescribedGroup) -> Result<Group
 
 /// Decodes a consumer's assignment. Others, such as Connect's, have a form of their own and count as empty.
 fn decode_assignment(mut assignment: Bytes) -> Vec<TopicPartitions> {
-    let version = assignment.try_get_i16().unwrap_or(-1);
+    let Ok(version) = assignment.try_get_i16() else { return Vec::new() };
     if version < 0 {
         return Vec::new();
     }

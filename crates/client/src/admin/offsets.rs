@@ -1,4 +1,4 @@
-//! Offsets: the ends of partitions, what groups have committed, and the difference between them.
+//! The offsets of partitions, the committed offsets of groups, and the lag between them.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub struct Lag {
     pub partition: TopicPartition,
     /// The committed offset, or the start offset of a share group.
     pub committed: i64,
-    /// `None` when the partition did not say (deleted since, or not allowed).
+    /// The partition's end offset. `None` if it cannot be read, as when the topic is deleted or access is denied.
     pub end: Option<i64>,
     pub lag: Option<i64>,
 }
@@ -96,11 +96,11 @@ impl Admin {
         let request = |partitions: &[TopicPartition]| self.list_request(partitions, timestamp, isolation_level);
         let mut offsets = self.call_leaders(LIST, partitions, request, offsets_of).await?;
 
-        // For a time after the last record the broker returns a negative offset, which the end replaces.
+        // For a time after the last record, the broker returns a negative offset. Use the end offset instead.
         if matches!(spec, OffsetSpec::AtTime(_)) {
             let after_the_end: Vec<TopicPartition> = offsets
                 .iter()
-                .filter(|(_, offset)| matches!(offset, Ok(..0)))
+                .filter(|(_, result)| result.as_ref().is_ok_and(|offset| *offset < 0))
                 .map(|(partition, _)| partition.clone())
                 .collect();
             offsets.extend(Box::pin(self.list_offsets(&after_the_end, OffsetSpec::Latest)).await?);
@@ -108,8 +108,8 @@ impl Admin {
         Ok(offsets)
     }
 
-    /// Asks a bootstrap server, and then the leaders of the partitions that it does not lead or has left out. A leader that
-    /// cannot be reached fails only its own partitions.
+    /// Gets one number per partition, such as an offset or a size. It first asks a bootstrap server about all partitions,
+    /// and then asks the leaders about those led by other brokers. An unreachable leader fails only its own partitions.
     pub(super) async fn call_leaders<R: Request + Sync>(
         &self,
         api: Api,
@@ -121,6 +121,7 @@ impl Admin {
 
         let mut led_elsewhere = Vec::new();
         for partition in partitions {
+            // A partition that the response omits counts as led by another broker.
             let not_leader = BrokerError { code: ErrorCode::NotLeaderOrFollower, message: None };
             let result = results.entry(partition.clone()).or_insert(Err(not_leader.into()));
             if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::NotLeaderOrFollower)) {
@@ -151,7 +152,7 @@ impl Admin {
             .with_timeout_ms(self.broker_timeout_ms())
     }
 
-    /// The leaders with their partitions.
+    /// Groups partitions by their leader. Partitions without a known leader are left out.
     pub(super) async fn leaders(
         &self,
         partitions: &[TopicPartition],
@@ -187,7 +188,8 @@ impl Admin {
         let mut offsets = BTreeMap::new();
         for topic in response.topics {
             for committed in topic.partitions {
-                if committed.error_code == 0 && committed.committed_offset < 0 {
+                let has_no_commit = committed.error_code == 0 && committed.committed_offset < 0;
+                if has_no_commit {
                     continue;
                 }
                 let partition = TopicPartition::new(&topic.name, committed.partition_index);
@@ -227,6 +229,7 @@ impl Admin {
         for topic in response.topics {
             for committed in topic.partitions {
                 let partition = TopicPartition::new(&topic.name, committed.partition_index);
+                // This request has no member id, which a coordinator accepts only for an empty group.
                 let has_members = committed.error_code == ErrorCode::UnknownMemberId.code();
                 let cause =
                     if has_members { Some("the group has members; stop its consumers first".into()) } else { None };
@@ -244,7 +247,7 @@ impl Admin {
         }
 
         let partitions: Vec<TopicPartition> = committed.keys().cloned().collect();
-        // The starts are read before the ends, so that no start lies behind its end.
+        // Read the start offsets first, so that none can be greater than its end offset.
         let mut starts = self.list_offsets(&partitions, OffsetSpec::Earliest).await?;
         let mut ends = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
 
@@ -252,7 +255,8 @@ impl Admin {
         for (partition, committed) in committed {
             let start = starts.remove(&partition).and_then(Result::ok).unwrap_or(0);
             let end = ends.remove(&partition).and_then(Result::ok);
-            let lag = end.map(|end| (end - committed.max(start)).max(0));
+            let next_to_read = committed.max(start);
+            let lag = end.map(|end| (end - next_to_read).max(0));
             lags.push(Lag { partition, committed, end, lag });
         }
         Ok(lags)

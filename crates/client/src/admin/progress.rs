@@ -22,7 +22,7 @@ pub struct PartitionProgress {
     pub lag: Option<i64>,
     /// The age of the oldest unread record.
     pub lag_seconds: Option<u64>,
-    /// The offsets between the committed one and the log start.
+    /// How many offsets were deleted before the group read them: those from the committed offset to the log start offset.
     pub lost: Option<i64>,
 }
 
@@ -33,7 +33,7 @@ impl PartitionProgress {
 }
 
 impl Admin {
-    /// The group's partitions in order, without what [`Self::add_backlogs`] adds.
+    /// The progress in each of the group's partitions, sorted. [`Self::add_backlogs`] fills in `lag_seconds` and `lost`.
     pub async fn group_progress(&self, group: &Group) -> Result<Vec<PartitionProgress>> {
         let mut assigned = BTreeSet::new();
         let lags = match group.kind() {
@@ -57,7 +57,7 @@ impl Admin {
         let uncommitted = Vec::from_iter(assigned);
         let mut starts = self.list_offsets(&uncommitted, OffsetSpec::Earliest).await?;
         for (partition, end) in self.list_offsets(&uncommitted, OffsetSpec::Latest).await? {
-            // The group may well have offsets in a topic that the user cannot see.
+            // If the user cannot see the topic, the group's commits there are hidden too. Do not report them as missing.
             if end.as_ref().is_err_and(|error| error.is_denied() || error.is_not_found()) {
                 continue;
             }

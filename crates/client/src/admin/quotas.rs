@@ -13,7 +13,7 @@ use super::client::{Admin, Api};
 use super::names::str_bytes;
 use crate::error::{Result, check_code};
 
-/// One part of an entity: all that have no quota of their own, or one by name.
+/// Names a user, a client id or an address. `Default` stands for all that have no quota of their own.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaName {
@@ -34,6 +34,7 @@ impl QuotaEntity {
     const CLIENT_ID: &str = "client-id";
     const IP: &str = "ip";
 
+    /// The entity type and the name of each part that is set. As in the protocol, the default has the name `None`.
     fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
         [(Self::USER, &self.user), (Self::CLIENT_ID, &self.client_id), (Self::IP, &self.ip)]
             .into_iter()
@@ -124,7 +125,7 @@ impl Admin {
         Ok(quotas)
     }
 
-    /// Sets and removes rates, or with `validate_only` says what doing so would answer.
+    /// Sets and removes rates. With `validate_only`, the broker only checks the changes.
     pub async fn alter_quotas(
         &self,
         alterations: &[QuotaAlteration],

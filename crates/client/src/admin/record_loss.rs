@@ -1,4 +1,7 @@
 //! Which records a change of configs deletes. It needs only Kafka's own requests, so it works with any cluster.
+//!
+//! A *limit* is a config that bounds the life of records, such as `retention.ms`. A *reset* is a change that removes a
+//! value, so that a default applies. A config's *synonyms* are Kafka's list of its values at all levels, by precedence.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,11 +42,11 @@ pub struct RecordLoss {
     enables_compaction: bool,
     /// The limits that the change lowers.
     lowered: Limits,
-    /// A limit would be higher if no value were removed.
+    /// Whether a reset lowers a limit further than the explicitly set values do.
     is_by_reset: bool,
 }
 
-/// The limits on the life of a topic's records, by the names of their configs. Those that delete nothing are left out.
+/// A topic's limits, by the names of their configs. Unlimited ones, and those that its cleanup policy ignores, are left out.
 type Limits = BTreeMap<&'static str, i64>;
 
 /// The name that a config of the brokers has at a topic.
@@ -59,27 +62,29 @@ pub fn is_cleanup_config(key: &str) -> bool {
 /// The limits that a topic has after changes of its own configs and of those of all brokers.
 fn limits_after(
     entries: &[ConfigEntry],
-    own: &[(String, ConfigChange)],
-    defaults: &[(String, ConfigChange)],
+    topic_changes: &[(String, ConfigChange)],
+    default_changes: &[(String, ConfigChange)],
 ) -> Limits {
-    let value = |(name, builtin): (&str, &str)| {
+    let value_of = |name: &str, builtin: &str| {
         let entry = entries.iter().find(|entry| entry.name == name)?;
-        let own = own.iter().find(|(key, _)| key == name).map(|(_, change)| change);
-        let default = defaults.iter().find(|(key, _)| topic_key(key) == name).map(|(_, change)| change);
-        Some(value_after(entry, own, default).unwrap_or_else(|| builtin.to_owned()))
+        let topic_change = topic_changes.iter().find(|(key, _)| key == name).map(|(_, change)| change);
+        let default_change = default_changes.iter().find(|(key, _)| topic_key(key) == name).map(|(_, change)| change);
+        Some(value_after(entry, topic_change, default_change).unwrap_or_else(|| builtin.to_owned()))
     };
 
-    let [policy, retention @ ..] = CLEANUP_CONFIGS;
+    let [(policy_name, builtin_policy), retention_ms, retention_bytes] = CLEANUP_CONFIGS;
+    let policies = value_of(policy_name, builtin_policy).unwrap_or_default();
+
     let mut limits = Limits::new();
-    for policy in value(policy).unwrap_or_default().split(',') {
+    for policy in policies.split(',') {
         let configs = match policy.trim() {
-            "delete" => retention,
+            "delete" => [retention_ms, retention_bytes],
             "compact" => COMPACTION_CONFIGS,
             _ => continue,
         };
         for (name, builtin) in configs {
             // A negative number means that there is no limit.
-            if let Some(text) = value((name, builtin))
+            if let Some(text) = value_of(name, builtin)
                 && let Ok(limit) = text.trim().parse::<i64>()
                 && limit >= 0
             {
@@ -91,26 +96,32 @@ fn limits_after(
 }
 
 /// The value of a topic's config after these changes. `None` stands for Kafka's default.
-fn value_after(entry: &ConfigEntry, own: Option<&ConfigChange>, default: Option<&ConfigChange>) -> Option<String> {
-    if let Some(ConfigChange::Set(value)) = own {
+fn value_after(
+    entry: &ConfigEntry,
+    topic_change: Option<&ConfigChange>,
+    default_change: Option<&ConfigChange>,
+) -> Option<String> {
+    if let Some(ConfigChange::Set(value)) = topic_change {
         return Some(value.clone());
     }
 
     // A change for all brokers does not affect a topic that has its own value.
-    let change = if entry.source == ConfigSource::Topic { own } else { default };
+    let change = if entry.source == ConfigSource::Topic { topic_change } else { default_change };
     if change.is_none() {
         return entry.value.clone();
     }
 
-    // The first synonym that the changes leave in place applies.
+    // From here on the topic has no value of its own. It inherits the first synonym that the changes leave in place.
     let synonym = entry.synonyms.iter().find(|synonym| match synonym.source {
         ConfigSource::Topic => false,
-        ConfigSource::AllBrokers => default.is_none(),
+        ConfigSource::AllBrokers => default_change.is_none(),
         _ => true,
     });
-    // The value of one broker takes precedence over that of all.
-    if let Some(ConfigChange::Set(value)) = default
-        && synonym.is_none_or(|synonym| synonym.source != ConfigSource::Broker)
+
+    // A new default for all brokers applies, unless the broker has a value of its own.
+    let broker_has_own_value = synonym.is_some_and(|synonym| synonym.source == ConfigSource::Broker);
+    if let Some(ConfigChange::Set(value)) = default_change
+        && !broker_has_own_value
     {
         return Some(value.clone());
     }
@@ -135,29 +146,40 @@ fn compacts(limits: &Limits) -> bool {
     COMPACTION_CONFIGS.iter().any(|(name, _)| limits.contains_key(name))
 }
 
+fn without_resets(changes: &Changes) -> Changes {
+    changes.iter().filter(|(_, change)| *change != ConfigChange::Delete).cloned().collect()
+}
+
+/// Estimates how many records of a partition exceed `retention.bytes`, assuming that all have the same size.
+fn records_over_size(records: i64, size_bytes: i64, max_bytes: i64) -> i64 {
+    let excess_bytes = (size_bytes - max_bytes).max(0);
+    let excess_fraction = excess_bytes as f64 / size_bytes.max(1) as f64;
+    (records as f64 * excess_fraction).ceil() as i64
+}
+
 impl RecordLoss {
     /// The effect of the changes on a topic, before its records are counted.
     fn new(topic: &str, entries: &[ConfigEntry], changes: &CombinedChanges) -> Self {
-        let own = changes.topics.get(topic).cloned().unwrap_or_default();
-        let written = |changes: &Changes| -> Changes {
-            changes.iter().filter(|(_, change)| *change != ConfigChange::Delete).cloned().collect()
-        };
-
+        let topic_changes = changes.topics.get(topic).cloned().unwrap_or_default();
         let before = limits_after(entries, &[], &[]);
-        let without_resets = limits_after(entries, &written(&own), &written(&changes.defaults));
-        let lower = lowered(&before, limits_after(entries, &own, &changes.defaults));
+        let after = limits_after(entries, &topic_changes, &changes.defaults);
+        let after_sets_only =
+            limits_after(entries, &without_resets(&topic_changes), &without_resets(&changes.defaults));
+
+        let lowered_limits = lowered(&before, after);
+        let lowered_by_resets = lowered(&after_sets_only, lowered_limits.clone());
 
         Self {
             topic: topic.to_owned(),
             records: 0,
             expired: 0,
-            enables_compaction: compacts(&lower) && !compacts(&before),
-            is_by_reset: !lowered(&without_resets, lower.clone()).is_empty(),
-            lowered: lower,
+            enables_compaction: compacts(&lowered_limits) && !compacts(&before),
+            is_by_reset: !lowered_by_resets.is_empty(),
+            lowered: lowered_limits,
         }
     }
 
-    /// Whether the topic has records that it loses through a removed value, and not through one that is written out.
+    /// Whether the topic has records, and a reset shortens their life.
     pub fn is_by_reset(&self) -> bool {
         self.is_by_reset && self.records > 0
     }
@@ -199,7 +221,7 @@ impl fmt::Display for RecordLoss {
     }
 }
 
-/// Whether records are lost through a value that the alteration removes. Without a count, they may be.
+/// Whether a reset in the alteration loses records. If the losses are unknown, any reset of a cleanup config counts.
 pub fn reset_loses_records(alteration: &Alteration, losses: &Result<Vec<RecordLoss>>) -> bool {
     match losses {
         Ok(losses) => losses.iter().any(RecordLoss::is_by_reset),
@@ -247,13 +269,13 @@ impl Admin {
                 self.describe_topics(&[name]).await?.into_values().flatten().collect()
             }
             ConfigResource::Broker(_) => {
-                // The first change of a key counts.
+                // Only the first change of a key is used, so this alteration overrides the other changes.
                 all.defaults = [changes.clone(), all.defaults].concat();
                 self.list_topics().await?
             }
         };
 
-        let is_of_topic = matches!(resource, ConfigResource::Topic(_));
+        let report_empty_topics = matches!(resource, ConfigResource::Topic(_));
         let mut losses = Vec::new();
         for topics in topics.chunks(DESCRIBE_BATCH_SIZE) {
             let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
@@ -272,9 +294,11 @@ impl Admin {
                     continue;
                 }
                 match self.count_records(topic, &mut loss).await {
-                    Ok(()) if loss.records > 0 || is_of_topic => losses.push(loss),
-                    Err(error) if !error.is_not_found() => return Err(error),
-                    _ => {}
+                    Err(error) if error.is_not_found() => continue,
+                    counted => counted?,
+                }
+                if loss.records > 0 || report_empty_topics {
+                    losses.push(loss);
                 }
             }
         }
@@ -283,7 +307,8 @@ impl Admin {
         Ok(losses)
     }
 
-    /// The warning for more partitions of a topic that has records, and is compacted after these changes.
+    /// The warning about adding partitions to a compacted topic. `None` if the topic is empty, is not compacted after
+    /// `changes`, or cannot be described.
     pub async fn moved_keys_warning(&self, name: &str, changes: &[(String, ConfigChange)]) -> Option<String> {
         let (_, entries) = self.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await.ok()?.pop()?;
         if !compacts(&limits_after(&entries.ok()?, changes, &[])) {
@@ -312,7 +337,7 @@ impl Admin {
         let starts = offsets(OffsetSpec::Earliest).await?;
         // The time is rounded up to the end of the current second.
         let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1000 + 999;
-        let kept = match max_ms {
+        let starts_after_expiry = match max_ms {
             Some(max_ms) => offsets(OffsetSpec::AtTime(now_ms.saturating_sub(max_ms).max(0))).await?,
             None => starts.clone(),
         };
@@ -324,16 +349,18 @@ impl Admin {
             sizes = by_partition.into_values().collect::<Result<Vec<_>>>()?;
         }
 
-        for (index, ((start, kept), end)) in starts.into_iter().zip(kept).zip(ends).enumerate() {
-            let records = end - start;
-            let mut too_many = 0;
-            if let (Some(&size), Some(max_bytes)) = (sizes.get(index), max_bytes) {
-                // The estimate assumes that all records have the same size.
-                let excess_share = (size - max_bytes).max(0) as f64 / size.max(1) as f64;
-                too_many = (records as f64 * excess_share).ceil() as i64;
-            }
+        // Each of the lists has one entry per partition, in the same order.
+        let bounds = starts.into_iter().zip(ends).map(|(start, end)| start..end);
+        for (index, (log, start_after_expiry)) in bounds.zip(starts_after_expiry).enumerate() {
+            let records = log.end - log.start;
+            let expired_by_time = start_after_expiry - log.start;
+            let expired_by_size = match (sizes.get(index), max_bytes) {
+                (Some(&size_bytes), Some(max_bytes)) => records_over_size(records, size_bytes, max_bytes),
+                _ => 0,
+            };
+
             loss.records += records;
-            loss.expired += (kept - start).max(too_many);
+            loss.expired += expired_by_time.max(expired_by_size);
         }
         Ok(())
     }

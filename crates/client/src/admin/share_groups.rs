@@ -38,19 +38,21 @@ pub struct ShareOffset {
 }
 
 impl Admin {
-    /// `None` if it is no share group, also because the cluster has none.
+    /// Describes a share group. Only a denied access is an error. Any other failure gives `None`, since the group may be of
+    /// another kind, or the cluster may not support share groups.
     pub(super) async fn describe_share_group(&self, name: &str) -> Option<Result<Group>> {
         let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
         let code = |response: &ShareGroupDescribeResponse| response.groups.first().map(|group| group.error_code);
         let response = self.call_for_group(name, DESCRIBE, &request, code).await.ok()?;
 
         match decode_group(response.groups.into_iter().next()?) {
-            Err(error) if !error.is_denied() => None,
-            described => Some(described),
+            Ok(group) => Some(Ok(group)),
+            Err(error) if error.is_denied() => Some(Err(error)),
+            Err(_) => None,
         }
     }
 
-    /// The partitions that have a start offset. One gets it with the first fetch, or when it is set.
+    /// The group's start offsets. A partition is missing until the group first fetches from it, or its offset is set.
     pub async fn share_group_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Result<ShareOffset>>> {
         let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
         let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![all]);
@@ -61,10 +63,14 @@ impl Admin {
         for described in response.groups {
             check_code(described.error_code, described.error_message)?;
             for topic in described.topics {
-                for own in topic.partitions.into_iter().filter(|own| own.error_code != 0 || own.start_offset >= 0) {
-                    let partition = TopicPartition::new(&topic.topic_name, own.partition_index);
-                    let offset = ShareOffset { start: own.start_offset, lag: non_negative(own.lag) };
-                    offsets.insert(partition, check_code(own.error_code, own.error_message).map(|()| offset));
+                for entry in topic.partitions {
+                    let has_no_start = entry.error_code == 0 && entry.start_offset < 0;
+                    if has_no_start {
+                        continue;
+                    }
+                    let partition = TopicPartition::new(&topic.topic_name, entry.partition_index);
+                    let offset = ShareOffset { start: entry.start_offset, lag: non_negative(entry.lag) };
+                    offsets.insert(partition, check_code(entry.error_code, entry.error_message).map(|()| offset));
                 }
             }
         }

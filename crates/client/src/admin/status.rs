@@ -18,10 +18,10 @@ use crate::connection::AnyRequest;
 use crate::error::{Error, Result, check_code};
 
 const DESCRIBE: Api = Api::read("the cluster's status", 0, 0);
-/// Draining twice is the same as draining once.
+/// It may be retried like a read, because draining twice is the same as draining once.
 const DRAIN: Api = Api::read("draining a broker", 2, 2);
 const FORGET: Api = Api::read("declaring a broker lost", 2, 2);
-/// A repeated request is refused while the moves of the first one run.
+/// It may be retried like a read, because a second request is refused while the moves of the first one run.
 const REBALANCE: Api = Api::read("rebalancing", 2, 2);
 
 impl Admin {
@@ -60,18 +60,18 @@ impl Admin {
     /// Sends a tagged field of ElectLeaders, for no partition. Returns the field of the response. Lockgate authorizes it like a change
     /// of leaders.
     pub(super) async fn send_in_elect_leaders(&self, api: Api, tag: i32, field: Bytes) -> Result<Bytes> {
-        // An empty list of partitions: null would mean all.
+        // The default request has an empty list of partitions, so Kafka elects no leader. A null list would mean all.
         let request = ElectLeadersRequest::default().with_timeout_ms(0).with_unknown_tagged_field(tag, field);
         let mut response = self.call(api, &request).await?;
 
         let field = response.unknown_tagged_fields.remove(&LOCKGATE_TAG);
-        // The field of a refusal is one sentence.
+        // In an error response, the tagged field holds the error message.
         let message = field.as_ref().map(|field| String::from_utf8_lossy(field).into_owned().into());
         check_code(response.error_code, message)?;
         self.require_field(api, field).await
     }
 
-    /// Has one broker of a Lockgate cluster respond, by way of the bootstrap server.
+    /// Sends a request to one broker of a Lockgate cluster. It is wrapped in DescribeCluster, and the bootstrap server forwards it.
     pub(super) async fn call_relayed(&self, broker: i32, api: Api, request: &dyn AnyRequest) -> Result<RawResponse> {
         let connection = self.connection().await?;
         let version = api.version_for(request.api_key(), &connection)?;

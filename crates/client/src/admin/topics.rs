@@ -121,7 +121,7 @@ impl Admin {
         Ok(topics)
     }
 
-    /// The named topics; one that does not exist is an error of its own ([`crate::Error::is_not_found`]).
+    /// Describes each named topic. The result of a missing one is an error for which [`crate::Error::is_not_found`] holds.
     pub async fn describe_topics(&self, names: &[&str]) -> Result<BTreeMap<String, Result<Topic>>> {
         if names.is_empty() {
             return Ok(BTreeMap::new());
@@ -143,7 +143,7 @@ impl Admin {
         Ok(topics)
     }
 
-    /// Creates topics in one request, or with `validate_only` says what creating them would answer.
+    /// Creates topics in one request. With `validate_only`, the broker only checks them.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],

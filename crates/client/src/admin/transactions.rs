@@ -1,4 +1,4 @@
-//! Transactions: list, describe, who writes to a partition, and the end of a transaction that hangs (KIP-664).
+//! Lists and describes transactions and a partition's producers, and aborts hanging transactions (KIP-664).
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::VersionRange;
 use serde::Serialize;
 
-use super::client::{Admin, Api};
+use super::client::{Admin, Api, BrokerAddress};
 use super::groups::{CoordinatorKey, TopicPartitions};
 use super::names::{non_negative, str_bytes, topic_name};
 use super::offsets::TopicPartition;
 use crate::ErrorCode;
 use crate::error::{BrokerError, Error, Result, check_code, error_code};
 
-/// Which transactions are asked for; what is empty or `None` asks for all.
+/// Selects transactions. A field that is empty or `None` matches all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionFilter {
     /// Kafka's names, such as `Ongoing`. One that the broker does not know is an error.
@@ -49,7 +49,7 @@ pub struct Transaction {
     pub timeout_ms: i32,
     /// Milliseconds since 1970; `None` when no transaction is open.
     pub started_ms: Option<i64>,
-    /// What the open transaction has written to, as far as the user may see.
+    /// The partitions that the open transaction has written to, in the topics that the user may describe.
     pub topics: Vec<TopicPartitions>,
 }
 
@@ -87,6 +87,7 @@ const LIST: Api = Api::read("ListTransactions", 0, 2);
 /// First versions with the filters. Older ones cannot contain them, so the response would not be filtered.
 const LIST_BY_DURATION: i16 = 1;
 const LIST_BY_PATTERN: i16 = 2;
+const NO_DURATION_FILTER: i64 = -1;
 const DESCRIBE: Api = Api::read("DescribeTransactions", 0, 0);
 const PRODUCERS: Api = Api::read("DescribeProducers", 0, 0);
 const WRITE_MARKERS: Api = Api::write("WriteTxnMarkers", 1, 1);
@@ -97,7 +98,7 @@ impl Admin {
         let request = ListTransactionsRequest::default()
             .with_state_filters(filter.states.iter().map(|state| str_bytes(state)).collect())
             .with_producer_id_filters(filter.producer_ids.iter().map(|id| (*id).into()).collect())
-            .with_duration_filter(filter.longer_than_ms.unwrap_or(-1))
+            .with_duration_filter(filter.longer_than_ms.unwrap_or(NO_DURATION_FILTER))
             .with_transactional_id_pattern(filter.id_pattern.as_deref().map(str_bytes));
 
         let min = match filter {
@@ -170,10 +171,10 @@ impl Admin {
         let request = DescribeProducersRequest::default().with_topics(vec![topic]);
 
         let mut described = only_partition(self.call(PRODUCERS, &request).await?)?;
-        if error_code(described.error_code) == ErrorCode::NotLeaderOrFollower {
-            for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
-                described = only_partition(self.call_broker(&leader, PRODUCERS, &request).await?)?;
-            }
+        if error_code(described.error_code) == ErrorCode::NotLeaderOrFollower
+            && let Some(leader) = self.leader_of(partition).await?
+        {
+            described = only_partition(self.call_broker(&leader, PRODUCERS, &request).await?)?;
         }
         check_code(described.error_code, described.error_message)?;
 
@@ -188,12 +189,16 @@ impl Admin {
         let request = abort_request(partition, producer)?;
         let mut code = marker_code(&self.call(WRITE_MARKERS, &request).await?);
         // The first broker wrote nothing, so asking the leader is not a second write.
-        if error_code(code) == ErrorCode::NotLeaderOrFollower {
-            for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
-                code = marker_code(&self.call_broker(&leader, WRITE_MARKERS, &request).await?);
-            }
+        if error_code(code) == ErrorCode::NotLeaderOrFollower
+            && let Some(leader) = self.leader_of(partition).await?
+        {
+            code = marker_code(&self.call_broker(&leader, WRITE_MARKERS, &request).await?);
         }
         check_code(code, None)
+    }
+
+    async fn leader_of(&self, partition: &TopicPartition) -> Result<Option<BrokerAddress>> {
+        Ok(self.leaders(std::slice::from_ref(partition)).await?.into_keys().next())
     }
 }
 
@@ -219,7 +224,7 @@ fn abort_request(partition: &TopicPartition, producer: &PartitionProducer) -> Re
     Ok(WriteTxnMarkersRequest::default().with_markers(vec![marker]))
 }
 
-/// The one partition's code; a response without the partition says that nothing was done.
+/// The error code of the only partition in the response. If the response omits the partition, it counts as unknown.
 fn marker_code(response: &WriteTxnMarkersResponse) -> i16 {
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     let mut partitions = topics.flat_map(|topic| &topic.partitions);

@@ -20,7 +20,7 @@ use lockgate_common::Secret;
 
 /// What Kafka's own tools use.
 pub const DEFAULT_ITERATIONS: i32 = 4096;
-/// Kafka's upper bound; a broker computes none of them, but the client does at each login.
+/// Kafka's upper bound on the iterations, which a client has to compute at each login.
 const MAX_ITERATIONS: i32 = 16_384;
 const SALT_BYTES: usize = 32;
 
@@ -114,8 +114,8 @@ impl Admin {
         Ok(described)
     }
 
-    /// Sets passwords and deletes credentials; one result per user, the first that went wrong. Apache Kafka takes one
-    /// change per user in a request, so that a user's second mechanism goes into a second request.
+    /// Sets passwords and deletes credentials. Each user's result is the first error, if any. Apache Kafka takes only one
+    /// change per user in a request, so this may send several.
     pub async fn alter_users(
         &self,
         upserts: Vec<ScramUpsert>,
@@ -128,8 +128,8 @@ impl Admin {
         self.send_alterations(one_change_per_user(deletions.collect(), upsertions)).await
     }
 
-    /// Sets passwords that do not exist yet. If a user has one of them, Lockgate changes none of the user's, and its result has the
-    /// code `DuplicateResource`. Apache Kafka has no such condition, and replaces the password.
+    /// Creates credentials without replacing any. If a user already has one of them, Lockgate leaves that user unchanged
+    /// and returns `DuplicateResource`. Apache Kafka has no such condition, and replaces the password.
     pub async fn create_users(&self, upserts: Vec<ScramUpsert>) -> Result<BTreeMap<String, Result<()>>> {
         if !self.is_lockgate().await? {
             return self.alter_users(upserts, &[]).await;
@@ -166,29 +166,35 @@ fn one_change_per_user(
     deletions: Vec<ScramCredentialDeletion>,
     upsertions: Vec<ScramCredentialUpsertion>,
 ) -> Vec<AlterUserScramCredentialsRequest> {
-    let mut requests = vec![AlterUserScramCredentialsRequest::default()];
-    let mut changes: BTreeMap<String, usize> = BTreeMap::new();
-
-    // The index of the first request without a change of the user.
-    let mut reserve = |user: &str, requests: &mut Vec<AlterUserScramCredentialsRequest>| {
-        let count = changes.entry(user.to_owned()).or_default();
-        let index = *count;
-        *count += 1;
-        if index == requests.len() {
-            requests.push(AlterUserScramCredentialsRequest::default());
-        }
-        index
-    };
-
+    let mut batches =
+        UserRequests { requests: vec![AlterUserScramCredentialsRequest::default()], changes_by_user: BTreeMap::new() };
     for upsertion in upsertions {
-        let index = reserve(&upsertion.name, &mut requests);
-        requests[index].upsertions.push(upsertion);
+        batches.reserve(&upsertion.name).upsertions.push(upsertion);
     }
     for deletion in deletions {
-        let index = reserve(&deletion.name, &mut requests);
-        requests[index].deletions.push(deletion);
+        batches.reserve(&deletion.name).deletions.push(deletion);
     }
-    requests
+    batches.requests
+}
+
+/// Requests that are being filled. A user's first change goes into the first request, the second into the second, and so on.
+struct UserRequests {
+    requests: Vec<AlterUserScramCredentialsRequest>,
+    changes_by_user: BTreeMap<String, usize>,
+}
+
+impl UserRequests {
+    /// Counts one more change of the user, and returns the request for it.
+    fn reserve(&mut self, user: &str) -> &mut AlterUserScramCredentialsRequest {
+        let count = self.changes_by_user.entry(user.to_owned()).or_default();
+        let index = *count;
+        *count += 1;
+
+        if index == self.requests.len() {
+            self.requests.push(AlterUserScramCredentialsRequest::default());
+        }
+        &mut self.requests[index]
+    }
 }
 
 async fn encode_upserts(upserts: Vec<ScramUpsert>) -> Result<Vec<ScramCredentialUpsertion>> {

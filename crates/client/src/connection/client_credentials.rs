@@ -52,6 +52,17 @@ pub struct ClientCredentials {
     is_encoded: AtomicBool,
 }
 
+/// The client id and secret as they are sent in HTTP Basic authentication.
+#[derive(PartialEq)]
+struct BasicAuth {
+    id: String,
+    secret: String,
+}
+
+fn form_encoded(text: &str) -> String {
+    url::form_urlencoded::byte_serialize(text.as_bytes()).collect()
+}
+
 impl ClientCredentials {
     /// Checks the settings, and sends nothing yet.
     pub fn new(
@@ -97,28 +108,28 @@ impl ClientCredentials {
         })
     }
 
-    /// Asks for a token. RFC 6749 (2.3.1) wants id and secret form-encoded, but some issuers do not decode them, so the
-    /// other form is tried after a refusal.
+    /// Asks for a token. RFC 6749 (2.3.1) wants id and secret form-encoded, but some issuers do not decode them. So this
+    /// tries the form that worked last, and after a refusal the other one. If both are refused, it returns the first error.
     async fn request(&self) -> Result<Token, String> {
-        let plain = [self.client_id.as_str(), self.client_secret.expose()].map(str::to_owned);
-        let encoded = plain.each_ref().map(|part| url::form_urlencoded::byte_serialize(part.as_bytes()).collect());
+        let plain = BasicAuth { id: self.client_id.clone(), secret: self.client_secret.expose().to_owned() };
+        let encoded = BasicAuth { id: form_encoded(&plain.id), secret: form_encoded(&plain.secret) };
         let is_encoded = self.is_encoded.load(Ordering::Relaxed);
         let (first, second) = if is_encoded { (encoded, plain) } else { (plain, encoded) };
 
         let (status, body) = self.post(&first).await?;
-        let token = parse_response(status, &body);
+        let first_result = parse_response(status, &body);
         // Every error status counts as a refusal: some issuers answer 500 to a `%` that they cannot decode.
         if status.is_success() || first == second {
-            return token;
+            return first_result;
         }
 
         let (status, body) = self.post(&second).await?;
-        let Ok(second_token) = parse_response(status, &body) else { return token };
+        let Ok(second_token) = parse_response(status, &body) else { return first_result };
         self.is_encoded.store(!is_encoded, Ordering::Relaxed);
         Ok(second_token)
     }
 
-    async fn post(&self, [id, secret]: &[String; 2]) -> Result<(StatusCode, Vec<u8>), String> {
+    async fn post(&self, BasicAuth { id, secret }: &BasicAuth) -> Result<(StatusCode, Vec<u8>), String> {
         let mut form = vec![("grant_type", "client_credentials")];
         if let Some(scope) = &self.scope {
             form.push(("scope", scope));

@@ -1,4 +1,16 @@
 //! Decodes responses without trusting the lengths in them: the codec reserves memory for as many elements as a message claims.
+//!
+//! The codec reads from a [`LengthCheckedBuf`], which checks each number before the codec sees it. The buffer does not know
+//! whether a number is the length of an array, the length of a byte string, or a plain value. It finds out in two ways:
+//!
+//! - It *hides* a 32-bit number that is larger than the rest of the message, by returning `i32::MIN`. The codec refuses that
+//!   as a length. So if the message decodes, the number was a plain value.
+//! - It *defers* a number that fits the message but exceeds the limit for arrays, by returning a length of zero. If the codec
+//!   asks for bytes next, the number was the length of a byte string, and the codec gets the whole string. Otherwise a varint
+//!   was the length of an array, which is an error, and a 32-bit number is hidden in a second pass.
+//!
+//! If any number was hidden, a last pass decodes the message with its real values. A *position* is counted from the end of
+//! the message: it is the number of bytes that remain.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +23,8 @@ use super::ConnectionError;
 /// Varints up to this value are never refused: they may be the number of a tagged field. As a length they cost little.
 const MAX_TAG: u64 = (1 << 14) - 1;
 const MAX_VARINT_BYTES: usize = 5;
+/// The bit that is set in each byte of a varint but the last.
+const CONTINUATION_BIT: u8 = 0x80;
 
 /// Bounds the memory of a decoded response, in which an element of a few bytes may take a hundred.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +63,8 @@ pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLim
     Ok(message.expect("the last pass has succeeded"))
 }
 
-/// Decodes a message in up to three passes, as [`LengthCheckedBuf`] explains. All passes use that type of buffer,
-/// because the codec is compiled once for each type.
+/// Decodes a message in up to three passes. Even the last pass uses a [`LengthCheckedBuf`], because the codec is compiled
+/// once for each type of buffer.
 fn run_passes(
     bytes: Bytes,
     limits: DecodeLimits,
@@ -65,39 +79,36 @@ fn run_passes(
         Ok(buffer)
     };
 
-    let checked = pass(LengthCheckedBuf::new(bytes.clone(), limits, None))?;
-    if checked.deferred_numbers > checked.long_strings.len() {
+    let first_pass = pass(LengthCheckedBuf::new(bytes.clone(), limits))?;
+    if first_pass.deferred_numbers > first_pass.long_strings.len() {
         // Some deferred numbers were not lengths of strings. The second pass fails if one is the length of an array.
-        pass(LengthCheckedBuf::new(bytes.clone(), limits, Some(checked.long_strings)))?;
-    } else if !checked.has_hidden_values {
+        let known_strings = Some(first_pass.long_strings);
+        pass(LengthCheckedBuf { known_strings, ..LengthCheckedBuf::new(bytes.clone(), limits) })?;
+    } else if !first_pass.has_hidden_values {
         return Ok(());
     }
 
     // All lengths are valid, so the last pass may see the real values.
-    pass(LengthCheckedBuf { hides_values: false, ..LengthCheckedBuf::new(bytes, DecodeLimits::NONE, None) })?;
+    pass(LengthCheckedBuf { hides_values: false, ..LengthCheckedBuf::new(bytes, DecodeLimits::NONE) })?;
     Ok(())
 }
 
 /// Refuses lengths beyond the end of the message, and arrays beyond the limit.
-///
-/// In old versions of messages a length is a 32-bit number like any value, so a large one could be either. It is read as
-/// `i32::MIN`, which the codec refuses as a length. When a message decodes in spite of it, all large numbers were values, and it
-/// can be decoded as it is.
-///
-/// A length that is too large for an array may still be that of a string of bytes, such as records. It is deferred: the codec is
-/// told a length of zero, and gets the whole string if it asks for bytes next. If it does not, a varint was the length of an array.
-/// A 32-bit number may also have been a value, which a second pass decides as above.
 struct LengthCheckedBuf {
     bytes: Bytes,
     limits: DecodeLimits,
+    /// The number of fields read so far.
     fields: usize,
     /// False in the last pass, when all lengths are known to be valid.
     hides_values: bool,
     has_hidden_values: bool,
+    /// The number that was just deferred, until the codec's next read shows what it was.
     deferred: Option<DeferredLength>,
+    /// Whether an array exceeds the limit of elements.
     has_long_array: bool,
-    /// 32-bit numbers that were deferred, and the positions of those that were lengths of strings.
+    /// How many 32-bit numbers were deferred.
     deferred_numbers: usize,
+    /// The positions of the deferred 32-bit numbers that were lengths of byte strings.
     long_strings: BTreeSet<usize>,
     /// The `long_strings` of the first pass, during the second one.
     known_strings: Option<BTreeSet<usize>>,
@@ -113,7 +124,7 @@ struct DeferredLength {
 }
 
 impl LengthCheckedBuf {
-    fn new(bytes: Bytes, limits: DecodeLimits, known_strings: Option<BTreeSet<usize>>) -> Self {
+    fn new(bytes: Bytes, limits: DecodeLimits) -> Self {
         Self {
             bytes,
             limits,
@@ -124,7 +135,7 @@ impl LengthCheckedBuf {
             has_long_array: false,
             deferred_numbers: 0,
             long_strings: BTreeSet::new(),
-            known_strings,
+            known_strings: None,
         }
     }
 
@@ -139,9 +150,8 @@ impl LengthCheckedBuf {
     fn count_field(&mut self) -> Result<(), TryGetError> {
         self.fields += 1;
         // If the codec did not ask for the bytes of a deferred varint, that was the length of an array.
-        if let Some(length) = self.deferred.take()
-            && length.is_varint
-        {
+        let unclaimed = self.deferred.take();
+        if unclaimed.is_some_and(|length| length.is_varint) {
             self.has_long_array = true;
         }
         if self.exceeds_limits() { Err(self.too_long(u64::MAX)) } else { Ok(()) }
@@ -149,10 +159,10 @@ impl LengthCheckedBuf {
 
     /// The value and the size of the varint that begins here.
     fn peek_varint(&self) -> Option<(u64, usize)> {
-        let last = self.bytes.iter().take(MAX_VARINT_BYTES).position(|byte| *byte < 0x80)?;
+        let last = self.bytes.iter().take(MAX_VARINT_BYTES).position(|byte| byte & CONTINUATION_BIT == 0)?;
         let mut value = 0;
         for byte in self.bytes[..=last].iter().rev() {
-            value = value << 7 | u64::from(byte & 0x7f);
+            value = value << 7 | u64::from(byte & !CONTINUATION_BIT);
         }
         Some((value, last + 1))
     }
@@ -176,12 +186,14 @@ impl Buf for LengthCheckedBuf {
         let value = self.bytes.try_get_i32()?;
         let length = usize::try_from(value).unwrap_or(0);
         let position = self.bytes.len();
-        if !self.hides_values || length <= position.min(self.limits.elements) {
+        let fits_message = length <= position;
+        let is_valid_array_length = fits_message && length <= self.limits.elements;
+        if is_valid_array_length || !self.hides_values {
             return Ok(value);
         }
 
         let may_be_string = self.known_strings.as_ref().is_none_or(|known| known.contains(&position));
-        if length <= position && may_be_string {
+        if fits_message && may_be_string {
             self.deferred = Some(DeferredLength { position, rest: length, is_varint: false });
             self.deferred_numbers += 1;
             return Ok(0);
@@ -226,6 +238,7 @@ impl ByteBuf for LengthCheckedBuf {
         self.bytes.get_bytes(size)
     }
 
+    /// If the length just before was deferred, the codec asks for zero bytes here, and gets the whole string.
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
         let position = self.bytes.len();
         let deferred = self.deferred.take_if(|length| length.position == position);

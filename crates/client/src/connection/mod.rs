@@ -1,5 +1,7 @@
-//! A connection to one broker: TCP, TLS, the login and the versions of requests that the broker speaks. Then it carries one request
-//! at a time. [`Connector`] opens one for callers that choose their brokers themselves.
+//! A connection to one broker.
+//!
+//! Opening it has four steps: TCP, TLS, the SASL login, and ApiVersions. After that it carries one request at a time.
+//! [`Connector`] opens connections for callers that choose their brokers themselves.
 
 mod client_credentials;
 mod connector;
@@ -132,7 +134,7 @@ pub(crate) struct BrokerConnection {
 impl BrokerConnection {
     /// Connects to `host:port`.
     pub(crate) async fn connect(server: &str, settings: ConnectionSettings<'_>) -> Result<Self, ConnectionError> {
-        let (socket, lifetime) = open_socket(server, settings).await?;
+        let OpenSocket { socket, lifetime } = open_socket(server, settings).await?;
         let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(USABLE_LIFETIME)));
 
         let mut stream = MessageStream::new(socket);
@@ -193,8 +195,12 @@ impl BrokerConnection {
     }
 }
 
-/// A socket, and how long its login is valid if the broker limits that.
-pub(crate) type OpenSocket = (Box<dyn Socket>, Option<Duration>);
+/// A socket after the TLS handshake and the login.
+pub(crate) struct OpenSocket {
+    pub(crate) socket: Box<dyn Socket>,
+    /// How long the login is valid. `None` if the broker sets no limit.
+    pub(crate) lifetime: Option<Duration>,
+}
 
 /// Connects, does the TLS handshake, and logs in.
 pub(crate) fn open_socket<'a>(
@@ -202,7 +208,7 @@ pub(crate) fn open_socket<'a>(
     settings: ConnectionSettings<'a>,
 ) -> BoxFuture<'a, Result<OpenSocket, ConnectionError>> {
     Box::pin(async move {
-        // The proof is obtained first, because a command or a KDC may take longer than a broker waits for a login.
+        // Get the token or ticket before connecting: a token command or a KDC may take longer than a broker waits for a login.
         let proof = match settings.login {
             Some(login) => Some(
                 login.proof(tls::host(server)).await.map_err(|error| ConnectionError::Credential(Box::new(error)))?,
@@ -232,7 +238,7 @@ pub(crate) fn open_socket<'a>(
         {
             lifetime = timeout_at(deadline, sasl::authenticate(&mut stream, login.mechanism(), proof)).await??;
         }
-        Ok((stream.into_socket(), lifetime))
+        Ok(OpenSocket { socket: stream.into_socket(), lifetime })
     })
 }
 
@@ -252,9 +258,11 @@ async fn fetch_versions(
         }
         let body = stream.exchange_raw(version, &request).await?;
 
+        // The error code is the first field in every version.
         let code = body.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
         let is_unsupported = code == ResponseError::UnsupportedVersion.code();
-        let response: ApiVersionsResponse = decode_within(if is_unsupported { 0 } else { version }, body, limits)
+        let response_version = if is_unsupported { 0 } else { version };
+        let response: ApiVersionsResponse = decode_within(response_version, body, limits)
             .map_err(|error| ConnectionError::Malformed(error.to_string()))?;
 
         if code == 0 {
@@ -263,7 +271,9 @@ async fn fetch_versions(
         if !is_unsupported || version == 0 {
             return Err(ConnectionError::Malformed(format!("ApiVersions failed with the error {code}")));
         }
-        let own = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
-        version = own.map_or(0, |api| api.max_version).clamp(0, version - 1);
+
+        // Try the broker's newest version of ApiVersions. Going down by at least one makes the loop end.
+        let supported = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
+        version = supported.map_or(0, |api| api.max_version).clamp(0, version - 1);
     }
 }

@@ -19,7 +19,7 @@ use crate::error::{LISTENER_WITHOUT_SASL, code_name, error_code};
 use crate::profile::{Credential, SaslMechanism};
 use crate::scram::{ScramClient, ScramMechanism};
 
-/// The first version that has the broker accept the messages of a mechanism in SaslAuthenticate.
+/// The first version after which SASL messages are wrapped in SaslAuthenticate requests.
 const HANDSHAKE_VERSION: i16 = 1;
 /// The first version whose response says how long the login is valid.
 const AUTHENTICATE_VERSION: i16 = 1;
@@ -34,7 +34,7 @@ pub enum Login {
     Kerberos(Arc<KerberosLogin>),
 }
 
-/// What one login at one broker needs.
+/// The secret that a client presents in one login at one broker.
 pub(super) enum Proof<'a> {
     Password(&'a Credential),
     Token(&'a TokenLogin, Secret),
@@ -54,7 +54,7 @@ impl Login {
         }
     }
 
-    /// What errors call the user; empty if the settings have no name.
+    /// The user's name for error messages. Empty if the settings have none.
     pub(crate) fn user(&self) -> &str {
         match self {
             Self::Password(credential) => &credential.username,
@@ -98,7 +98,7 @@ pub(super) async fn authenticate(
         return Err(ConnectionError::Authentication(reason));
     }
 
-    let last = match proof {
+    let last_response = match proof {
         Proof::Password(credential) => match credential.mechanism {
             SaslMechanism::Plain => {
                 let message = format!("\0{}\0{}", credential.username, credential.password.expose());
@@ -117,8 +117,10 @@ pub(super) async fn authenticate(
         Proof::Ticket(exchange, first) => exchange_ticket(stream, exchange, first).await?,
     };
 
-    let lifetime = u64::try_from(last.session_lifetime_ms).ok().filter(|millis| *millis > 0);
-    Ok(lifetime.map(Duration::from_millis))
+    match u64::try_from(last_response.session_lifetime_ms) {
+        Ok(0) | Err(_) => Ok(None),
+        Ok(millis) => Ok(Some(Duration::from_millis(millis))),
+    }
 }
 
 /// Replaces a reason that contains the secret, because a server that refuses a secret may quote it.

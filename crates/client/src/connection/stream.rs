@@ -65,7 +65,8 @@ impl<R: Request + Sync> AnyRequest for R {
 pub struct ResponseBudget {
     /// A response may be this long without using the budget (bytes).
     pub expected: usize,
-    /// One permit for each further byte, held until the connection's next request. It needs enough for the longest response.
+    /// One permit for each byte beyond `expected`, held until the connection's next request. The semaphore must have enough
+    /// permits for the longest response.
     pub excess: Arc<Semaphore>,
 }
 
@@ -73,9 +74,12 @@ pub struct ResponseBudget {
 pub(super) struct MessageStream {
     socket: Box<dyn Socket>,
     correlation_id: i32,
+    /// The longest response that is accepted (bytes).
     max_response: usize,
+    /// The longest response that has arrived so far (bytes).
     longest_response: usize,
     pub(super) budget: Option<ResponseBudget>,
+    /// The permits that the last response took from the budget.
     excess: Option<OwnedSemaphorePermit>,
     /// Whether a request was sent whose response is not read in full. It stays set when an exchange fails or is
     /// cancelled, which makes the stream unusable.
@@ -112,9 +116,9 @@ impl MessageStream {
         !self.in_exchange && self.socket.read(&mut [0]).now_or_never().is_none()
     }
 
-    /// Waits as long as the broker asked for with its last response. It reads no request earlier.
+    /// Waits out the throttle time of the last response. The broker reads no request before that.
     pub(super) async fn wait_for_throttle(&mut self) {
-        // The permits are not held through the pause, which other connections would have to wait for.
+        // Release the permits first, so that other connections do not have to wait for this pause.
         self.excess = None;
         if Instant::now() < self.throttled_until {
             tokio::time::sleep_until(self.throttled_until).await;
@@ -162,7 +166,7 @@ impl MessageStream {
         })
     }
 
-    /// The next frame without its length. Memory grows with what arrives.
+    /// Reads the next frame, without its length prefix. The buffer grows as bytes arrive, so a false length costs little memory.
     async fn read_frame(&mut self) -> Result<Bytes, ConnectionError> {
         let length = self.socket.read_i32().await?;
         let length = match usize::try_from(length) {
@@ -179,9 +183,11 @@ impl MessageStream {
         let mut frame = Vec::new();
         while frame.len() < length {
             if frame.len() == frame.capacity() {
-                // Responses with records are of similar lengths, so that they need one allocation and no copy.
-                let proven = frame.len().max(self.longest_response).max(MIN_RESERVED / 2);
-                frame.reserve_exact(length.min(2 * proven) - frame.len());
+                // Reserve up to twice as much as this server has ever sent in a frame. Responses with records have similar
+                // lengths, so most need one allocation and no copy.
+                let most_received = frame.len().max(self.longest_response);
+                let capacity = (2 * most_received).max(MIN_RESERVED).min(length);
+                frame.reserve_exact(capacity - frame.len());
             }
             let missing = length - frame.len();
             if self.socket.read_buf(&mut (&mut frame).limit(missing)).await? == 0 {

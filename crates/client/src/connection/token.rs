@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Result};
 
-/// The part of its lifetime after which a token is renewed. Connections are replaced later, and so get the next token.
+/// The fraction of its lifetime after which a token is renewed. It is below [`super::USABLE_LIFETIME`], so a connection
+/// that is replaced gets a new token.
 const RENEW_AFTER: f64 = 0.8;
 /// A token is kept no longer, even if its issuer says that it is valid for longer.
 const MAX_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -25,7 +26,7 @@ pub struct Token {
 
 /// Where tokens come from.
 pub trait TokenSource: fmt::Debug + Send + Sync {
-    /// What errors call the user; empty if only the token has a name.
+    /// The user's name for error messages. Empty if it is known only from the token.
     fn user(&self) -> &str {
         ""
     }
@@ -71,7 +72,8 @@ impl TokenLogin {
         self.source.user()
     }
 
-    /// The current token. Callers at the same time share one fetch, and a token is used to its end while renewals fail.
+    /// Returns the cached token, or fetches one. Concurrent callers share one fetch. If a renewal fails, the old token is used
+    /// until it expires.
     pub(super) async fn token(&self, now: Instant) -> Result<Secret> {
         let mut cached = self.cached.lock().await;
         if let Some(token) = &*cached
@@ -110,6 +112,7 @@ impl TokenLogin {
         self.cached.lock().await.take_if(|cached| cached.value == *token);
     }
 
+    /// The client's first message in RFC 7628: the GS2 header `n,,`, then `key=value` fields that are separated by `\x01`.
     pub(super) fn first_message(&self, token: &Secret) -> String {
         let extensions = self.extensions.iter().map(|(name, value)| [name, "=", value, "\x01"].concat());
         format!("n,,\x01auth=Bearer {}\x01{}\x01", token.expose(), extensions.collect::<String>())

@@ -35,14 +35,17 @@ fn fill(page: &mut ExportFile, acls: Vec<Acl>) {
         scopes.entry(AclScope::from(&acl)).or_default().insert(acl.operation);
     }
 
-    scopes.retain(|scope, _| {
-        let Some(problem) = export_problem(scope) else { return true };
-        page.left_out.push(format!("ACLs of {:?} on {:?}: {problem}.", scope.principal, scope.resource_name));
-        false
-    });
+    let mut supported = BTreeMap::new();
+    for (scope, operations) in scopes {
+        if let Some(problem) = export_problem(&scope) {
+            page.left_out.push(format!("ACLs of {:?} on {:?}: {problem}.", scope.principal, scope.resource_name));
+        } else {
+            supported.insert(scope, operations);
+        }
+    }
 
-    let texts: Vec<_> = scopes.keys().map(label_text).collect();
-    for ((scope, operations), label) in scopes.into_iter().zip(labels(&texts)) {
+    let texts: Vec<_> = supported.keys().map(label_text).collect();
+    for ((scope, operations), label) in supported.into_iter().zip(labels(&texts)) {
         let id = scope.import_id(&operations);
         let block = HclBlock::resource(KIND, &label, attributes(scope, &operations));
         page.blocks.push(ExportedResource { kind: KIND, label, id, block });

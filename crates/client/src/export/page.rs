@@ -34,6 +34,26 @@ pub struct ExportedResource {
     pub block: HclBlock,
 }
 
+/// Where an attribute stands in its resource, from top to bottom.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum AttributeOrder {
+    Identifier,
+    Plain,
+    NestedObject,
+}
+
+impl AttributeOrder {
+    fn of(name: &str, value: &HclExpression) -> Self {
+        if matches!(value, HclExpression::Object(_)) {
+            Self::NestedObject
+        } else if matches!(name, "name" | "prefix") {
+            Self::Identifier
+        } else {
+            Self::Plain
+        }
+    }
+}
+
 impl ExportFile {
     pub(super) fn new(file: &'static str, about: &'static str) -> Self {
         Self { file, about, left_out: Vec::new(), preamble: None, blocks: Vec::new(), attachments: Vec::new() }
@@ -43,12 +63,10 @@ impl ExportFile {
     pub(super) fn add_resources(&mut self, kind: &'static str, resources: Vec<(String, Value)>, kept: &[&str]) {
         let ids: Vec<_> = resources.iter().map(|(id, _)| id.clone()).collect();
         for ((id, attributes), label) in resources.into_iter().zip(labels(&ids)) {
+            // Terraform normalizes all strings to Unicode's form NFC, so it cannot manage an object with other strings.
             match expression(&attributes, kept) {
                 HclExpression::Object(mut ordered) if is_nfc(&attributes.to_string()) => {
-                    // The name or prefix comes first, and nested objects come last.
-                    ordered.sort_by_key(|(name, value)| {
-                        (matches!(value, HclExpression::Object(_)), name != "name" && name != "prefix")
-                    });
+                    ordered.sort_by_key(|(name, value)| AttributeOrder::of(name, value));
                     let block = HclBlock { attributes: ordered, ..HclBlock::resource(kind, &label, Vec::new()) };
                     self.blocks.push(ExportedResource { kind, label, id, block });
                 }
@@ -57,8 +75,8 @@ impl ExportFile {
         }
     }
 
-    /// Returns a requested value. If the user may not read it or the cluster does not support it, adds a note. Other
-    /// errors end the export, which would be incomplete.
+    /// Unwraps the result of a request. If the user may not read the value or the cluster does not support it, adds a note
+    /// and returns `None`. Other errors end the export, which would be incomplete.
     pub(super) fn value_or_note<T>(&mut self, what: &str, asked: Result<T>) -> Result<Option<T>> {
         match asked {
             Ok(value) => Ok(Some(value)),
@@ -126,7 +144,7 @@ impl fmt::Display for ExportFile {
     }
 }
 
-/// The import blocks of all pages.
+/// The import blocks for the resources of all files.
 pub fn imports(pages: &[ExportFile]) -> String {
     let mut text = format!(
         "# {HEADING}. This file imports the cluster's existing objects; you can delete it after the apply.\n\

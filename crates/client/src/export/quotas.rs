@@ -15,18 +15,27 @@ const KIND: &str = "lockgate_quota";
 /// The provider's name of the default entity.
 const DEFAULT: &str = "<default>";
 
-/// The provider's rates, with an upper bound for those that have to be whole numbers.
-const RATES: [(&str, Option<f64>); 5] = [
-    ("producer_byte_rate", Some(i64::MAX as f64)),
-    ("consumer_byte_rate", Some(i64::MAX as f64)),
-    ("request_percentage", None),
-    ("controller_mutation_rate", None),
-    ("connection_creation_rate", Some(i32::MAX as f64 + 1.0)),
+/// The values that the provider accepts for a rate.
+#[derive(Clone, Copy)]
+enum RateRange {
+    /// Whole numbers from 1 up to this bound, which is excluded.
+    WholeBelow(f64),
+    Positive,
+}
+
+/// The rates that the provider supports. As a float, `i64::MAX` rounds up to the first number that is too large.
+const RATES: [(&str, RateRange); 5] = [
+    ("producer_byte_rate", RateRange::WholeBelow(i64::MAX as f64)),
+    ("consumer_byte_rate", RateRange::WholeBelow(i64::MAX as f64)),
+    ("request_percentage", RateRange::Positive),
+    ("controller_mutation_rate", RateRange::Positive),
+    ("connection_creation_rate", RateRange::WholeBelow(i32::MAX as f64 + 1.0)),
 ];
 
 pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
     let mut page = ExportFile::new(FILE, "the quotas");
-    let listed = admin.list_quotas(&QuotaEntity::default(), false).await;
+    let strict = false;
+    let listed = admin.list_quotas(&QuotaEntity::default(), strict).await;
     let Some(quotas) = page.value_or_note("the quotas", listed)? else { return Ok(page) };
     fill(&mut page, quotas);
     Ok(page)
@@ -94,13 +103,13 @@ fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
 
     let mut has_supported_rate = false;
     for (key, rate) in &quota.values {
-        let Some((_, bound)) = RATES.iter().find(|(name, _)| name == key) else {
+        let Some((_, range)) = RATES.iter().find(|(name, _)| name == key) else {
             let problem = "the provider does not support this quota";
             left_out.push(format!("{key} = {rate} of the quota of {entity}: {problem}."));
             continue;
         };
         // An import includes all rates that the provider supports, so an invalid value prevents it.
-        if !is_valid_rate(*rate, *bound) {
+        if !is_valid_rate(*rate, *range) {
             left_out.push(format!("the quota of {entity}: the provider does not accept {key} = {rate}."));
             return false;
         }
@@ -109,12 +118,10 @@ fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
     has_supported_rate
 }
 
-/// Whether the provider accepts the rate. The bound is exclusive, because as a float it is the largest integer plus
-/// one.
-fn is_valid_rate(rate: f64, bound: Option<f64>) -> bool {
-    match bound {
-        Some(bound) => rate.fract() == 0.0 && (1.0..bound).contains(&rate),
-        None => rate > 0.0 && rate.is_finite(),
+fn is_valid_rate(rate: f64, range: RateRange) -> bool {
+    match range {
+        RateRange::WholeBelow(bound) => rate.fract() == 0.0 && (1.0..bound).contains(&rate),
+        RateRange::Positive => rate > 0.0 && rate.is_finite(),
     }
 }
 
@@ -126,7 +133,7 @@ fn attributes(quota: &Quota) -> Vec<(&'static str, HclExpression)> {
 
     for (name, _) in RATES {
         let Some(rate) = quota.values.get(name) else { continue };
-        // The number is written without an exponent or rounding: the shortest form of a large float is another whole number.
+        // `{:.0}` prints a whole number exactly. `to_string` would round the last digits of a large one.
         let number = if rate.fract() == 0.0 { format!("{rate:.0}") } else { rate.to_string() };
         attributes.push((name, HclExpression::Bare(number)));
     }

@@ -39,13 +39,13 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     let described = admin.describe_users(None).await;
     let Some(users) = page.value_or_note("the users", described)? else { return Ok(page) };
 
-    let (first, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
+    let (built_in, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
         users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str()))
     } else {
         (Vec::new(), users.into_iter().collect())
     };
-    if !first.is_empty() {
-        let names = first.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
+    if !built_in.is_empty() {
+        let names = built_in.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
         page.left_out.push(format!(
             "{names}: the cluster creates and needs these users itself, and Terraform would delete them along with this file."
         ));
@@ -98,14 +98,15 @@ impl UserCredentials {
 fn group_credentials(user: &str, credentials: &[ScramCredential]) -> Vec<UserCredentials> {
     let Some(first) = credentials.first() else { return Vec::new() };
     let has_same_iterations = credentials.iter().all(|other| other.iterations == first.iterations);
-    let is_ambiguous = user.rsplit_once('|').is_some_and(|(_, end)| end.parse::<ScramMechanism>().is_ok());
-    if has_same_iterations && !is_ambiguous {
-        return vec![UserCredentials::new(user, credentials, true)];
+    let is_ambiguous = user.rsplit_once('|').is_some_and(|(_, suffix)| suffix.parse::<ScramMechanism>().is_ok());
+    let complete = has_same_iterations && !is_ambiguous;
+    if complete {
+        return vec![UserCredentials::new(user, credentials, complete)];
     }
 
     let mut sorted = credentials.to_vec();
     sorted.sort_by_key(|credential| credential.mechanism);
-    sorted.into_iter().map(|credential| UserCredentials::new(user, &[credential], false)).collect()
+    sorted.into_iter().map(|credential| UserCredentials::new(user, &[credential], complete)).collect()
 }
 
 fn mechanisms(credentials: &UserCredentials) -> Vec<String> {

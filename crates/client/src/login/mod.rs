@@ -115,16 +115,17 @@ fn variable_error(name: &str, reason: &str) -> Error {
 impl SaslSettings {
     /// `get` returns the values of variables that are not empty.
     pub(crate) fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>> {
-        let mechanism = "LOCKGATE_SASL_MECHANISM";
-        let cloud = "LOCKGATE_SASL_CLOUD_IDENTITY";
-        let extensions = "LOCKGATE_SASL_EXTENSIONS";
-        let pairs = match get(extensions) {
+        const MECHANISM_VARIABLE: &str = "LOCKGATE_SASL_MECHANISM";
+        const CLOUD_VARIABLE: &str = "LOCKGATE_SASL_CLOUD_IDENTITY";
+        const EXTENSIONS_VARIABLE: &str = "LOCKGATE_SASL_EXTENSIONS";
+
+        let extensions = match get(EXTENSIONS_VARIABLE) {
             Some(list) => list.split(',').map(parse_extension).collect(),
             None => Ok(BTreeMap::new()),
         };
 
         let settings = Self {
-            mechanism: parse_variable(mechanism, get(mechanism))?,
+            mechanism: parse_variable(MECHANISM_VARIABLE, get(MECHANISM_VARIABLE))?,
             username: get("LOCKGATE_SASL_USERNAME"),
             password: get("LOCKGATE_SASL_PASSWORD").map(Secret::from),
             token_file: get("LOCKGATE_SASL_TOKEN_FILE").map(PathBuf::from),
@@ -132,9 +133,9 @@ impl SaslSettings {
             token_endpoint: get("LOCKGATE_SASL_TOKEN_ENDPOINT"),
             token_endpoint_ca_file: get("LOCKGATE_SASL_TOKEN_ENDPOINT_CA_FILE").map(PathBuf::from),
             scope: get("LOCKGATE_SASL_SCOPE"),
-            cloud_identity: parse_variable(cloud, get(cloud))?,
+            cloud_identity: parse_variable(CLOUD_VARIABLE, get(CLOUD_VARIABLE))?,
             audience: get("LOCKGATE_SASL_AUDIENCE"),
-            extensions: pairs.map_err(|reason| variable_error(extensions, &reason))?,
+            extensions: extensions.map_err(|reason| variable_error(EXTENSIONS_VARIABLE, &reason))?,
             aws_region: get("LOCKGATE_SASL_AWS_REGION"),
             keytab_file: get("LOCKGATE_SASL_KEYTAB_FILE").map(PathBuf::from),
             service_name: get("LOCKGATE_SASL_SERVICE_NAME"),
@@ -144,23 +145,32 @@ impl SaslSettings {
 
     /// Completes these settings with those of the environment, unless those are for another user or another kind of login.
     pub(crate) fn or(self, env: Self) -> Self {
-        let is_same_user = env.username.is_none() || self.username.is_none() || env.username == self.username;
-        if self.password.is_some() || !is_same_user {
+        let is_other_user = match (&self.username, &env.username) {
+            (Some(own), Some(from_env)) => own != from_env,
+            _ => false,
+        };
+        if self.password.is_some() || is_other_user {
             return self;
         }
 
         let username = self.username.clone().or_else(|| env.username.clone());
-        let has_only_names = Self { mechanism: None, username: None, ..self.clone() } == Self::default();
-        if has_only_names && self.mechanism.is_none_or(|own| own == env.mechanism()) {
+
+        // If these settings name at most a user and a matching mechanism, the environment supplies all the rest.
+        let other_settings = Self { mechanism: None, username: None, ..self.clone() };
+        let is_same_mechanism = self.mechanism.is_none_or(|own| own == env.mechanism());
+        if other_settings == Self::default() && is_same_mechanism {
             return Self { mechanism: self.mechanism.or(env.mechanism), username, ..env };
         }
 
-        // Otherwise only name and password are taken, and never a client secret that would then go to a broker.
-        let is_password_missing = match self.mechanism() {
+        // Otherwise the environment supplies at most the user and the password.
+        let takes_env_password = match self.mechanism() {
+            // With a token endpoint, the environment's password is an OAuth client secret, which must not go to a broker.
             LoginMechanism::Password(_) => env.token_endpoint.is_none(),
-            _ => self.token_endpoint.is_some(),
+            LoginMechanism::OauthBearer | LoginMechanism::AwsMskIam | LoginMechanism::Gssapi => {
+                self.token_endpoint.is_some()
+            }
         };
-        if is_password_missing { Self { username, password: env.password, ..self } } else { self }
+        if takes_env_password { Self { username, password: env.password, ..self } } else { self }
     }
 
     /// The mechanism that is set or implied.
@@ -229,9 +239,10 @@ impl SaslSettings {
             refuse_if_set(&self.aws_region, "aws_region", "the mechanism AWS_MSK_IAM or the cloud identity aws")?;
         }
 
-        // A name may belong to a token endpoint that the environment sets.
-        let takes_name = self.needs_password() || is_kerberos || (has_tokens && origins.is_empty());
-        if !takes_name {
+        // The environment may still add a token endpoint, for which the username is the client id.
+        let may_get_endpoint = has_tokens && origins.is_empty();
+        let uses_username = self.needs_password() || is_kerberos || may_get_endpoint;
+        if !uses_username {
             refuse_if_set(&self.username, "username", "PLAIN, SCRAM, GSSAPI or token_endpoint")?;
         }
         if !self.needs_password() {
@@ -240,7 +251,8 @@ impl SaslSettings {
         Ok(())
     }
 
-    /// Checks the settings, and fetches nothing yet. `aws` chooses the keys of AWS; `is_allowed` is for the token endpoint.
+    /// Checks the settings and builds the login, without fetching a token or ticket yet. `aws` selects the AWS credentials,
+    /// and `is_allowed` limits the IP addresses of the token endpoint.
     pub fn login(&self, aws: &AwsIdentity, is_allowed: AddressFilter) -> Result<Login> {
         self.check()?;
         Ok(match self.mechanism() {

@@ -1,11 +1,11 @@
-//! The lines of a properties file, as `java.util.Properties` reads them: what its `store` writes comes back as it was.
+//! Parses the lines of a properties file as `java.util.Properties` does.
 //!
 //! librdkafka's files look alike but have no escapes, so a backslash in a password stands for itself. Lines with a key
 //! that only librdkafka has are therefore taken literally.
 
 use std::collections::BTreeMap;
 
-/// Keys that only librdkafka has, of those whose values may hold a backslash.
+/// The keys that only librdkafka has and whose values may contain a backslash.
 const LIBRDKAFKA_KEYS: [&str; 10] = [
     "metadata.broker.list",
     "sasl.mechanisms",
@@ -72,24 +72,33 @@ fn is_continued(line: &str) -> bool {
     backslashes % 2 == 1
 }
 
-/// The key ends at the first `=`, `:` or blank without a backslash; blanks around the separator belong to neither side.
+/// The position of the first `=`, `:` or blank that no backslash escapes.
+fn find_separator(line: &str) -> Option<usize> {
+    let mut is_escaped = false;
+    for (position, letter) in line.char_indices() {
+        if is_escaped {
+            is_escaped = false;
+        } else if letter == '\\' {
+            is_escaped = true;
+        } else if matches!(letter, '=' | ':') || BLANKS.contains(&letter) {
+            return Some(position);
+        }
+    }
+    None
+}
+
+/// Splits a line into key and value, without the blanks around the separator. A line without a separator has no value.
 fn split(line: &str) -> (&str, Option<&str>) {
-    let mut escaped = false;
-    let end = line.find(|letter: char| {
-        let found = !escaped && (matches!(letter, '=' | ':') || BLANKS.contains(&letter));
-        escaped = letter == '\\' && !escaped;
-        found
-    });
-    let Some(end) = end else { return (line, None) };
+    let Some(end) = find_separator(line) else { return (line, None) };
 
     let rest = line[end..].trim_start_matches(BLANKS);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
     (&line[..end], Some(rest.trim_start_matches(BLANKS)))
 }
 
-/// `None` when a `\u` has no character behind it.
+/// Resolves Java's escapes. Returns `None` if a `\u` escape is invalid.
 fn unescape(text: &str) -> Option<String> {
-    // Java writes a character beyond the first 65,536 as two escapes.
+    // Collect UTF-16 code units, because two `\u` escapes may form a surrogate pair.
     let mut units = Vec::with_capacity(text.len());
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {

@@ -32,7 +32,7 @@ const MAX_SHOWN_VALUE_BYTES: usize = 20;
 #[derive(Debug)]
 pub struct Properties {
     pub settings: Settings,
-    /// Names what has no effect, for a message to the user.
+    /// A list of the keys that have no effect, for a message to the user. `None` if all are used.
     pub unused: Option<String>,
 }
 
@@ -53,10 +53,11 @@ pub fn load(path: &Path) -> Result<Properties> {
     Ok(read)
 }
 
-/// Parses the text of a file. No error has a secret of it.
+/// Parses the text of a file. Errors never quote a secret.
 pub fn parse(text: &str) -> Result<Properties, String> {
     let mut keys = UnreadKeys(format::parse_pairs(text)?);
-    if keys.take(&["enable.ssl.certificate.verification"]).is_some_and(|value| value.eq_ignore_ascii_case("false")) {
+    let verification = keys.take(&["enable.ssl.certificate.verification"]);
+    if verification.is_some_and(|value| value.eq_ignore_ascii_case("false")) {
         return Err("enable.ssl.certificate.verification=false is not supported: servers are always verified".into());
     }
 
@@ -108,19 +109,21 @@ fn tls_settings(keys: &mut UnreadKeys) -> Result<TlsSettings, String> {
     })
 }
 
-/// The file that `store` names, if it is PEM. `convert` makes such a file of a Java key store.
+/// Takes the location of a trust store or key store, whose keys begin with `store`. A store that is not PEM is an error,
+/// which suggests the command `convert`.
 fn pem_store(keys: &mut UnreadKeys, store: &str, convert: &str) -> Result<Option<PathBuf>, String> {
     let kind = keys.take(&[&format!("{store}.type")]);
-    let located = keys.take(&[&format!("{store}.location")]);
-    if located.is_some() && !kind.is_some_and(|kind| kind.eq_ignore_ascii_case("PEM")) {
+    let location = keys.take(&[&format!("{store}.location")]);
+    let is_pem = kind.is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
+    if location.is_some() && !is_pem {
         return Err(format!(
             "{store}.location must be a PEM file, with {store}.type=PEM. Java key stores are not read; convert it: {convert}"
         ));
     }
-    Ok(located.map(PathBuf::from))
+    Ok(location.map(PathBuf::from))
 }
 
-/// Returns one plain word as it is, for messages. A longer value may contain another line, which may be secret.
+/// Hides a value in a message, unless it is one short word. A value may have swallowed the next line, and so a secret.
 fn redact(value: &str) -> &str {
     let is_word = value.len() <= MAX_SHOWN_VALUE_BYTES
         && value.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter));
@@ -143,7 +146,13 @@ struct UnreadKeys(BTreeMap<String, String>);
 impl UnreadKeys {
     /// Takes the value of the first of these keys that has one.
     fn take(&mut self, names: &[&str]) -> Option<String> {
-        names.iter().find_map(|name| self.0.remove(*name).filter(|value| !value.is_empty()))
+        for name in names {
+            let value = self.0.remove(*name).unwrap_or_default();
+            if !value.is_empty() {
+                return Some(value);
+            }
+        }
+        None
     }
 
     /// Takes the key if it has this value, and returns whether it did.

@@ -1,5 +1,6 @@
-//! krafka's clients for records, with the same profile as the admin calls. Unlike those they follow Metadata to the leaders of
-//! partitions, as every Kafka client does.
+//! Producers and consumers, from the Kafka client library krafka, with the same profile as [`Admin`].
+//!
+//! Admin requests mostly go to a bootstrap server. These clients connect to the partitions' leaders, as every Kafka client does.
 
 mod error;
 mod lifetime;
@@ -16,8 +17,8 @@ use crate::error::{Error, ErrorContext, Result};
 use crate::{Profile, SaslMechanism};
 
 impl Admin {
-    /// A factory of producers and consumers, with the credential that the cluster accepts. With SSH, or a login without a password,
-    /// they need this `Admin` or a clone of it for as long as they run.
+    /// A factory of producers and consumers, with the credential that the cluster accepts. With SSH, or a login without a
+    /// password, they connect through a local proxy that this `Admin` owns. Keep it or a clone alive while they run.
     pub async fn kafka(&self) -> Result<Kafka> {
         let attempt = self.accepted_credential().await?;
         let profile = self.profile();
@@ -35,7 +36,7 @@ impl Admin {
         builder.connect().await.map_err(|error| self.krafka_error("the first Metadata request", &error))
     }
 
-    /// `None` if krafka connects by itself.
+    /// The local proxy, which is started on first use. `None` if krafka can connect without it.
     async fn socks_server(&self) -> Result<Option<&SocksServer>> {
         let profile = self.profile();
         if profile.ssh.is_none() && profile.relayed_login().is_none() {

@@ -1,5 +1,7 @@
-//! A SOCKS5 server (RFC 1928, RFC 1929) on a port of this machine, since krafka's clients can use a proxy but no other kind of
-//! connection. Its password keeps other users of the machine out.
+//! A SOCKS5 server (RFC 1928, RFC 1929) on a loopback port. Its password keeps other users of the machine out.
+//!
+//! krafka, the library of producers and consumers, cannot be given an open socket, but it can use a proxy. This proxy gives
+//! it SSH tunnels and *relayed logins*, for which the proxy does TLS and SASL with the broker in krafka's place.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::lifetime::tell_lifetime;
-use crate::connection::open_socket;
+use crate::connection::{OpenSocket, open_socket};
 use crate::error::{Error, ErrorContext};
 use crate::profile::Profile;
 
@@ -84,7 +86,7 @@ impl Drop for SocksServer {
     }
 }
 
-/// What a connection of a client needs.
+/// The state that each client's task shares with the server.
 #[derive(Clone)]
 struct SocksTunnel {
     profile: Arc<Profile>,
@@ -137,7 +139,7 @@ impl SocksTunnel {
         *self.failure.lock().expect("the lock is not poisoned") = connected.as_ref().err().cloned();
 
         match connected {
-            Ok((mut broker, lifetime)) => {
+            Ok(OpenSocket { socket: mut broker, lifetime }) => {
                 reply(&mut client, SocksReply::Succeeded).await?;
                 if is_relayed {
                     timeout(GREETING_TIMEOUT, tell_lifetime(&mut client, lifetime)).await??;
@@ -155,6 +157,7 @@ async fn read_request(
     client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     password: &Secret,
 ) -> io::Result<Option<String>> {
+    // The greeting lists the client's methods of authentication.
     if client.read_u8().await? != SOCKS_VERSION {
         return Err(invalid("a greeting of another protocol"));
     }

@@ -32,6 +32,19 @@ impl RegistryError {
     pub const INVALID_SCHEMA: u32 = 42201;
     /// The broker's registry is not enabled.
     pub const OFF: u32 = 501;
+
+    /// Whether the subject, version, schema or setting does not exist, or is deleted.
+    fn is_missing(&self) -> bool {
+        const SUBJECT_NOT_FOUND: u32 = 40401;
+        const VERSION_NOT_FOUND: u32 = 40402;
+        const SCHEMA_NOT_FOUND: u32 = 40403;
+        const SUBJECT_DELETED: u32 = 40404;
+        const VERSION_DELETED: u32 = 40406;
+        const CONFIG_NOT_FOUND: u32 = 40408;
+
+        [SUBJECT_NOT_FOUND, VERSION_NOT_FOUND, SCHEMA_NOT_FOUND, SUBJECT_DELETED, VERSION_DELETED, CONFIG_NOT_FOUND]
+            .contains(&self.error_code)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +98,7 @@ fn path(route: &str, subject: &str) -> Result<String> {
 /// `None` if the registry says that the subject, version, schema or setting does not exist, or is deleted.
 pub fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
-        Err(Error::Registry(RegistryError { error_code: 40401..=40404 | 40406 | 40408, .. })) => Ok(None),
+        Err(Error::Registry(error)) if error.is_missing() => Ok(None),
         result => result.map(Some),
     }
 }
@@ -142,7 +155,7 @@ impl Registry {
         self.call("GET", &format!("{}/versions/{version}", path("/subjects", subject)?), None).await
     }
 
-    /// `subject` selects the context if several have the id, and may be empty.
+    /// Fetches a schema by its id. Ids are unique only within a context, which `subject` selects unless it is empty.
     pub async fn by_id(&self, id: SchemaId, subject: &str) -> Result<RegisteredSchema> {
         let target = match id {
             SchemaId::Id(id) => format!("/schemas/ids/{id}?subject={}", escaped(subject)),
@@ -161,7 +174,7 @@ impl Registry {
         self.call("POST", &format!("{}/versions", path("/subjects", subject)?), Some(schema.body())).await
     }
 
-    /// Why a new version would be refused, at this level or else at the subject's.
+    /// The reasons why the schema is incompatible, at `level` or else at the subject's own level. Empty if it is compatible.
     pub async fn incompatibilities(
         &self,
         subject: &str,
@@ -203,12 +216,12 @@ impl Registry {
         Ok(config["compatibilityLevel"].as_str().and_then(|level| level.parse().ok()).unwrap_or_default())
     }
 
-    /// Sets the subject's own level, or removes it if there is none. Its other settings stay.
+    /// Sets the subject's own level, or removes it with `None`. The subject's other settings stay.
     pub async fn set_compatibility(&self, subject: &str, level: Option<CompatibilityLevel>) -> Result<()> {
         let path = path("/config", subject)?;
         let config = match level {
             Some(level) => json!({"compatibility": level}),
-            // The API removes only whole configs, and returns the removed one.
+            // The API deletes only a whole config. It returns that config, so the other settings can be put back.
             None => {
                 let mut others: Map<_, _> = optional(self.call("DELETE", &path, None).await)?.unwrap_or_default();
                 others.remove("compatibilityLevel");
@@ -223,7 +236,8 @@ impl Registry {
 
     /// A warning if a version is not the latest one of its subject.
     pub async fn older_version_warning(&self, subject: &str, version: i32) -> Result<Option<String>> {
-        let versions = optional(self.versions(subject, false).await)?.unwrap_or_default();
+        let with_deleted = false;
+        let versions = optional(self.versions(subject, with_deleted).await)?.unwrap_or_default();
         match versions.into_iter().max() {
             Some(latest) if latest > version => Ok(Some(format!(
                 "The schema is an older version of {subject}: it is version {version}, and the latest version stays {latest}. \
@@ -238,7 +252,7 @@ impl Registry {
         self.call("POST", "/lockgate/take-over", None).await
     }
 
-    /// Fetches all that a schema refers to, and parses it.
+    /// Parses a schema, after fetching its direct and indirect references.
     pub async fn parse(&self, schema: &RegisteredSchema) -> Result<Schema> {
         let mut texts = Vec::new();
         let mut names = HashSet::new();
@@ -246,7 +260,8 @@ impl Registry {
         while texts.len() < MAX_REFERENCES
             && let Some(SchemaReference { name, subject, version }) = pending.pop_front()
         {
-            if names.insert(name.clone()) {
+            let is_new = names.insert(name.clone());
+            if is_new {
                 let target = format!("{}/versions/{version}?deleted=true", path("/subjects", &subject)?);
                 let referenced: RegisteredSchema = self.call("GET", &target, None).await?;
                 pending.extend(referenced.qualified_references());

@@ -40,8 +40,10 @@ impl StartFailureReader {
     }
 }
 
-/// The failures of the target's brokers in the last reading. Failures stay in the bucket after their cause is corrected, so they are
-/// judged by how they change, which needs no common clock.
+/// The failed starts of the target's brokers, as last read from the bucket.
+///
+/// A failure stays in the bucket after its cause is fixed. Comparing two readings tells current failures from old ones,
+/// without relying on the brokers' clocks.
 #[derive(Default)]
 pub(super) struct FailureHistory {
     last: Option<Vec<StartFailure>>,
@@ -60,7 +62,7 @@ impl FailureHistory {
                 && (target.revision.is_none() || target.revision == failure.revision)
         });
 
-        // A revision stands for its settings, so they are still invalid unless a broker runs with them.
+        // A revision identifies the settings. So even an old failure over a bad setting counts, until a broker runs that revision.
         let is_unproven = target.revision.is_some() && status.is_some_and(|status| !target.is_revision_running(status));
         let fatal = failures.iter().find(|failure| self.is_fatal(failure, is_unproven)).cloned();
 
@@ -83,7 +85,7 @@ impl FailureHistory {
             return false;
         }
 
-        // A crash loop rewrites its failure once a minute. A shorter one may end by itself.
+        // A broker in a crash loop rewrites its failure once a minute. Wait for that, since a shorter loop may end by itself.
         let has_looped = last.iter().any(|earlier| earlier.host == failure.host && earlier.is_repeated);
         failure.is_bad_setting || (failure.is_repeated && has_looped)
     }

@@ -1,7 +1,8 @@
 //! Waits until a cloud or an operator has replaced all brokers, for `lockgate cluster status` and the resource `lockgate_rollout`.
 //!
-//! The cluster's status shows which brokers run the [`Target`]. A broker that does not start is not in it, but leaves its reason in
-//! the bucket. A machine that never starts a broker leaves nothing, so a timeout says where the cloud shows it.
+//! The cluster's status shows which brokers run the [`Target`]. A broker that fails to start is missing from the status, but
+//! writes the reason into the bucket. A machine that never starts its broker writes nothing, so the error of a timeout
+//! advises where to look in the cloud.
 
 mod failures;
 mod quota;
@@ -37,6 +38,7 @@ pub trait Observed: Send {
     /// The cluster's URL, if it has one, which tells its cloud.
     fn cluster_name(&self) -> &str;
 
+    /// Tells the user what the rollout still waits for.
     fn report(&self, waited: Duration, reason: &str);
 }
 
@@ -94,10 +96,19 @@ impl fmt::Display for TimeoutAdvice {
     }
 }
 
-/// The best numbers so far. Brokers that come and go in a loop do not improve them.
+/// The furthest that the rollout has come. Only a new best counts as progress, so a broker in a crash loop makes none.
 struct Progress {
+    /// The highest number of brokers that ran the target.
     most_current: usize,
+    /// The lowest number of brokers that still had to be replaced.
     fewest_outdated: usize,
+    /// When either number last improved.
+    at: Instant,
+}
+
+/// A reason to wait that the user was told.
+struct Report {
+    reason: String,
     at: Instant,
 }
 
@@ -123,7 +134,7 @@ pub async fn wait(
     let mut progress = Progress { most_current: 0, fewest_outdated: usize::MAX, at: began };
     let mut history = FailureHistory::default();
     let mut last_status: Option<ClusterStatus> = None;
-    let mut last_report: Option<(String, Instant)> = None;
+    let mut last_report: Option<Report> = None;
 
     loop {
         let missing = match cluster.status().await {
@@ -139,10 +150,12 @@ pub async fn wait(
         };
 
         let lacks_brokers = last_status.as_ref().is_none_or(|status| target.lacks_brokers(status));
-        if lacks_brokers
-            && let Some(failure) = history.observe(cluster.start_failures().await, target, last_status.as_ref())
-        {
-            return Err(RolloutError::StartFailed { failure: Box::new(failure), missing });
+        if lacks_brokers {
+            let failures = cluster.start_failures().await;
+            let fatal_failure = history.observe(failures, target, last_status.as_ref());
+            if let Some(failure) = fatal_failure {
+                return Err(RolloutError::StartFailed { failure: Box::new(failure), missing });
+            }
         }
 
         let remaining = match timeout {
@@ -162,9 +175,13 @@ pub async fn wait(
             Some(failure) if lacks_brokers => format!("{missing} Last failed start of a broker: {failure}"),
             _ => missing,
         };
-        if last_report.as_ref().is_none_or(|(reported, at)| *reported != reason || at.elapsed() >= REPORT_INTERVAL) {
+        let is_report_due = match &last_report {
+            Some(last) => last.reason != reason || last.at.elapsed() >= REPORT_INTERVAL,
+            None => true,
+        };
+        if is_report_due {
             cluster.report(began.elapsed(), &reason);
-            last_report = Some((reason, Instant::now()));
+            last_report = Some(Report { reason, at: Instant::now() });
         }
         sleep(POLL_INTERVAL.min(remaining)).await;
     }

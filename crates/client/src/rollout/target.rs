@@ -17,7 +17,8 @@ pub struct Target {
     pub without_revision: WithoutRevision,
 }
 
-/// How a broker counts that reports no revision. Release 0.1.0 reports none, and as controller it omits those of other brokers.
+/// How to treat a broker that reports no revision. Release 0.1.0 reports none, and as controller it also omits the
+/// revisions of other brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WithoutRevision {
     #[default]
@@ -47,10 +48,12 @@ impl Target {
 
         match &self.without_revision {
             WithoutRevision::Outdated => false,
-            // If one new broker reports the revision, all do.
-            WithoutRevision::CurrentExcept(earlier) => {
-                !is_reported && broker.incarnation.as_ref().is_none_or(|incarnation| !earlier.contains(incarnation))
-            }
+            // New brokers evidently report their revision, so a broker without one is old.
+            WithoutRevision::CurrentExcept(_) if is_reported => false,
+            WithoutRevision::CurrentExcept(old_incarnations) => match &broker.incarnation {
+                Some(incarnation) => !old_incarnations.contains(incarnation),
+                None => true,
+            },
         }
     }
 
@@ -68,7 +71,7 @@ impl Target {
 
     /// Why the target is not reached, as a sentence; `None` if it is.
     pub fn missing(&self, status: &ClusterStatus) -> Option<String> {
-        // This reason comes first, because stopping that member to continue the rollout loses records.
+        // This reason comes first: a user who stopped that journal member to continue the rollout would lose records.
         if let Some(reason) = awaited_running_member(status) {
             return Some(reason);
         }
@@ -104,6 +107,7 @@ impl Target {
     }
 }
 
+/// The number of brokers that accept shards.
 fn accepting(status: &ClusterStatus) -> usize {
     status.brokers.iter().filter(|broker| !broker.draining && !has_wrong_clock(broker)).count()
 }
@@ -112,6 +116,7 @@ fn has_wrong_clock(broker: &BrokerStatus) -> bool {
     broker.clock_ahead_ms.unsigned_abs() > MAX_CLOCK_DIFFERENCE_MS
 }
 
+/// The reason to report if a shard waits for a journal member whose process still runs.
 fn awaited_running_member(status: &ClusterStatus) -> Option<String> {
     let mut members = status.shards.iter().flat_map(|shard| &shard.waits_for);
     let member = members.find(|member| member.state == "running")?;

@@ -1,4 +1,7 @@
 //! The system's GSS-API library (RFC 2744). It is loaded on first use, so that the program starts without it.
+//!
+//! Every function returns a *major* status, which GSS-API defines, and writes Kerberos' own *minor* status to its first
+//! argument. Calls pass `&mut 0` or a null pointer for the outputs that they do not need.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr::{null, null_mut};
@@ -27,6 +30,9 @@ const SEQUENCE_FLAG: u32 = 8;
 const INTEGRITY_FLAG: u32 = 32;
 /// The flags that RFC 4752 asks for. Credentials are not delegated.
 const FLAGS: u32 = MUTUAL_FLAG | SEQUENCE_FLAG | INTEGRITY_FLAG;
+const DEFAULT_LIFETIME: u32 = 0;
+const NO_ENCRYPTION: c_int = 0;
+const DEFAULT_PROTECTION: u32 = 0;
 
 type Handle = *mut c_void;
 type Release = unsafe extern "C" fn(*mut u32, *mut Handle) -> u32;
@@ -140,7 +146,8 @@ impl Library {
     }
 
     pub(super) fn load(names: &[&CStr]) -> Result<Self, GssError> {
-        // A static glibc finds none of its own functions. It would load the library with a second glibc, and crash.
+        // In a statically linked program, `dlsym` does not even find `dlopen`. Loading the library there would bring in a
+        // second glibc, and crash.
         // SAFETY: the name ends with a zero.
         if unsafe { libc::dlsym(libc::RTLD_DEFAULT, c"dlopen".as_ptr()) }.is_null() {
             return Err(GssError::NoLibrary);
@@ -252,14 +259,35 @@ impl Context {
         let major = match keytab {
             // SAFETY: all pointers are to values that outlive the call, or null where that is allowed.
             None => unsafe {
-                (self.library.acquire_cred)(&mut minor, client, 0, &mechanisms, INITIATE, out, null_mut(), null_mut())
+                (self.library.acquire_cred)(
+                    &mut minor,
+                    client,
+                    DEFAULT_LIFETIME,
+                    &mechanisms,
+                    INITIATE,
+                    out,
+                    null_mut(),
+                    null_mut(),
+                )
             },
             Some(Keytab { name, cache }) => {
                 let acquire = self.library.acquire_cred_from.ok_or(GssError::NoKeytabSupport)?;
                 let pairs = [[c"client_keytab".as_ptr(), name.as_ptr()], [c"ccache".as_ptr(), cache.as_ptr()]];
                 let store = Store { count: pairs.len() as u32, elements: pairs.as_ptr() };
                 // SAFETY: as above.
-                unsafe { acquire(&mut minor, client, 0, &mechanisms, INITIATE, &store, out, null_mut(), null_mut()) }
+                unsafe {
+                    acquire(
+                        &mut minor,
+                        client,
+                        DEFAULT_LIFETIME,
+                        &mechanisms,
+                        INITIATE,
+                        &store,
+                        out,
+                        null_mut(),
+                        null_mut(),
+                    )
+                }
             }
         };
         self.library.check(major, minor)
@@ -269,7 +297,7 @@ impl Context {
         self.is_established
     }
 
-    /// The answer to the server's token. The first call has none, and may wait for the KDC.
+    /// Returns the answer to the server's token. The first call passes an empty token, and may wait for the KDC.
     pub(super) fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, GssError> {
         let mut minor = 0;
         let mut output = Buffer::EMPTY;
@@ -283,7 +311,7 @@ impl Context {
                 self.service,
                 &Oid::of(KERBEROS),
                 FLAGS,
-                0,
+                DEFAULT_LIFETIME,
                 null(),
                 &Buffer::of(token),
                 null_mut(),
@@ -307,12 +335,22 @@ impl Context {
         let input = Buffer::of(message);
         let mut output = Buffer::EMPTY;
         // SAFETY: as in `step`.
-        let major = unsafe { (self.library.wrap)(&mut minor, self.context, 0, 0, &input, null_mut(), &mut output) };
+        let major = unsafe {
+            (self.library.wrap)(
+                &mut minor,
+                self.context,
+                NO_ENCRYPTION,
+                DEFAULT_PROTECTION,
+                &input,
+                null_mut(),
+                &mut output,
+            )
+        };
         let output = self.library.take(output);
         self.library.check(major, minor).map(|()| output)
     }
 
-    /// Verifies a token, and returns its message. Some libraries change the token while they do.
+    /// Verifies a token, and returns its message. It takes the token by value, because some libraries modify it.
     pub(super) fn unwrap(&mut self, mut token: Vec<u8>) -> Result<Vec<u8>, GssError> {
         let mut minor = 0;
         let mut output = Buffer::EMPTY;

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use self::library::{Context, Keytab};
 use crate::error::{Error, Result};
 
-/// The bit of the only security layer that Kafka has: none.
+/// The bit that offers or chooses "no security layer". Kafka uses no SASL security layer.
 const NO_LAYER: u8 = 1;
 
 /// A login with Kerberos tickets.
@@ -47,7 +47,9 @@ pub(super) enum GssError {
 }
 
 /// One login at one broker.
-pub(super) struct KerberosExchange(Context);
+pub(super) struct KerberosExchange {
+    context: Context,
+}
 
 /// The client's next message.
 pub(super) enum KerberosStep {
@@ -72,13 +74,14 @@ impl KerberosLogin {
         let principal = self.principal.clone();
         let path = self.keytab.clone();
 
-        let kdc = self.kdc.clone().lock_owned().await;
+        let kdc_guard = self.kdc.clone().lock_owned().await;
         let started = tokio::task::spawn_blocking(move || {
-            let _kdc = kdc;
+            // The thread owns the guard, so the lock stays held even if this future is cancelled.
+            let _kdc_guard = kdc_guard;
             let keytab = path.map(|path| keytab(&path, principal.as_deref())).transpose()?;
             let mut context = Context::new(&service, principal.as_deref(), keytab.as_ref())?;
             let first = context.step(&[])?;
-            Ok::<_, GssError>((KerberosExchange(context), first))
+            Ok::<_, GssError>((KerberosExchange { context }, first))
         });
 
         match started.await {
@@ -108,17 +111,19 @@ fn keytab(path: &Path, principal: Option<&str>) -> Result<Keytab, GssError> {
 }
 
 impl KerberosExchange {
-    /// Fails if the server does not prove that it has the service's key.
+    /// Answers the server's challenge. Fails if the server does not prove that it has the service's key.
     pub(super) fn respond(&mut self, challenge: &[u8]) -> Result<KerberosStep, GssError> {
-        if !self.0.is_established() {
-            return self.0.step(challenge).map(KerberosStep::Continue);
+        if !self.context.is_established() {
+            return self.context.step(challenge).map(KerberosStep::Continue);
         }
 
         // The last message of each side has one byte of security layers, and three of a maximum message size.
-        match self.0.unwrap(challenge.to_vec())?[..] {
-            [layers, _, _, _] if layers & NO_LAYER != 0 => self.0.wrap(&[NO_LAYER, 0, 0, 0]).map(KerberosStep::Last),
-            _ => Err(GssError::SecurityLayer),
+        let offer = self.context.unwrap(challenge.to_vec())?;
+        let [offered_layers, _, _, _] = offer[..] else { return Err(GssError::SecurityLayer) };
+        if offered_layers & NO_LAYER == 0 {
+            return Err(GssError::SecurityLayer);
         }
+        self.context.wrap(&[NO_LAYER, 0, 0, 0]).map(KerberosStep::Last)
     }
 }
 
