@@ -125,23 +125,27 @@ async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: O
     let progress = Progress::records(args.count, output.is_json());
     let (handles, acknowledged) = mpsc::channel(IN_FLIGHT);
     let start = Instant::now();
-    let (sent, counted) = tokio::join!(send(args, &producer, handles), acknowledge(acknowledged, &progress));
+    let (send_result, ack_result) = tokio::join!(send(args, &producer, handles), acknowledge(acknowledged, &progress));
     let elapsed = start.elapsed();
     progress.finish();
     let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
 
     let failed = |error| CliError::from(admin.krafka_error(&format!("writing to {}", args.topic), &error));
-    let bytes = u64::from(args.record_size);
-    let (records, histogram) = match counted {
+    let record_bytes = u64::from(args.record_size);
+    let (records, histogram) = match ack_result {
         Ok(counted) => counted,
-        Err(error) => return Err(explain_refusal(&admin, &args.topic, "a record", bytes, &error).await),
+        Err(error) => return Err(explain_refusal(&admin, &args.topic, "a record", record_bytes, &error).await),
     };
-    sent.map_err(failed)?;
+    send_result.map_err(failed)?;
     closed.map_err(failed)?;
-    Ok(BenchResult::new(records, records * bytes, elapsed, Some(histogram.latency())))
+    Ok(BenchResult::new(records, records * record_bytes, elapsed, Some(histogram.latency())))
 }
 
-type InFlight = (Instant, DeliveryHandle);
+/// A record whose acknowledgement is awaited.
+struct InFlight {
+    sent_at: Instant,
+    handle: DeliveryHandle,
+}
 
 /// Sends all records. Ends early on Ctrl-C, or when a record was refused.
 async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sender<InFlight>) -> krafka::Result<()> {
@@ -165,13 +169,14 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sende
         }
 
         let record = Record::new(args.topic.clone(), value.clone());
-        let begun = Instant::now();
+        let sent_at = Instant::now();
         let handle = tokio::select! {
             biased;
             handle = producer.enqueue(record) => handle?,
             _ = &mut interrupt => return Ok(()),
         };
-        if handles.send((begun, handle)).await.is_err() {
+        // The channel closes when `acknowledge` meets a failed record, and that function returns the error.
+        if handles.send(InFlight { sent_at, handle }).await.is_err() {
             return Ok(());
         }
 
@@ -189,15 +194,16 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sende
 
 /// Waits for acknowledgements in the order of sending. Batches of a partition are acknowledged in order, so the
 /// latencies are accurate as long as all partitions are equally fast.
+/// Returns the number of records and their latencies.
 async fn acknowledge(
     mut acknowledged: mpsc::Receiver<InFlight>,
     progress: &Progress,
 ) -> krafka::Result<(u64, Histogram)> {
     let mut histogram = Histogram::new();
     let mut records = 0;
-    while let Some((begun, handle)) = acknowledged.recv().await {
+    while let Some(InFlight { sent_at, handle }) = acknowledged.recv().await {
         let _metadata = handle.await?;
-        histogram.record(begun.elapsed());
+        histogram.record(sent_at.elapsed());
         records += 1;
         if records % PROGRESS_STEP == 0 {
             progress.advance(PROGRESS_STEP);
@@ -235,12 +241,12 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     let start = Instant::now();
     let mut records = 0;
     let mut bytes = 0;
-    let mut last = start;
+    let mut last_batch_at = start;
     let interrupt = tokio::signal::ctrl_c();
     tokio::pin!(interrupt);
 
-    // Compaction and transactions leave fewer records than offsets.
-    while records < wanted && last.elapsed() < STALLED && !at_end(&consumer, &ends).await {
+    // `wanted` counts offsets. With compaction or transactions there are fewer records, so the end offsets are checked too.
+    while records < wanted && last_batch_at.elapsed() < STALLED && !at_end(&consumer, &ends).await {
         let batch = tokio::select! {
             batch = consumer.poll(POLL_TIMEOUT) => batch.map_err(failed)?,
             _ = &mut interrupt => break,
@@ -250,14 +256,14 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
             continue;
         }
 
-        last = Instant::now();
+        last_batch_at = Instant::now();
         records += batch.len() as u64;
         let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         bytes += batch.iter().map(|record| (size(&record.key) + size(&record.value)) as u64).sum::<u64>();
         progress.advance(batch.len() as u64);
     }
 
-    let elapsed = last - start;
+    let elapsed = last_batch_at - start;
     progress.finish();
     consumer.close().await.map_err(failed)?;
     Ok(BenchResult::new(records, bytes, elapsed, None))

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use lockgate_client::admin::ClusterStatus;
 use serde::Serialize;
 
-use super::cluster::wait_for_status;
+use super::cluster::{MAX_WAIT_SECONDS, wait_for_status};
 use super::connection::ConnectionArgs;
 use super::failure::CliResult;
 use super::output::{Output, join_list};
@@ -25,7 +25,7 @@ pub enum BrokerCommand {
         #[arg(long)]
         wait: bool,
         /// Maximum time to wait
-        #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+        #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait", value_parser = clap::value_parser!(u64).range(..=MAX_WAIT_SECONDS))]
         timeout: u64,
     },
     /// Declare an unreachable broker lost, along with the writes that were only in its memory
@@ -60,28 +60,29 @@ struct ForgottenBroker {
 
 pub(super) async fn run(command: BrokerCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     let admin = connection.admin().await?;
-    let (state, line) = match command {
+    match command {
         BrokerCommand::Forget { address } => {
             admin.forget_broker(&address).await?;
             let line = format!("No shard waits for the broker at {address} any more.");
-            return output.print_line(&ForgottenBroker { address }, &line);
+            output.print_line(&ForgottenBroker { address }, &line)
         }
-        BrokerCommand::Drain { broker, wait: false, .. } => {
-            admin.drain_broker(broker, true).await?;
-            (BrokerDrainState { broker, draining: true }, format!("Broker {broker} is handing its shards over."))
-        }
-        BrokerCommand::Drain { broker, timeout, .. } => {
-            admin.drain_broker(broker, true).await?;
+        BrokerCommand::Drain { broker, wait, timeout } => {
+            let state = BrokerDrainState { broker, draining: true };
+            admin.drain_broker(broker, state.draining).await?;
+            if !wait {
+                return output.print_line(&state, &format!("Broker {broker} is handing its shards over."));
+            }
+
             wait_for_status(connection, Duration::from_secs(timeout), |status| remaining_shards(status, broker))
                 .await?;
-            (BrokerDrainState { broker, draining: true }, format!("Broker {broker} has handed its shards over."))
+            output.print_line(&state, &format!("Broker {broker} has handed its shards over."))
         }
         BrokerCommand::Resume { broker } => {
-            admin.drain_broker(broker, false).await?;
-            (BrokerDrainState { broker, draining: false }, format!("Broker {broker} accepts shards again."))
+            let state = BrokerDrainState { broker, draining: false };
+            admin.drain_broker(broker, state.draining).await?;
+            output.print_line(&state, &format!("Broker {broker} accepts shards again."))
         }
-    };
-    output.print_line(&state, &line)
+    }
 }
 
 /// Why the broker is not drained yet. `None` if it is.

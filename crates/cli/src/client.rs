@@ -17,9 +17,11 @@ use super::{CliResult, Output};
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Rows that `--watch` shows. More would push the first ones out of a terminal.
 const WATCHED_ROWS: usize = 20;
-/// A group with three causes of rebalances in this time is unsettled.
+/// A group is unsettled if its last three causes of rebalances are all younger than this.
 const UNSETTLED_SECONDS: u64 = 900;
-/// The columns that follow those which the flags ask about, the most useful one first.
+/// Moves a terminal's cursor to the top, and clears the screen.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+/// The columns that a terminal shows after the [`leading_columns`], the most useful one first.
 const USEFUL_COLUMNS: [&str; 8] =
     ["principal", "requests", "errors", "received", "sent", "connections", "address", "top_request"];
 
@@ -82,11 +84,16 @@ impl ClientFilter {
         let name = &client.name;
         let user = name.principal.strip_prefix("User:");
 
+        if self.connected && client.connections == 0 {
+            return false;
+        }
+        if self.with_errors && client.count("errors") == 0 {
+            return false;
+        }
+
         self.principal.as_deref().is_none_or(|principal| name.principal == principal || user == Some(principal))
             && self.client_id.as_deref().is_none_or(|text| name.client_id.to_lowercase().contains(&text.to_lowercase()))
             && self.address.is_none_or(|address| name.address.parse() == Ok(address))
-            && (!self.connected || client.connections > 0)
-            && (!self.with_errors || client.count("errors") > 0)
     }
 }
 
@@ -107,7 +114,7 @@ pub(super) async fn run(command: ClientCommand, admin: &Admin, output: Output) -
     }
 }
 
-/// Prints the causes of an unsettled group to standard error, so that scripts find the same tables as for any other group.
+/// Prints why a group has rebalanced, if it is unsettled. This goes to standard error, so that it does not disturb scripts.
 pub(super) async fn note_rebalances(admin: &Admin, group: &str) {
     // Apache Kafka and earlier releases keep no causes.
     let response = admin.clients(&ClientsRequest::Rebalances { group: group.to_owned() }).await.unwrap_or_default();
@@ -135,7 +142,7 @@ async fn list(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
         let mut clients = current.clients.clone();
         subtract_counts(&mut clients, &earlier.clients);
 
-        // The totals of a broker that answers again would look like a burst.
+        // Skip this round if a broker has left or come back: its totals would look like the traffic of one interval.
         if current.missing_brokers.len() == earlier.missing_brokers.len() {
             print(clients, args, Some(started.elapsed()), output)?;
         }
@@ -172,8 +179,7 @@ fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, interval: Option<Durat
         }
         title = format!("Rates per second, {} clients\n", clients.len());
         if stdout().is_terminal() && !output.is_json() {
-            // This clears the screen.
-            title.insert_str(0, "\x1b[H\x1b[2J");
+            title.insert_str(0, CLEAR_SCREEN);
             clients.truncate(WATCHED_ROWS);
         }
     }

@@ -123,9 +123,10 @@ async fn profile_of(settings: Settings) -> CliResult<Profile> {
     Ok(Profile::from_settings(Settings { bootstrap_servers, tls, ssh: settings.ssh, ..Settings::default() }).await?)
 }
 
-/// The first mechanism with which the user can log in.
+/// Finds the strongest mechanism with which the user can log in. If the first attempt fails for another reason than
+/// authentication, its mechanism is returned unchecked, with a warning.
 async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secret) -> CliResult<SaslMechanism> {
-    let mut refusal = None;
+    let mut first_refusal = None;
     for mechanism in SaslMechanism::BY_STRENGTH {
         let should_try = match args.mechanism {
             Some(chosen) => chosen == mechanism,
@@ -144,15 +145,17 @@ async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secre
         };
         match Admin::connect(profile.with_user(&login)?).await {
             Ok(_) => return Ok(mechanism),
-            Err(error @ Error::Authentication { .. }) => refusal = refusal.or(Some(error)),
-            Err(error) if refusal.is_none() => {
+            Err(error @ Error::Authentication { .. }) => {
+                first_refusal.get_or_insert(error);
+            }
+            Err(error) if first_refusal.is_none() => {
                 eprintln!("lockgate: warning: the password is not checked. {error}");
                 return Ok(mechanism);
             }
             Err(_) => {}
         }
     }
-    Err(refusal.expect("one mechanism was tried").into())
+    Err(first_refusal.expect("one mechanism was tried").into())
 }
 
 /// Chooses a mechanism by the user's stored credentials. It never fails: the config is still useful where the brokers
@@ -170,7 +173,7 @@ async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMe
             eprintln!("lockgate: warning: the user {user:?} does not exist; `lockgate user create` creates it");
             Vec::new()
         }
-        _ => Vec::new(),
+        Some(Err(_)) | None => Vec::new(),
     };
 
     let strongest = SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| stored.contains(&mechanism.name()));
@@ -187,14 +190,16 @@ fn write_ca(file: &Path, pem: &str) -> CliResult<String> {
             created.write_all(pem.as_bytes()).map_err(failed)?;
             eprintln!("Note: wrote the CA certificate to {}.", path.display());
         }
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(failed(error)),
-        Err(_) if std::fs::read_to_string(&path).is_ok_and(|found| found.trim() == pem.trim()) => {}
-        Err(_) => {
-            return Err(CliError::Text(format!(
-                "{} exists, and does not contain this cluster's CA. Delete it, or give another --ca-file.",
-                path.display()
-            )));
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            let has_same_ca = std::fs::read_to_string(&path).is_ok_and(|content| content.trim() == pem.trim());
+            if !has_same_ca {
+                return Err(CliError::Text(format!(
+                    "{} exists, and does not contain this cluster's CA. Delete it, or give another --ca-file.",
+                    path.display()
+                )));
+            }
         }
+        Err(error) => return Err(failed(error)),
     }
 
     match path.to_str() {

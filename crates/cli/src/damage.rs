@@ -16,15 +16,17 @@ use lockgate_common::extensions::{
 use crate::output::{Table, join_list};
 use crate::{CliError, CliResult, ConnectionArgs, Output, Transfer};
 
-/// After this time without a login, the command turns to the bucket.
+/// If no broker accepts a login within this time, the command reads the bucket itself.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const PARTITIONS_PER_LINE: usize = 10;
 
 pub type CliFuture<'a, T> = Pin<Box<dyn Future<Output = CliResult<T>> + 'a>>;
 
-/// The work on a cluster's URL that needs the broker's crates.
+/// Operations directly on the bucket at a cluster's URL. They need the broker's storage code, so the program implements them.
 pub trait BucketAccess {
+    /// A value that tells a cluster's bucket from its copies.
     fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String>;
+    /// Runs a check or repair without a broker.
     fn run<'a>(&self, url: &'a str, task: DamageTask) -> CliFuture<'a, DamageReport>;
     fn list_points<'a>(&self, url: &'a str) -> CliFuture<'a, Vec<RestorePointStatus>>;
     fn delete_copy<'a>(&self, url: &'a str, id: &'a str) -> CliFuture<'a, ()>;
@@ -67,7 +69,8 @@ pub(super) async fn check(
     bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
-    let report = run(&args, false, connection, bucket).await?;
+    let task = DamageTask { repair: false, checksums: args.checksums };
+    let report = run(&args, task, connection, bucket).await?;
     let printed = output.print(&report, || text(&report, args.checksums));
 
     if report.damaged.is_empty() {
@@ -95,9 +98,10 @@ pub(super) async fn repair(
     bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
-    let report = run(&args.check, !args.dry_run, connection, bucket).await?;
-    let end = if args.dry_run { "Dry run: nothing was changed.\n" } else { "" };
-    let printed = output.print(&report, || text(&report, args.check.checksums) + end);
+    let task = DamageTask { repair: !args.dry_run, checksums: args.check.checksums };
+    let report = run(&args.check, task, connection, bucket).await?;
+    let footer = if args.dry_run { "Dry run: nothing was changed.\n" } else { "" };
+    let printed = output.print(&report, || text(&report, args.check.checksums) + footer);
 
     let mut failures = Vec::new();
     for shard in &report.damaged {
@@ -111,24 +115,17 @@ pub(super) async fn repair(
 /// Has a broker run the check or repair. Uses the bucket directly if no broker answers for it.
 async fn run(
     args: &CheckArgs,
-    repair: bool,
+    task: DamageTask,
     connection: &ConnectionArgs,
     bucket: &dyn BucketAccess,
 ) -> CliResult<DamageReport> {
-    let task = DamageTask { repair, checksums: args.checksums };
     let url = connection.resolved()?.cluster;
     if args.direct {
         let url = url.ok_or_else(|| CliError::Usage("--direct needs --cluster".to_owned()))?;
         return bucket.run(&url, task).await;
     }
 
-    let directly = async |reason: &str| {
-        let Some(url) = &url else {
-            return Err(CliError::Text(format!("{reason} With --cluster, this command also works without a broker.")));
-        };
-        eprintln!("{reason} Using the bucket directly.");
-        bucket.run(url, task).await
-    };
+    let directly = async |reason: &str| run_without_broker(reason, url.as_deref(), task, bucket).await;
 
     let admin = match tokio::time::timeout(CONNECT_TIMEOUT, connection.admin()).await {
         Err(_) => return directly("No broker answers.").await,
@@ -164,6 +161,20 @@ async fn run(
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+/// Falls back to the bucket. `reason` says why no broker can run the task.
+async fn run_without_broker(
+    reason: &str,
+    url: Option<&str>,
+    task: DamageTask,
+    bucket: &dyn BucketAccess,
+) -> CliResult<DamageReport> {
+    let Some(url) = url else {
+        return Err(CliError::Text(format!("{reason} With --cluster, this command also works without a broker.")));
+    };
+    eprintln!("{reason} Using the bucket directly.");
+    bucket.run(url, task).await
 }
 
 pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
@@ -225,10 +236,10 @@ fn objects(objects: &[DamagedObject]) -> Table {
 /// Partitions with the same offsets share a line.
 fn records(shard: &DamagedShard) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSETS", "STATE"]);
-    let lines = shard.records.chunk_by(|a, b| {
-        (&a.topic, a.first_offset, a.last_offset, &a.state) == (&b.topic, b.first_offset, b.last_offset, &b.state)
+    let equal_runs = shard.records.chunk_by(|a, b| {
+        a.topic == b.topic && a.first_offset == b.first_offset && a.last_offset == b.last_offset && a.state == b.state
     });
-    for line in lines.flat_map(|line| line.chunks(PARTITIONS_PER_LINE)) {
+    for line in equal_runs.flat_map(|run| run.chunks(PARTITIONS_PER_LINE)) {
         let first = &line[0];
         let partitions = Vec::from_iter(line.iter().map(|one| one.partition));
         let offsets = match first.last_offset {

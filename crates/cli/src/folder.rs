@@ -46,6 +46,11 @@ impl OutputFolder {
         Self { path, force, alternative }
     }
 
+    /// A folder whose files are always overwritten, so that no error has to suggest an alternative.
+    pub(super) fn overwriting(path: &Path) -> Self {
+        Self { path: path.to_owned(), force: true, alternative: "" }
+    }
+
     pub(super) fn path(&self) -> &Path {
         &self.path
     }

@@ -200,7 +200,7 @@ pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> E
 }
 
 impl GlobalArgs {
-    /// Fails with this reason if there are connection settings.
+    /// If there are connection flags, prints `reason` as an error and returns the exit status. `None` lets the command run.
     pub fn refuse_connection(&self, reason: &str) -> Option<ExitCode> {
         if !self.connection.is_given() {
             return None;
@@ -301,7 +301,8 @@ fn warn_of_development_build() {
     }
 }
 
-/// Whether this process is on Linux and has not loaded glibc. The loader's file would not tell: Alpine's gcompat has one too.
+/// Whether this process is on Linux and has not loaded glibc. Looking for glibc's dynamic loader on the disk would not
+/// work, because Alpine's gcompat installs a file of that name too.
 fn runs_without_glibc() -> bool {
     std::fs::read_to_string("/proc/self/maps")
         .is_ok_and(|maps| !maps.contains("/libc.so.6") && !maps.contains("/libc-2."))

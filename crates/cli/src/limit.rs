@@ -1,4 +1,4 @@
-//! `lockgate limit`.
+//! `lockgate limit`: the limits that all principals share. A *holder* is a principal that uses up a part of one.
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
@@ -65,6 +65,7 @@ pub(super) async fn run(command: LimitCommand, connection: &ConnectionArgs, outp
     }
 }
 
+/// Fails if there are `errors` of brokers whose part of a result is missing.
 pub(super) fn require_all_brokers(errors: &[String]) -> CliResult {
     if errors.is_empty() {
         return Ok(());
@@ -132,7 +133,7 @@ async fn free_in_parts(admin: &Admin, request: &FreeRequest, found: &Freed) -> C
         let part = admin.free(request).await?;
         let is_last = part.total() == 0 || !part.errors.is_empty();
 
-        // Only the last answer's count of denied items is kept.
+        // Each response counts the same denied items again, so only the last count is kept.
         freed.denied = 0;
         freed.add(part);
         if is_last || freed.total() >= found.total() {

@@ -79,7 +79,8 @@ pub struct ChangeArgs {
 impl ChangeArgs {
     fn apply(self, mut namespace: Namespace) -> CliResult<Namespace> {
         for owner in &self.remove_owner {
-            if !namespace.owners.remove(owner) {
+            let was_owner = namespace.owners.remove(owner);
+            if !was_owner {
                 return Err(CliError::Text(printable(&format!("{owner} is not an owner of {}.", self.prefix))));
             }
         }
@@ -142,12 +143,9 @@ fn number<T: std::str::FromStr>(text: &str) -> CliResult<Option<T>> {
 
 pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     let admin = connection.admin().await?;
-    let list =
-        async |prefix, with_violations| admin.namespaces(&NamespaceRequest::List { prefix, with_violations }).await;
-
     match command {
         NamespaceCommand::List => {
-            let all = list(None, false).await?;
+            let all = admin.namespaces(&NamespaceRequest::List { prefix: None, with_violations: false }).await?;
             output.print(&all, || table(&all))
         }
         NamespaceCommand::Create(args) => {
@@ -157,7 +155,8 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
             change(&admin, NamespaceRequest::Create { namespace, dry_run }, verb, output).await
         }
         NamespaceCommand::Alter(args) => {
-            let stored = list(Some(args.prefix.clone()), false).await?.pop().unwrap_or_default();
+            let request = NamespaceRequest::List { prefix: Some(args.prefix.clone()), with_violations: false };
+            let stored = admin.namespaces(&request).await?.pop().unwrap_or_default();
             let dry_run = args.dry_run;
             let namespace = args.apply(stored.namespace)?;
             let verb = if dry_run { "Would change" } else { "Changed" };
@@ -168,7 +167,10 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
             let verb = if dry_run { "Would delete" } else { "Deleted" };
             change(&admin, NamespaceRequest::Delete { prefix, dry_run }, verb, output).await
         }
-        NamespaceCommand::Violations { prefix } => print_violations(list(prefix, true).await?, output),
+        NamespaceCommand::Violations { prefix } => {
+            let request = NamespaceRequest::List { prefix, with_violations: true };
+            print_violations(admin.namespaces(&request).await?, output)
+        }
         NamespaceCommand::Usage => {
             let usage = Usage { limits: Vec::new(), ..admin.usage().await? };
             output.print(&usage, || usage_text(&usage, output.layout()))?;
@@ -273,8 +275,12 @@ fn usage_text(usage: &Usage, layout: Layout) -> String {
     }
 
     let mut principals = Table::new(&["PRINCIPAL", "BYTES IN", "BYTES OUT"]);
-    for it in &usage.principals {
-        principals.add_row(vec![it.principal.clone(), it.produced_bytes.to_string(), it.fetched_bytes.to_string()]);
+    for traffic in &usage.principals {
+        principals.add_row(vec![
+            traffic.principal.clone(),
+            traffic.produced_bytes.to_string(),
+            traffic.fetched_bytes.to_string(),
+        ]);
     }
     format!("{}\n{}", namespaces.text(layout), principals.text(layout))
 }

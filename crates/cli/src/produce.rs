@@ -1,4 +1,7 @@
-//! `lockgate produce`.
+//! `lockgate produce`: writes each line of the input as a record.
+//!
+//! Two loops run at the same time. One passes lines to krafka, the Kafka client library, and the other waits for their
+//! acknowledgements. The first record that fails stops the sending.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -129,9 +132,30 @@ struct ProduceResult {
 
 /// A line that was sent as a record.
 struct SentLine {
+    /// The line's number, counted from 1.
     line: u64,
+    /// The line's length without its newline.
     bytes: u64,
+    /// Whether the line lacks the key separator.
     unseparated: bool,
+}
+
+/// A record that the producer has accepted, and whose acknowledgement is awaited.
+struct PendingRecord {
+    delivery: DeliveryHandle,
+    sent: SentLine,
+}
+
+/// Why the loop that sends lines has ended.
+enum SendEnd {
+    EndOfInput,
+    DeliveryFailed,
+}
+
+/// The counts of a run, which are printed even if the run has failed.
+struct Outcome {
+    produced: ProduceResult,
+    result: CliResult,
 }
 
 /// Parses `--batch-size`. A batch has to fit into the buffer.
@@ -169,7 +193,7 @@ impl ProducerArgs {
             .metrics_push(false)
             .buffer_memory(BUFFER_BYTES)
             .max_request_size(BUFFER_BYTES);
-        // For murmur2, keep krafka's own partitioner: it also fills one batch after the other with records without a key.
+        // krafka's default partitioner is murmur2 already. It is also sticky: records without a key fill one batch at a time.
         if partitioner != Partitioner::Murmur2 {
             builder = builder.partitioner(partitioner);
         }
@@ -177,8 +201,8 @@ impl ProducerArgs {
     }
 }
 
-/// The error of a producer that cannot start. Its first request is allowed to all users who may write to any topic, but
-/// the error names the cluster.
+/// Explains why a producer cannot start. A broker gives a producer id to every user who may write to at least one topic.
+/// Other users get CLUSTER_AUTHORIZATION_FAILED, which misleads, because the right that they need is one on the topic.
 fn start_error(admin: &Admin, topic: &str, error: &KrafkaError) -> CliError {
     let error = admin.krafka_error("starting the producer", error);
     match (error.code(), admin.profile().username()) {
@@ -191,10 +215,10 @@ fn start_error(admin: &Admin, topic: &str, error: &KrafkaError) -> CliError {
 }
 
 pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
-    let (lines, size) = read_lines(args.file.as_deref())?;
+    let (lines, input_bytes) = read_lines(args.file.as_deref())?;
     let admin = connection.admin().await?;
-    // The producer would wait a minute for a missing topic.
-    let partitions = partitions(&admin, std::slice::from_ref(&args.topic), &[]).await?.len() as i32;
+    // This fails at once if the topic is missing. The producer would wait a minute for it.
+    let partition_count = partitions(&admin, std::slice::from_ref(&args.topic), &[]).await?.len() as i32;
     let encoder = args.encoding.encoder(&admin.schema_registry()).await?;
 
     let partitioner = match args.partitioner {
@@ -205,148 +229,177 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
 
     // No progress bar between lines that the user types.
     let is_interactive = args.file.is_none() && std::io::IsTerminal::is_terminal(&std::io::stdin());
-    let progress = Progress::bytes(size, is_interactive);
-    let (sent, outcome) = send_all(&args, partitions, lines, &encoder, &producer, &admin, &progress).await;
+    let progress = Progress::bytes(input_bytes, is_interactive);
+    let sender = LineSender {
+        args: &args,
+        partition_count,
+        encoder: &encoder,
+        producer: &producer,
+        admin: &admin,
+        progress: &progress,
+        delivery_failed: Notify::new(),
+    };
+    let outcome = sender.send_all(lines).await;
     progress.finish();
 
     // All records are acknowledged or failed by now.
     let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
-    print_result(&sent, output)?;
-    outcome?;
+    print_result(&outcome.produced, output)?;
+    outcome.result?;
     closed.map_err(|error| admin.krafka_error("closing the producer", &error).into())
 }
 
-fn print_result(sent: &ProduceResult, output: Output) -> CliResult {
-    let line = format!("Wrote {} record{} to {}.", sent.records, if sent.records == 1 { "" } else { "s" }, sent.topic);
+fn print_result(produced: &ProduceResult, output: Output) -> CliResult {
+    let plural = if produced.records == 1 { "" } else { "s" };
+    let line = format!("Wrote {} record{plural} to {}.", produced.records, produced.topic);
     if output.is_json() {
-        output.print_line(sent, &line)?;
+        output.print_line(produced, &line)?;
     } else {
         eprintln!("{line}");
     }
 
-    if sent.without_separator > 0 {
+    if produced.without_separator > 0 {
         eprintln!(
             "lockgate: {} of them have no key, because their lines have no key separator; --require-key makes that an error.",
-            sent.without_separator
+            produced.without_separator
         );
     }
-    for sentence in sent.missing.sentences() {
+    for sentence in produced.missing.sentences() {
         eprintln!("lockgate: {sentence}");
     }
     Ok(())
 }
 
-/// Sends lines until the input ends, a record is refused, or Ctrl-C. Then waits for all acknowledgements.
-async fn send_all(
-    args: &ProduceArgs,
-    partitions: i32,
-    mut lines: Lines,
-    encoder: &RecordEncoder<'_>,
-    producer: &Producer,
-    admin: &Admin,
-    progress: &Progress,
-) -> (ProduceResult, CliResult) {
-    let format = args.line_format();
-    let (handles, acknowledged) = mpsc::channel::<(DeliveryHandle, SentLine)>(IN_FLIGHT);
-    let refused = &Notify::new();
+/// The state that the sending loop and the loop over the acknowledgements share.
+struct LineSender<'a> {
+    args: &'a ProduceArgs,
+    partition_count: i32,
+    encoder: &'a RecordEncoder<'a>,
+    producer: &'a Producer,
+    admin: &'a Admin,
+    progress: &'a Progress,
+    /// Tells the sending loop to stop.
+    delivery_failed: Notify,
+}
 
-    // The result says whether the input has ended.
-    let send = async move {
+impl LineSender<'_> {
+    /// Sends lines until the input ends, a record is refused, or Ctrl-C. Then waits for all acknowledgements.
+    async fn send_all(&self, lines: Lines) -> Outcome {
+        let (pending_sender, pending_receiver) = mpsc::channel(IN_FLIGHT);
+        let sending = self.send_lines(lines, pending_sender);
+        let counting = self.count_acknowledged(pending_receiver);
+        let (send_end, mut outcome) = tokio::join!(sending, counting);
+
+        outcome.produced.missing.has_stopped_early = !matches!(send_end, Ok(SendEnd::EndOfInput));
+
+        // If both loops have failed, report the failed delivery: it concerns an earlier line.
+        if outcome.result.is_ok()
+            && let Err(error) = send_end
+        {
+            outcome.result = Err(error);
+        }
+        outcome
+    }
+
+    /// Passes each line to the producer. Returning closes `pending`, which lets [`Self::count_acknowledged`] finish.
+    async fn send_lines(&self, mut lines: Lines, pending: mpsc::Sender<PendingRecord>) -> CliResult<SendEnd> {
+        let args = self.args;
+        let format = args.line_format();
+        let uses_default_partitioner = args.partition.is_none() && args.partitioner.is_none() && !args.keep_partitions;
         let mut warnings = LineWarnings::default();
+
         for number in 1.. {
             let line = tokio::select! {
                 line = lines.recv() => line,
-                () = refused.notified() => return Ok(false),
+                () = self.delivery_failed.notified() => return Ok(SendEnd::DeliveryFailed),
                 _ = tokio::signal::ctrl_c() => return Err(CliError::Interrupted),
             };
             let Some(line) = line else { break };
             let line = line?;
             if format.skips(&line, args.encoding.has_value_schema()) {
-                progress.advance(line.len() as u64 + 1);
+                self.advance_progress(line.len() as u64);
                 continue;
             }
 
-            let content = format.parse(&line).and_then(|content| encoder.encode(content, number));
-            let content = content.map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
-            check_line(args, &content, number, partitions)?;
+            let content = format
+                .parse(&line)
+                .and_then(|content| self.encoder.encode(content, number))
+                .map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
+            check_line(args, &content, number, self.partition_count)?;
 
             warnings.check_timestamp(number, &content);
-            if args.partition.is_none() && args.partitioner.is_none() && !args.keep_partitions {
-                warnings.check_partition(number, &content, partitions);
+            if uses_default_partitioner {
+                warnings.check_partition(number, &content, self.partition_count);
             }
 
             let sent = SentLine { line: number, bytes: line.len() as u64, unseparated: content.unseparated };
-            let handle = match producer.enqueue(record(args, content)).await {
-                Ok(handle) => handle,
-                Err(error) => return Err(send_error(args, admin, &sent, &error).await),
+            let delivery = match self.producer.enqueue(record(args, content)).await {
+                Ok(delivery) => delivery,
+                Err(error) => return Err(self.send_error(&sent, &error).await),
             };
-            handles.send((handle, sent)).await.expect("the receiver waits for all records");
+            pending.send(PendingRecord { delivery, sent }).await.expect("the receiver waits for all records");
         }
-        Ok(true)
-    };
+        Ok(SendEnd::EndOfInput)
+    }
 
-    let count = count_acknowledged(args, acknowledged, refused, admin, progress);
-    let (has_ended, (mut produced, answered)) = tokio::join!(send, count);
+    /// Counts the acknowledged records, and keeps the first error. It goes on after an error, because later records may
+    /// have been sent already.
+    async fn count_acknowledged(&self, mut pending: mpsc::Receiver<PendingRecord>) -> Outcome {
+        let mut produced = ProduceResult {
+            topic: self.args.topic.clone(),
+            records: 0,
+            bytes: 0,
+            without_separator: 0,
+            missing: MissingLines::default(),
+        };
+        let mut result = Ok(());
 
-    produced.missing.has_stopped_early = !matches!(has_ended, Ok(true));
-    (produced, answered.and(has_ended.map(drop)))
+        while let Some(PendingRecord { delivery, sent }) = pending.recv().await {
+            produced.missing.last_sent = sent.line;
+            if let Err(error) = delivery.await {
+                produced.missing.add(sent.line, &error);
+                if result.is_ok() {
+                    self.delivery_failed.notify_one();
+                    result = Err(self.send_error(&sent, &error).await);
+                }
+                continue;
+            }
+
+            produced.records += 1;
+            produced.bytes += sent.bytes;
+            if sent.unseparated {
+                produced.without_separator += 1;
+            }
+            self.advance_progress(sent.bytes);
+        }
+        Outcome { produced, result }
+    }
+
+    /// Advances the progress bar by a line and its newline.
+    fn advance_progress(&self, line_bytes: u64) {
+        self.progress.advance(line_bytes + 1);
+    }
+
+    async fn send_error(&self, sent: &SentLine, error: &KrafkaError) -> CliError {
+        explain_refusal(self.admin, &self.args.topic, &format!("line {}", sent.line), sent.bytes, error).await
+    }
 }
 
-/// Checks what `--require-key` and `--keep-partitions` need of a line.
-fn check_line(args: &ProduceArgs, content: &RecordContent, number: u64, partitions: i32) -> CliResult {
+/// Fails if a line lacks the key for `--require-key`, or a valid partition for `--keep-partitions`.
+fn check_line(args: &ProduceArgs, content: &RecordContent, number: u64, partition_count: i32) -> CliResult {
     if args.require_key && content.key.is_none() {
         return Err(CliError::Text(format!("Line {number} has no key, but --require-key is set.")));
     }
-    if args.keep_partitions && content.partition.is_none_or(|index| !(0..partitions).contains(&index)) {
-        let last = partitions - 1;
+
+    let has_valid_partition = content.partition.is_some_and(|index| (0..partition_count).contains(&index));
+    if args.keep_partitions && !has_valid_partition {
+        let last = partition_count - 1;
         return Err(CliError::Text(format!(
             "Line {number}: --keep-partitions needs a \"partition\" that {} has, which is 0 to {last}.",
             args.topic
         )));
     }
     Ok(())
-}
-
-async fn send_error(args: &ProduceArgs, admin: &Admin, sent: &SentLine, error: &KrafkaError) -> CliError {
-    explain_refusal(admin, &args.topic, &format!("line {}", sent.line), sent.bytes, error).await
-}
-
-/// Waits for every record, since those after a refused one may have been sent already. Returns the first error.
-async fn count_acknowledged(
-    args: &ProduceArgs,
-    mut acknowledged: mpsc::Receiver<(DeliveryHandle, SentLine)>,
-    refused: &Notify,
-    admin: &Admin,
-    progress: &Progress,
-) -> (ProduceResult, CliResult) {
-    let mut produced = ProduceResult {
-        topic: args.topic.clone(),
-        records: 0,
-        bytes: 0,
-        without_separator: 0,
-        missing: MissingLines::default(),
-    };
-    let mut outcome = Ok(());
-
-    while let Some((handle, sent)) = acknowledged.recv().await {
-        produced.missing.last_sent = sent.line;
-        if let Err(error) = handle.await {
-            produced.missing.add(sent.line, &error);
-            if outcome.is_ok() {
-                refused.notify_one();
-                outcome = Err(send_error(args, admin, &sent, &error).await);
-            }
-            continue;
-        }
-
-        produced.records += 1;
-        produced.bytes += sent.bytes;
-        if sent.unseparated {
-            produced.without_separator += 1;
-        }
-        progress.advance(sent.bytes + 1);
-    }
-    (produced, outcome)
 }
 
 impl ProduceArgs {

@@ -128,7 +128,9 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
 
             let mut changes: BTreeMap<String, Option<f64>> = keys.into_iter().map(|key| (key, None)).collect();
             if changes.is_empty() {
-                let quotas = admin.list_quotas(&entity, true).await?;
+                // Without keys, remove all rates of exactly this entity.
+                let strict = true;
+                let quotas = admin.list_quotas(&entity, strict).await?;
                 changes.extend(quotas.into_iter().flat_map(|quota| quota.values.into_keys()).map(|key| (key, None)));
             }
             if changes.is_empty() {

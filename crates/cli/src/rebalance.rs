@@ -5,10 +5,10 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::Args;
-use lockgate_client::admin::{BalancerStatus, ClusterStatus, RebalancePlan};
+use lockgate_client::admin::{BalancerStatus, ClusterStatus, RebalancePlan, TopicPartition};
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{POLL_INTERVAL, duration, wait_for_status};
+use super::cluster::{MAX_WAIT_SECONDS, POLL_INTERVAL, duration, wait_for_status};
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::output::{Layout, Output, Table, dash_if_empty, or_dash};
@@ -22,7 +22,7 @@ pub struct RebalanceArgs {
     #[arg(long)]
     dry_run: bool,
     /// Maximum time to wait; moves that are planned by then continue
-    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(..=MAX_WAIT_SECONDS))]
     timeout: u64,
 }
 
@@ -37,8 +37,12 @@ pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output
         let plan = request_plan(&args, connection, deadline).await?;
         let is_last = args.dry_run || plan.moves.is_empty();
         added_shards += plan.added_shards;
+
+        // If a plan adds shards, the moves are taken from the next plan. A dry run has no next plan.
         if args.dry_run || plan.added_shards == 0 {
-            moves.extend(plan.moves.into_iter().map(|planned| ((planned.topic.clone(), planned.partition), planned)));
+            for planned in plan.moves {
+                moves.insert(TopicPartition::new(&planned.topic, planned.partition), planned);
+            }
         }
         if is_last {
             break;
@@ -142,10 +146,13 @@ pub(super) fn status_text(balancer: &BalancerStatus, layout: Layout) -> String {
 }
 
 fn rate(bytes: u64) -> String {
+    const KIB: u64 = 1 << 10;
+    const MIB: u64 = 1 << 20;
+
     match bytes {
-        ..1_024 => format!("{bytes} B/s"),
-        1_024..1_048_576 => format!("{:.1} KiB/s", bytes as f64 / 1_024.0),
-        _ => format!("{:.1} MiB/s", bytes as f64 / 1_048_576.0),
+        ..KIB => format!("{bytes} B/s"),
+        KIB..MIB => format!("{:.1} KiB/s", bytes as f64 / KIB as f64),
+        MIB.. => format!("{:.1} MiB/s", bytes as f64 / MIB as f64),
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) enum LineFormat {
 }
 
 impl LineFormat {
-    /// Whether the line is empty where JSON is needed. Otherwise an empty line is a record.
+    /// Whether to skip the line, because it is blank where JSON is expected. Any other blank line is a record.
     pub(super) fn skips(&self, line: &[u8], values_are_json: bool) -> bool {
         let is_blank = || json_text(line).is_ok_and(|text| text.trim_ascii().is_empty());
         match self {
@@ -75,7 +75,7 @@ fn split(line: &Bytes, separator: Option<&str>) -> (Option<Bytes>, Bytes) {
     (None, line.clone())
 }
 
-/// JSON in a line, without the byte order mark that joined files have in the middle.
+/// Reads a line as UTF-8 and strips a byte order mark, which concatenated files can have on any line.
 pub(super) fn json_text(bytes: &[u8]) -> Result<&str, String> {
     match str::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => Ok(text.trim_start_matches('\u{feff}')),
@@ -101,12 +101,12 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
         .map_err(|error| format!("it is not a JSON object: {}", describe_syntax_error(&error)))?;
 
     let partition = fields.remove("partition").and_then(|partition| i32::try_from(partition.as_i64()?).ok());
-    // The rest of the record's former position, and its deliveries, do not matter.
-    for place in ["topic", "offset", "delivery_count"] {
-        fields.remove(place);
+    // Ignore the other fields with which `consume` says where and how it has read the record.
+    for ignored in ["topic", "offset", "delivery_count"] {
+        fields.remove(ignored);
     }
 
-    let key = take_bytes(&mut fields, "key")?.flatten();
+    let key = take_bytes(&mut fields, "key")?.into_bytes();
     if fields.contains_key("payload") {
         return Err(
             "it has the format of `kcat -J`; rename \"payload\" to \"value\", and \"ts\" to \"timestamp\"".to_owned()
@@ -114,8 +114,11 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     }
 
     // A missing or misspelt value must not become null, which deletes the key from compacted topics.
-    let value =
-        take_bytes(&mut fields, "value")?.ok_or("it has no value; a null value is written as \"value\":null")?;
+    let value = match take_bytes(&mut fields, "value")? {
+        BytesField::Missing => return Err("it has no value; a null value is written as \"value\":null".to_owned()),
+        BytesField::Null => None,
+        BytesField::Present(bytes) => Some(bytes),
+    };
 
     let headers = match fields.remove("headers") {
         None | Some(Value::Null) => Vec::new(),
@@ -139,12 +142,12 @@ fn parse_header(header: Value) -> Result<(String, Option<Bytes>), String> {
         return Err("a header must be an object with key and value".to_owned());
     };
     let Some(Value::String(key)) = fields.remove("key") else { return Err("a header has no key".to_owned()) };
-    let value = take_bytes(&mut fields, "value")?.flatten();
+    let value = take_bytes(&mut fields, "value")?.into_bytes();
     refuse_unknown_fields(&fields)?;
     Ok((key, value))
 }
 
-/// Reads the line again, because a [`Map`] loses the order of headers, and those with the same key.
+/// Parses headers that are written as an object. It reads the line again, because a [`Map`] loses order and repeated keys.
 fn parse_header_object(line: &str) -> Result<Vec<(String, Option<Bytes>)>, String> {
     #[derive(Deserialize)]
     struct Line {
@@ -186,15 +189,33 @@ fn refuse_unknown_fields(fields: &Map<String, Value>) -> Result<(), String> {
     }
 }
 
-/// The bytes of the field `name` or `name_base64`: `None` if both are missing, `Some(None)` for null.
-fn take_bytes(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Option<Bytes>>, String> {
-    match (fields.remove(name), fields.remove(&format!("{name}_base64"))) {
-        (None, None) => Ok(None),
-        (Some(Value::Null), None) => Ok(Some(None)),
-        (Some(Value::String(text)), None) => Ok(Some(Some(text.into()))),
+/// A key or value as a JSON line has it.
+enum BytesField {
+    Missing,
+    Null,
+    Present(Bytes),
+}
+
+impl BytesField {
+    fn into_bytes(self) -> Option<Bytes> {
+        match self {
+            Self::Missing | Self::Null => None,
+            Self::Present(bytes) => Some(bytes),
+        }
+    }
+}
+
+/// Removes and decodes the field `name` or `name_base64`.
+fn take_bytes(fields: &mut Map<String, Value>, name: &str) -> Result<BytesField, String> {
+    let plain = fields.remove(name);
+    let base64 = fields.remove(&format!("{name}_base64"));
+    match (plain, base64) {
+        (None, None) => Ok(BytesField::Missing),
+        (Some(Value::Null), None) => Ok(BytesField::Null),
+        (Some(Value::String(text)), None) => Ok(BytesField::Present(text.into())),
         (Some(_), None) => Err(format!("{name} must be a string or null; encode other JSON as a string")),
         (None, Some(Value::String(text))) => match STANDARD.decode(text) {
-            Ok(bytes) => Ok(Some(Some(bytes.into()))),
+            Ok(bytes) => Ok(BytesField::Present(bytes.into())),
             Err(error) => Err(format!("{name}_base64 is not base64: {error}")),
         },
         (None, Some(_)) => Err(format!("{name}_base64 must be a string")),

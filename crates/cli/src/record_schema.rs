@@ -43,11 +43,24 @@ fn notation(logical_types: bool) -> Notation {
     if logical_types { Notation::Logical } else { Notation::Underlying }
 }
 
+struct SchemaWithId {
+    id: i32,
+    schema: Schema,
+}
+
+/// Fetches the schema that a flag names as `SUBJECT[@VERSION]`. `None` if the flag is not set.
+async fn fetch_schema(registry: &Registry, flag: Option<&str>) -> CliResult<Option<SchemaWithId>> {
+    let Some(name) = flag else { return Ok(None) };
+    let (subject, version) = subject_and_version(name);
+    let registered = registry.version(subject, version).await?;
+    let schema = registry.parse(&registered).await?;
+    Ok(Some(SchemaWithId { id: registered.id, schema }))
+}
+
 pub(super) struct RecordEncoder<'a> {
     args: &'a EncodingArgs,
-    /// The schemas of keys and values, each with its id.
-    key: Option<(i32, Schema)>,
-    value: Option<(i32, Schema)>,
+    key: Option<SchemaWithId>,
+    value: Option<SchemaWithId>,
     has_warned: Cell<bool>,
 }
 
@@ -57,42 +70,47 @@ impl EncodingArgs {
     }
 
     pub(super) async fn encoder(&self, registry: &Registry) -> CliResult<RecordEncoder<'_>> {
-        let fetch = async |name: &Option<String>| -> CliResult<_> {
-            let Some((subject, version)) = name.as_deref().map(subject_and_version) else { return Ok(None) };
-            let registered = registry.version(subject, version).await?;
-            Ok(Some((registered.id, registry.parse(&registered).await?)))
-        };
-
-        let key = fetch(&self.key_schema).await?;
-        let value = fetch(&self.value_schema).await?;
+        let key = fetch_schema(registry, self.key_schema.as_deref()).await?;
+        let value = fetch_schema(registry, self.value_schema.as_deref()).await?;
         Ok(RecordEncoder { args: self, key, value, has_warned: Cell::new(false) })
     }
 }
 
 impl RecordEncoder<'_> {
     pub(super) fn encode(&self, mut content: RecordContent, line: u64) -> Result<RecordContent, String> {
-        let parts = [
-            ("key", &mut content.key, &self.key, &self.args.key_message),
-            ("value", &mut content.value, &self.value, &self.args.value_message),
-        ];
-        for (part, data, schema, message) in parts {
-            let (Some(data), Some((id, schema))) = (data, schema) else { continue };
-            let json = json_text(data)?;
-            serde_json::from_str::<IgnoredAny>(json)
-                .map_err(|error| format!("the {part} is not valid JSON: {}", describe_syntax_error(&error)))?;
-
-            let encoded = schema
-                .encode_text(json, message.as_deref(), notation(self.args.logical_types))
-                .map_err(|error| format!("the {part} does not match its schema: {error}"))?;
-            if let Some(warning) = encoded.warning
-                && !self.has_warned.get()
-            {
-                self.has_warned.set(true);
-                eprintln!("lockgate: line {line}, in the {part}: {warning}. Further warnings are not shown.");
-            }
-            *data = framing::frame(*id, &encoded.bytes).into();
+        if let Some(key) = &mut content.key {
+            self.encode_part(Part::Key, key, line)?;
+        }
+        if let Some(value) = &mut content.value {
+            self.encode_part(Part::Value, value, line)?;
         }
         Ok(content)
+    }
+
+    /// Replaces the JSON in `data` by its encoding, if this part has a schema.
+    fn encode_part(&self, part: Part, data: &mut Bytes, line: u64) -> Result<(), String> {
+        let (schema, message) = match part {
+            Part::Key => (&self.key, &self.args.key_message),
+            Part::Value => (&self.value, &self.args.value_message),
+        };
+        let Some(SchemaWithId { id, schema }) = schema else { return Ok(()) };
+        let part = part.name();
+
+        let json = json_text(data)?;
+        serde_json::from_str::<IgnoredAny>(json)
+            .map_err(|error| format!("the {part} is not valid JSON: {}", describe_syntax_error(&error)))?;
+
+        let encoded = schema
+            .encode_text(json, message.as_deref(), notation(self.args.logical_types))
+            .map_err(|error| format!("the {part} does not match its schema: {error}"))?;
+        if let Some(warning) = encoded.warning
+            && !self.has_warned.get()
+        {
+            self.has_warned.set(true);
+            eprintln!("lockgate: line {line}, in the {part}: {warning}. Further warnings are not shown.");
+        }
+        *data = framing::frame(*id, &encoded.bytes).into();
+        Ok(())
     }
 }
 
@@ -221,13 +239,13 @@ impl RecordDecoder<'_> {
         let Some(schema) = self.schema(id, subject.clone()).await? else { return Ok(None) };
         let decoded = schema.decode_text(&bytes, notation);
 
-        // A binary number can look like data with a schema's id.
-        if let Some(number) = numbers::framed_lookalike(data, header)
-            && self.checked.insert((id, subject.clone()))
-            && !self.belongs_to(id, &subject).await
-        {
-            let advice = format!("if it is the number {number}, use --{}-as integer", part.name());
-            part.warn(record, &format!("names a schema that {subject} does not have; {advice}"));
+        // A binary number can look like a schema id followed by data. If the id is not one of this subject's, warn once.
+        if let Some(number) = numbers::framed_lookalike(data, header) {
+            let is_first_time = self.checked.insert((id, subject.clone()));
+            if is_first_time && !self.belongs_to(id, &subject).await {
+                let advice = format!("if it is the number {number}, use --{}-as integer", part.name());
+                part.warn(record, &format!("names a schema that {subject} does not have; {advice}"));
+            }
         }
 
         match decoded {
@@ -244,17 +262,22 @@ impl RecordDecoder<'_> {
         matches!(self.registry.look_up(subject, &registered.definition).await, Ok(Some(_)))
     }
 
+    /// The schema from the cache, or else from the registry. `None` if the registry does not know the id.
     async fn schema(&mut self, id: SchemaId, subject: String) -> CliResult<&Option<Schema>> {
         if self.schemas.len() > MAX_CACHED_IDS {
             self.schemas.clear();
         }
 
-        Ok(match self.schemas.entry((id, subject)) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => match optional(self.registry.by_id(id, &new.key().1).await)? {
-                Some(registered) => new.insert(Some(self.registry.parse(&registered).await?)),
-                None => new.insert(None),
-            },
-        })
+        match self.schemas.entry((id, subject)) {
+            Entry::Occupied(cached) => Ok(cached.into_mut()),
+            Entry::Vacant(slot) => {
+                let (_, subject) = slot.key();
+                let schema = match optional(self.registry.by_id(id, subject).await)? {
+                    Some(registered) => Some(self.registry.parse(&registered).await?),
+                    None => None,
+                };
+                Ok(slot.insert(schema))
+            }
+        }
     }
 }

@@ -103,6 +103,13 @@ struct DeletedVersions {
     versions: Vec<i32>,
 }
 
+#[derive(Default)]
+struct Findings {
+    /// Why the schema is incompatible. Empty if it is compatible.
+    problems: Vec<String>,
+    warnings: Vec<String>,
+}
+
 impl SchemaArgs {
     fn read(&self) -> CliResult<SchemaDefinition> {
         let path = self.file.display();
@@ -118,17 +125,18 @@ impl SchemaArgs {
         Ok(SchemaDefinition { schema_type, schema, references: self.references.clone() })
     }
 
-    /// The problems, and the warnings, which are also printed. A stored version has no problems.
-    async fn check(&self, registry: &Registry, schema: &SchemaDefinition) -> CliResult<(Vec<String>, Vec<String>)> {
+    /// Checks the schema against its subject, and prints the warnings. A schema that is registered already is compatible.
+    async fn check(&self, registry: &Registry, schema: &SchemaDefinition) -> CliResult<Findings> {
         let Some(known) = registry.look_up(&self.subject, schema).await? else {
-            return Ok((registry.incompatibilities(&self.subject, schema, self.compatibility).await?, Vec::new()));
+            let problems = registry.incompatibilities(&self.subject, schema, self.compatibility).await?;
+            return Ok(Findings { problems, ..Findings::default() });
         };
 
         let warnings = Vec::from_iter(registry.older_version_warning(&known.subject, known.version).await?);
         for warning in &warnings {
             eprintln!("lockgate: warning: {warning}");
         }
-        Ok((Vec::new(), warnings))
+        Ok(Findings { warnings, ..Findings::default() })
     }
 }
 
@@ -156,7 +164,7 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
 
             // Only versions that are soft-deleted can be deleted permanently.
             if permanent {
-                optional(registry.delete(&subject, number, false).await)?;
+                soft_delete(&registry, &subject, number).await?;
             }
             let versions = registry.delete(&subject, number, permanent).await?;
             let line = format!("Deleted versions of {subject}: {}.", join_list(&versions));
@@ -174,9 +182,16 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
     }
 }
 
+/// Soft-deletes one version or all. It is no error if they are missing or deleted already.
+async fn soft_delete(registry: &Registry, subject: &str, version: Option<i32>) -> CliResult {
+    let permanent = false;
+    optional(registry.delete(subject, version, permanent).await)?;
+    Ok(())
+}
+
 async fn check(args: &SchemaArgs, registry: &Registry, output: Output) -> CliResult {
     let schema = args.read()?;
-    let (problems, warnings) = args.check(registry, &schema).await?;
+    let Findings { problems, warnings } = args.check(registry, &schema).await?;
     let compatible = problems.is_empty();
 
     let mut result = CheckResult { compatibility: None, compatible, problems: &problems, version: None, warnings };
@@ -193,7 +208,7 @@ async fn check(args: &SchemaArgs, registry: &Registry, output: Output) -> CliRes
 async fn register(args: &SchemaArgs, registry: &Registry, output: Output) -> CliResult {
     let schema = args.read()?;
     // The check comes first, so that a refused schema does not change the level.
-    let (problems, warnings) = args.check(registry, &schema).await?;
+    let Findings { problems, warnings } = args.check(registry, &schema).await?;
     if !problems.is_empty() {
         let mut lines = vec![format!("The schema is incompatible with {}.", args.subject)];
         lines.extend(problems);

@@ -25,17 +25,18 @@ pub(super) enum Layout {
 }
 
 impl Layout {
-    /// The cells that a text takes. A terminal gives two to each character of Chinese, for example.
+    /// The width of a text. On a terminal, some characters have a width of two, such as Chinese ones.
     fn width_of(self, text: &str) -> usize {
         if self == Self::Plain { text.chars().count() } else { text.chars().map(cells).sum() }
     }
 }
 
+/// The width of a character on a terminal.
 fn cells(character: char) -> usize {
     character.width().unwrap_or(0)
 }
 
-/// The bytes of the first characters that fit into this width on a terminal.
+/// The length in bytes of as many leading characters as fit into `width` on a terminal.
 fn fitting_bytes(characters: impl Iterator<Item = char>, width: usize) -> usize {
     let mut used = 0;
     let mut bytes = 0;
@@ -53,7 +54,9 @@ fn fitting_bytes(characters: impl Iterator<Item = char>, width: usize) -> usize 
 pub(super) struct Table {
     /// The first row is the heading.
     rows: Vec<Vec<String>>,
+    /// Indexes of the columns that may be left out, the most useful one first.
     optional: Vec<usize>,
+    /// Indexes of the columns whose cells may lose their middle.
     shortened: Vec<usize>,
 }
 
@@ -65,6 +68,7 @@ struct Column {
 }
 
 impl Column {
+    /// The width that this column should keep, even if optional columns have to go for it.
     fn wanted_width(&self) -> usize {
         if self.is_shortened { self.width.min(SHORT_NAME_WIDTH) } else { self.width }
     }
@@ -102,7 +106,7 @@ impl Table {
 
     pub(super) fn text(&self, layout: Layout) -> String {
         let mut columns = self.columns(layout);
-        let all = columns.len();
+        let column_count = columns.len();
         if let Layout::Fit(width) = layout {
             self.fit(&mut columns, width);
         }
@@ -112,7 +116,7 @@ impl Table {
             write_row(&mut text, row, &columns, layout);
         }
 
-        match all - columns.len() {
+        match column_count - columns.len() {
             0 => text,
             1 => text + "(1 more column with --wide)\n",
             hidden => format!("{text}({hidden} more columns with --wide)\n"),
@@ -144,14 +148,11 @@ impl Table {
             }
         }
 
-        // Take one character at a time: first from long names that may be shortened, then from the widest column.
+        // Narrow the table by one character at a time.
         let excess = line_width(columns.iter().map(|column| column.width)).saturating_sub(width);
         for _ in 0..excess {
-            let candidates = columns.iter_mut().filter(|column| column.width > column.min_width);
-            match candidates.max_by_key(|column| (column.width > column.wanted_width(), column.width)) {
-                Some(widest) => widest.width -= 1,
-                None => break,
-            }
+            let Some(column) = column_to_narrow(columns) else { break };
+            column.width -= 1;
         }
     }
 }
@@ -160,6 +161,16 @@ impl Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text(Layout::Plain))
     }
+}
+
+/// The widest column with long names that may be shortened, or else the widest of all. `None` if none can shrink.
+fn column_to_narrow(columns: &mut [Column]) -> Option<&mut Column> {
+    let (with_long_names, others): (Vec<_>, Vec<_>) = columns
+        .iter_mut()
+        .filter(|column| column.width > column.min_width)
+        .partition(|column| column.width > column.wanted_width());
+    let candidates = if with_long_names.is_empty() { others } else { with_long_names };
+    candidates.into_iter().max_by_key(|column| column.width)
 }
 
 fn line_width(widths: impl Iterator<Item = usize>) -> usize {
@@ -179,10 +190,12 @@ fn write_row(text: &mut String, row: &[String], columns: &[Column], layout: Layo
         }
     }
 
-    for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
+    // The row takes as many lines as its tallest cell.
+    let line_count = cells.iter().map(Vec::len).max().unwrap_or(0);
+    for line_index in 0..line_count {
         let mut line = String::new();
-        for (parts, column) in cells.iter().zip(columns) {
-            let part = parts.get(number).map_or("", String::as_str);
+        for (cell_lines, column) in cells.iter().zip(columns) {
+            let part = cell_lines.get(line_index).map_or("", String::as_str);
             line.push_str(part);
             // `format!` cannot pad here, because its widths have at most 16 bits.
             line.push_str(&" ".repeat(column.width - layout.width_of(part) + GAP));
@@ -194,9 +207,13 @@ fn write_row(text: &mut String, row: &[String], columns: &[Column], layout: Layo
 
 /// Leaves out the middle, because generated names begin with their application and differ at their end.
 fn shorten(cell: &str, width: usize) -> String {
-    let start = fitting_bytes(cell.chars(), width - width / 2 - 1);
-    let end = fitting_bytes(cell.chars().rev(), width / 2);
-    format!("{}…{}", &cell[..start], &cell[cell.len() - end..])
+    const ELLIPSIS_WIDTH: usize = 1;
+    let suffix_width = width / 2;
+    let prefix_width = width - suffix_width - ELLIPSIS_WIDTH;
+
+    let prefix_bytes = fitting_bytes(cell.chars(), prefix_width);
+    let suffix_bytes = fitting_bytes(cell.chars().rev(), suffix_width);
+    format!("{}…{}", &cell[..prefix_bytes], &cell[cell.len() - suffix_bytes..])
 }
 
 /// Breaks a cell into lines: between words or items if possible, and else between the parts of a name.

@@ -19,7 +19,7 @@ use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
 use super::output::{Output, Table, join_list, or_dash};
 
-/// Time that `describe` waits for offsets and sizes, which a leader that hangs never sends.
+/// How long `describe` waits for offsets and sizes, in case a leader hangs.
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
@@ -144,7 +144,7 @@ struct TopicChange<'a> {
 struct TopicAlteration<'a> {
     topics: [&'a str; 1],
     dry_run: bool,
-    /// Ansible refuses such a change of a protected topic.
+    /// Whether resetting a config shortens the life of existing records. Ansible refuses that for a protected topic.
     reset_loses_records: bool,
 }
 
@@ -241,33 +241,33 @@ async fn add_configs(admin: &Admin, views: &mut [TopicView], failures: &mut Item
     Ok(())
 }
 
-/// Adds the offsets and sizes that can be had. The command has to work while a leader is down, when it is needed most.
+/// Adds the offsets and sizes that are available. It never fails, because `describe` is needed most while a leader is down.
 async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
-    let mut led = BTreeMap::new();
+    let mut with_leader = BTreeMap::new();
     for TopicView { name, partitions, .. } in views {
         for view in partitions.iter_mut().filter(|view| view.partition.leader >= 0) {
-            led.insert(TopicPartition { topic: name.clone(), partition: view.partition.index }, view);
+            with_leader.insert(TopicPartition { topic: name.clone(), partition: view.partition.index }, view);
         }
     }
-    if led.is_empty() {
+    if with_leader.is_empty() {
         return;
     }
 
-    let partitions: Vec<TopicPartition> = led.keys().cloned().collect();
+    let partitions: Vec<TopicPartition> = with_leader.keys().cloned().collect();
     let starts = known("start offsets", admin.list_offsets(&partitions, OffsetSpec::Earliest).await);
     let ends = known("end offsets", admin.list_offsets(&partitions, OffsetSpec::Latest).await);
-    for (partition, view) in &mut led {
+    for (partition, view) in &mut with_leader {
         view.start_offset = starts.get(partition).copied();
         view.end_offset = ends.get(partition).copied();
     }
 
     let sizes = known("sizes", admin.partition_sizes(&partitions).await);
-    for (partition, view) in &mut led {
+    for (partition, view) in &mut with_leader {
         view.bytes = sizes.get(partition).copied();
     }
 }
 
-/// The figures that were answered. Warns of the others, unless the user only lacks the right.
+/// Keeps the partitions that have a result. Prints a warning for the first error that is not a denied access.
 fn known(
     what: &str,
     figures: lockgate_client::Result<BTreeMap<TopicPartition, lockgate_client::Result<i64>>>,
@@ -341,7 +341,8 @@ async fn delete(admin: &Admin, names: &[String], output: Output) -> CliResult {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
     let deleted = failures.succeeded("topic", admin.delete_topics(&names).await?);
-    print_change(output, "Deleted", &deleted, false)?;
+    let dry_run = false;
+    print_change(output, "Deleted", &deleted, dry_run)?;
     failures.into_result()
 }
 

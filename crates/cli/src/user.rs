@@ -171,15 +171,15 @@ async fn delete(
     let described = admin.describe_users(Some(&names)).await?;
     for (user, credentials) in &described {
         let Some(credentials) = failures.collect(&format!("user {user}"), credentials.clone()) else { continue };
-        let wanted = credentials.iter().map(|credential| credential.mechanism);
-        let wanted: Vec<_> = wanted.filter(|own| mechanism.is_none_or(|mechanism| mechanism == *own)).collect();
-        if wanted.is_empty()
-            && let Some(mechanism) = mechanism
-        {
-            let none = lockgate_client::Error::Settings(format!("The user has no {mechanism} credential."));
-            failures.collect::<()>(&format!("user {user}"), Err(none));
+        let mut mechanisms: Vec<_> = credentials.iter().map(|credential| credential.mechanism).collect();
+        if let Some(mechanism) = mechanism {
+            mechanisms.retain(|stored| *stored == mechanism);
+            if mechanisms.is_empty() {
+                let error = lockgate_client::Error::Settings(format!("The user has no {mechanism} credential."));
+                failures.collect::<()>(&format!("user {user}"), Err(error));
+            }
         }
-        deletions.extend(wanted.into_iter().map(|mechanism| (user.as_str(), mechanism)));
+        deletions.extend(mechanisms.into_iter().map(|mechanism| (user.as_str(), mechanism)));
     }
 
     let mut deleted = Vec::new();

@@ -48,7 +48,8 @@ impl Entry {
     }
 }
 
-/// Why Lockgate would refuse the ACL. No request validates one without creating it.
+/// Why Lockgate would refuse the ACL, or `None` if it is valid. This repeats the broker's checks, because CreateAcls has
+/// no way to only validate.
 fn refusal(acl: &Acl) -> Option<String> {
     use AclOperation::*;
     let operations: &[_] = match acl.resource_type {
@@ -60,7 +61,8 @@ fn refusal(acl: &Acl) -> Option<String> {
         AclResourceType::DelegationToken | AclResourceType::User => AclOperation::ALL,
     };
 
-    let reason = if !matches!(acl.operation, All | Describe) && !operations.contains(&acl.operation) {
+    let is_valid_operation = matches!(acl.operation, All | Describe) || operations.contains(&acl.operation);
+    let reason = if !is_valid_operation {
         "the resource has no such operation"
     } else if acl.host != "*" && acl.host.parse::<std::net::IpAddr>().is_err() {
         "the host is neither an IP address nor *"
@@ -78,7 +80,8 @@ fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
     for entry in list {
         let acl =
             entry.to_acl().map_err(|reason| CliError::Usage(format!("principal {:?}: {reason}", entry.principal)))?;
-        if wanted.insert(acl.clone(), entry.state).is_some_and(|other| other != entry.state) {
+        let earlier_state = wanted.insert(acl.clone(), entry.state);
+        if earlier_state.is_some_and(|earlier| earlier != entry.state) {
             return Err(CliError::Usage(format!("{} is listed as present and as absent", name(&acl))));
         }
     }
@@ -88,24 +91,27 @@ fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
     let mut wanted = wanted_states(list)?;
     let existing = BTreeSet::from_iter(admin.list_acls(&AclFilter::default()).await?);
-    let own = if args.remove_unlisted.is_some() { own_principals(admin).await? } else { Vec::new() };
+    let caller_principals = if args.remove_unlisted.is_some() { own_principals(admin).await? } else { Vec::new() };
 
     let mut report = Report::default();
     let mut deleted = Vec::new();
     for acl in &existing {
         let has_prefix = args.remove_unlisted.as_ref().is_some_and(|prefix| acl.resource_name.starts_with(prefix));
+        let is_covered_by_removal = has_prefix && acl.resource_type != AclResourceType::Cluster;
         match wanted.get(acl) {
             Some(State::Present) => {}
             Some(State::Absent) => deleted.push(acl),
-            None if !has_prefix || acl.resource_type == AclResourceType::Cluster => {
-                if wanted.get(&Acl { operation: AclOperation::All, ..acl.clone() }) == Some(&State::Absent) {
+            None if !is_covered_by_removal => {
+                // A user who lists the operation All as absent may expect that to delete this ACL too.
+                let with_operation_all = Acl { operation: AclOperation::All, ..acl.clone() };
+                if wanted.get(&with_operation_all) == Some(&State::Absent) {
                     warn(vec![format!("All is an operation of its own, so this stays: {}.", name(acl))]);
                 }
             }
             None if acl.permission == AclPermission::Deny => {
                 report.spared.insert(name(acl), "Deny");
             }
-            None if own.contains(&acl.principal) => {
+            None if caller_principals.contains(&acl.principal) => {
                 report.spared.insert(name(acl), "own right");
             }
             None => deleted.push(acl),
@@ -139,7 +145,7 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
 }
 
 /// Without Alter on the cluster, the caller can change only Allow ACLs inside its own namespaces.
-async fn check_rights(admin: &Admin, mut changed: Vec<&Acl>) -> CliResult {
+async fn check_rights(admin: &Admin, changed: Vec<&Acl>) -> CliResult {
     if changed.is_empty() || admin.may_on_cluster(AclOperation::Alter).await? {
         return Ok(());
     }
@@ -154,15 +160,14 @@ async fn check_rights(admin: &Admin, mut changed: Vec<&Acl>) -> CliResult {
         }
     }
 
-    // Keep the changes that the caller may not make.
-    for prefix in &own_prefixes {
-        changed.retain(|acl| acl.permission == AclPermission::Deny || !acl.resource_name.starts_with(prefix));
+    let mut refusals = Vec::new();
+    for acl in changed {
+        let is_in_own_namespace = own_prefixes.iter().any(|prefix| acl.resource_name.starts_with(prefix));
+        if acl.permission == AclPermission::Deny || !is_in_own_namespace {
+            refusals.push(format!("{}: this needs Alter on the cluster", name(acl)));
+        }
     }
-
-    if changed.is_empty() {
-        return Ok(());
-    }
-    Err(CliError::Items(changed.iter().map(|acl| format!("{}: this needs Alter on the cluster", name(acl))).collect()))
+    if refusals.is_empty() { Ok(()) } else { Err(CliError::Items(refusals)) }
 }
 
 fn name(acl: &Acl) -> String {

@@ -53,10 +53,18 @@ struct Plan {
     report: Report,
 }
 
+/// What the cluster is to do with a plan.
+#[derive(PartialEq)]
+enum Pass {
+    Validate,
+    Apply,
+}
+
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
     let mut names = BTreeSet::new();
     for entry in &list {
-        if !names.insert(entry.name.as_str()) {
+        let is_new = names.insert(entry.name.as_str());
+        if !is_new {
             return Err(CliError::Usage(format!("topic {} is listed twice", entry.name)));
         }
     }
@@ -94,10 +102,9 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
         warn_about_creation(admin, &plan.created).await;
     }
 
-    // The first pass only validates.
-    plan.send(admin, true).await?;
+    plan.send(admin, Pass::Validate).await?;
     if !args.dry_run {
-        plan.send(admin, false).await?;
+        plan.send(admin, Pass::Apply).await?;
     }
     Ok(plan.report)
 }
@@ -223,8 +230,9 @@ impl Plan {
         self.altered.push(alteration);
     }
 
-    /// Sends the changes, and stops at the first request that fails. Those that can lose records come last.
-    async fn send(&self, admin: &Admin, validate_only: bool) -> CliResult {
+    /// Sends the changes, and stops at the first request that fails. Changes that can lose records come last.
+    async fn send(&self, admin: &Admin, pass: Pass) -> CliResult {
+        let validate_only = pass == Pass::Validate;
         if !self.created.is_empty() {
             ItemErrors::all(admin.create_topics(&self.created, validate_only).await?)?;
         }
@@ -239,10 +247,11 @@ impl Plan {
         if deleted.is_empty() {
             return Ok(());
         }
-        if !validate_only {
+        if pass == Pass::Apply {
             return ItemErrors::all(admin.delete_topics(&deleted).await?).map(drop);
         }
 
+        // DeleteTopics has no way to only validate, so check the caller's rights instead.
         let refused = admin.undeletable_topics(&deleted).await?;
         if !refused.is_empty() {
             return Err(CliError::Text(format!("The right Delete is missing for: {}", refused.join(", "))));

@@ -256,7 +256,7 @@ fn damaged_restore_error(report: &RestoreReport, to: &str, dry_run: bool) -> Cli
     CliError::Items(lines)
 }
 
-/// Sends a request. The commands that a refusal advises get the cluster's URL, so that they reach the same cluster.
+/// Sends a request. If the error suggests a `lockgate` command, `--cluster` is added to it, so that it can be run as shown.
 async fn ask_broker(settings: Settings, request: &BackupRequest) -> CliResult<Vec<RestorePointStatus>> {
     let url = settings.cluster.clone();
     let error = match Admin::open(settings).await?.restore_points(request).await {
@@ -282,20 +282,22 @@ impl PointArgs {
 
 /// Runs `work`, and regularly prints the progress of the transfer meanwhile.
 async fn with_notices<T>(transfer: &Transfer, work: impl Future<Output = T>) -> T {
-    let notices = async {
-        let mut began = Instant::now();
-        loop {
-            tokio::time::sleep(NOTICE_INTERVAL).await;
-            let progress = *transfer.progress.borrow();
-            if progress.total_bytes == 0 {
-                began = Instant::now();
-            }
-            eprintln!("{}", notice(progress, began.elapsed()));
-        }
-    };
     tokio::select! {
         result = work => result,
-        result = notices => result,
+        never = print_notices(transfer) => never,
+    }
+}
+
+async fn print_notices(transfer: &Transfer) -> ! {
+    let mut began = Instant::now();
+    loop {
+        tokio::time::sleep(NOTICE_INTERVAL).await;
+        let progress = *transfer.progress.borrow();
+        // The total is 0 until the objects are listed. That time must not count in the estimate of the time left.
+        if progress.total_bytes == 0 {
+            began = Instant::now();
+        }
+        eprintln!("{}", notice(progress, began.elapsed()));
     }
 }
 
@@ -346,7 +348,8 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
     let point = &report.point;
     let mut damage = damage::points_text(slice::from_ref(point));
     if let Some(check) = &report.check {
-        damage += &damage::text(check, true);
+        let with_checksums = true;
+        damage += &damage::text(check, with_checksums);
     }
 
     if report.repeated {

@@ -21,6 +21,8 @@ use super::logs::line::format_time;
 use super::output::Output;
 use super::{rebalance, rollout, rotate};
 
+/// The highest `--timeout` of a command that waits: one year.
+pub(super) const MAX_WAIT_SECONDS: u64 = 365 * 24 * 60 * 60;
 /// Interval between checks of the cluster's status.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a waiting command prints why the cluster cannot be reached.
@@ -96,7 +98,7 @@ pub struct StatusArgs {
     #[arg(long, value_name = "COUNT", requires = "wait")]
     brokers: Option<usize>,
     /// Maximum time to wait
-    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait", value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait", value_parser = clap::value_parser!(u64).range(..=MAX_WAIT_SECONDS))]
     timeout: u64,
 }
 
@@ -187,7 +189,8 @@ async fn print_status(args: StatusArgs, connection: &ConnectionArgs, output: Out
     output.print(&status, || status::text(&status, output.layout()))
 }
 
-/// Waits until `missing` returns `None`, also after transient errors.
+/// Polls the cluster's status until `missing`, which says what the status still lacks, returns `None`. Transient errors
+/// are retried.
 pub(super) async fn wait_for_status(
     connection: &ConnectionArgs,
     timeout: Duration,
@@ -195,9 +198,9 @@ pub(super) async fn wait_for_status(
 ) -> CliResult<ClusterStatus> {
     let began = Instant::now();
     let mut admin = None;
-    let mut is_printed = false;
+    let mut has_printed_notice = false;
     let failures = StartFailureReader::new(&connection.resolved()?);
-    let mut next_read = began + NOTICE_DELAY;
+    let mut next_failure_check = began + NOTICE_DELAY;
     let mut last_failure = String::new();
 
     loop {
@@ -209,8 +212,8 @@ pub(super) async fn wait_for_status(
             Err(CliError::Client(error)) if error.is_transient() => {
                 // The addresses may be outdated, so they are read again from the cluster's URL.
                 admin = None;
-                if !is_printed && began.elapsed() >= NOTICE_DELAY {
-                    is_printed = true;
+                if !has_printed_notice && began.elapsed() >= NOTICE_DELAY {
+                    has_printed_notice = true;
                     eprintln!("Waiting for the cluster, up to {} s: {error}", timeout.as_secs());
                 }
                 error.to_string()
@@ -219,11 +222,12 @@ pub(super) async fn wait_for_status(
         };
 
         // A broker that failed to start may explain the wait.
-        if Instant::now() >= next_read {
-            next_read = Instant::now() + FAILURE_INTERVAL;
-            let newest = timeout_at(began + timeout, failures.read()).await.unwrap_or_default().into_iter().next();
-            if let Some(failure) = newest
-                && (admin.is_none() || failure.time_ms > SystemClock.now_ms() - RECENT_FAILURE_MS)
+        if Instant::now() >= next_failure_check {
+            next_failure_check = Instant::now() + FAILURE_INTERVAL;
+            let is_unreachable = admin.is_none();
+            let newest_first = timeout_at(began + timeout, failures.read()).await.unwrap_or_default();
+            if let Some(failure) = newest_first.first()
+                && (is_unreachable || failure.time_ms > SystemClock.now_ms() - RECENT_FAILURE_MS)
             {
                 let text = format!("\nLast failed start of a broker, at {}: {failure}", format_time(failure.time_ms));
                 if text != last_failure {
@@ -241,6 +245,7 @@ pub(super) async fn wait_for_status(
     }
 }
 
+/// Asks for the status, and first creates the client if `admin` has none.
 async fn fetch_status(connection: &ConnectionArgs, admin: &mut Option<Admin>) -> CliResult<ClusterStatus> {
     let admin = match admin {
         Some(admin) => admin,

@@ -1,5 +1,8 @@
 //! Finds the last records of partitions. Counting offsets is not enough: transaction markers, aborted records and the gaps
 //! of compaction have offsets too.
+//!
+//! So the search reads a *window*, a range of offsets at the partition's end, and counts the records in it. While there
+//! are too few, it reads a longer window just before the previous one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -13,39 +16,43 @@ use crate::failure::CliResult;
 
 /// The timeout is short, because a poll that passes only a transaction marker returns nothing and waits this long.
 const POLL_TIMEOUT: Duration = Duration::from_millis(20);
-/// Offsets that the first step reads beyond the wanted number, so that a few markers need no second step.
+/// The first window has this many more offsets than records are wanted, so that a few markers need no second window.
 const SPARE_OFFSETS: i64 = 16;
 /// Each window of a search is this many times as long as the one before.
 const WINDOW_GROWTH: i64 = 4;
 
 impl LogReader {
-    /// The offset in each partition from which it has `count` records, or all that it has.
+    /// Finds the offset at which the last `count` records of each partition begin. For a partition with fewer records,
+    /// that is its log start offset.
     pub(super) async fn find_last_records(
         &mut self,
         count: i64,
-        firsts: &Offsets,
+        log_starts: &Offsets,
         ends: Offsets,
     ) -> CliResult<Offsets> {
         let mut starts = Offsets::new();
         let mut searches = BTreeMap::new();
         for (partition, end) in ends {
-            let first = firsts.get(&partition).copied().unwrap_or(0);
-            if end - first > count {
-                searches.insert(partition.clone(), Search::new(first..end, count));
+            let log_start = log_starts.get(&partition).copied().unwrap_or(0);
+            if end - log_start > count {
+                searches.insert(partition.clone(), Search::new(log_start..end, count));
             }
-            starts.insert(partition, first);
+            starts.insert(partition, log_start);
         }
 
         self.pause_at(&starts).await?;
         while !searches.is_empty() {
             self.read_windows(&mut searches).await?;
-            searches.retain(|partition, search| match search.finish_window() {
-                Some(start) => {
-                    starts.insert(partition.clone(), start);
-                    false
+
+            let mut unfinished = BTreeMap::new();
+            for (partition, mut search) in searches {
+                if let Some(start) = search.finish_window() {
+                    starts.insert(partition, start);
+                } else {
+                    unfinished.insert(partition, search);
                 }
-                None => true,
-            });
+            }
+            searches = unfinished;
         }
         Ok(starts)
     }
@@ -79,6 +86,7 @@ impl LogReader {
 
 /// Goes back through one partition in windows that grow.
 struct Search {
+    /// The log start offset, where the search ends at the latest.
     first: i64,
     window: Range<i64>,
     /// How many records are still needed after the windows that were read so far.
@@ -102,7 +110,7 @@ impl Search {
         }
     }
 
-    /// Returns the start, or moves on to the window before.
+    /// Returns the offset to start reading at, if the search is over. Otherwise moves the window back and returns `None`.
     fn finish_window(&mut self) -> Option<i64> {
         self.missing -= self.found.len();
         if self.missing == 0 {

@@ -1,4 +1,6 @@
 //! Reads partitions in order: alone, or as a member of a consumer group.
+//!
+//! The *period* is the time between `--since` and `--until`. An *end* is an end offset: the first offset not to be read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,12 +24,12 @@ pub(super) struct LogReader {
     pub(super) consumer: Consumer,
     read_check: ReadCheck,
     partitions: Vec<TopicPartition>,
-    /// Where partitions end with this isolation level.
+    /// How to ask for end offsets: the last stable offset for `read_committed`, else the latest offset.
     end: OffsetSpec,
     period: Period,
-    /// The ends when the command started, with `--exit-at-end`.
+    /// The end offsets when the command started. `None` without `--exit-at-end`.
     first_ends: Option<Offsets>,
-    /// Where the period ends, in the partitions in which that is known.
+    /// The first offset after the period. A partition is added when that offset becomes known.
     period_ends: Offsets,
 }
 
@@ -42,7 +44,7 @@ impl LogReader {
     ) -> CliResult<Self> {
         let end = match isolation {
             IsolationLevel::ReadCommitted => OffsetSpec::LastStable,
-            _ => OffsetSpec::Latest,
+            IsolationLevel::ReadUncommitted => OffsetSpec::Latest,
         };
         let first_ends = if args.exit_at_end { Some(offsets(&admin, &partitions, end).await?) } else { None };
         let consumer = consumer(args, isolation, &admin).await?;
@@ -80,21 +82,21 @@ impl LogReader {
             };
         };
 
-        let firsts = self.offsets(OffsetSpec::Earliest).await?;
+        let log_starts = self.offsets(OffsetSpec::Earliest).await?;
         // A negative offset asks for the last records of each partition.
         if offset < 0 {
             let ends = self.offsets(self.end).await?;
-            return self.find_last_records(offset.saturating_neg(), &firsts, ends).await;
+            return self.find_last_records(offset.saturating_neg(), &log_starts, ends).await;
         }
 
-        let mut starts = self.offsets(OffsetSpec::Latest).await?;
-        for (partition, start) in &mut starts {
-            let first = firsts.get(partition).copied().unwrap_or(0).min(*start);
-            let end = *start;
-            *start = offset.clamp(first, end);
-            if *start != offset {
+        let mut starts = Offsets::new();
+        for (partition, end) in self.offsets(OffsetSpec::Latest).await? {
+            let first = log_starts.get(&partition).copied().unwrap_or(0).min(end);
+            let start = offset.clamp(first, end);
+            if start != offset {
                 eprintln!("lockgate: {partition} {}; starting at {start}", OutOfRange { wanted: offset, first, end });
             }
+            starts.insert(partition, start);
         }
         Ok(starts)
     }
@@ -131,6 +133,7 @@ impl LogReader {
         closed.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
     }
 
+    /// Whether `--exit-at-end` or `--until` ends the command now. Completes `period_ends` once the period is over.
     async fn is_at_end(&mut self) -> CliResult<bool> {
         let Some(until) = self.period.until else {
             return Ok(match &self.first_ends {
@@ -139,8 +142,9 @@ impl LogReader {
             });
         };
 
-        // Until the time has come, a partition without a later record may get more.
-        if self.period_ends.len() < self.partitions.len() && self.period.has_ended(SystemClock.now_ms()) {
+        // Look up the missing end offsets only after the period is over. Before that, more of its records may arrive.
+        let has_unknown_ends = self.period_ends.len() < self.partitions.len();
+        if has_unknown_ends && self.period.has_ended(SystemClock.now_ms()) {
             for spec in [OffsetSpec::AtTime(until), self.end] {
                 let ends = self.offsets(spec).await?;
                 keep_lower(&mut self.period_ends, &ends);
@@ -149,7 +153,8 @@ impl LogReader {
 
         let mut ends = self.first_ends.clone().unwrap_or_default();
         keep_lower(&mut ends, &self.period_ends);
-        Ok(ends.len() == self.partitions.len() && at_end(&self.consumer, &ends).await)
+        let are_all_ends_known = ends.len() == self.partitions.len();
+        Ok(are_all_ends_known && at_end(&self.consumer, &ends).await)
     }
 
     /// The next records. May be empty.
@@ -190,9 +195,9 @@ impl RecordSource for LogReader {
 
         // A partition ends at its first record after the period.
         let period = self.period;
-        let ended = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
-        keep_lower(&mut self.period_ends, &ended);
-        self.pause_at(&ended).await?;
+        let new_ends = first_offsets(records.iter().filter(|record| period.has_ended(record.timestamp)));
+        keep_lower(&mut self.period_ends, &new_ends);
+        self.pause_at(&new_ends).await?;
 
         records.retain(|record| period.has_begun(record.timestamp) && is_before_end(record, &self.period_ends));
         Ok(Some(records))
@@ -208,6 +213,7 @@ fn is_before_end(record: &ConsumerRecord, ends: &Offsets) -> bool {
     ends.is_empty() || ends.get(&partition_of(record)).is_none_or(|end| record.offset < *end)
 }
 
+/// The offset of the first of these records in each partition.
 fn first_offsets<'a>(records: impl Iterator<Item = &'a ConsumerRecord>) -> Offsets {
     let mut offsets = Offsets::new();
     for record in records {
@@ -216,6 +222,7 @@ fn first_offsets<'a>(records: impl Iterator<Item = &'a ConsumerRecord>) -> Offse
     offsets
 }
 
+/// Merges `others` into `offsets`. Where both have a partition, the lower offset stays.
 fn keep_lower(offsets: &mut Offsets, others: &Offsets) {
     for (partition, other) in others {
         let offset = offsets.entry(partition.clone()).or_insert(*other);
@@ -246,18 +253,18 @@ async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) 
 
 /// Whether all assigned partitions are read up to `ends`. False while a group member has no partitions.
 pub(crate) async fn at_end(consumer: &Consumer, ends: &Offsets) -> bool {
-    let mut any = false;
+    let mut has_partitions = false;
     for (topic, partitions) in consumer.assignment().await {
         for partition in partitions {
-            any = true;
+            has_partitions = true;
             let key = TopicPartition { topic: topic.clone(), partition };
             let end = ends.get(&key).copied().unwrap_or(0);
-            // Without a position nothing was read, which is the end of an empty partition only.
+            // A partition without a position has not been read, so it is at its end only if the end offset is 0.
             let position = consumer.position(&topic, partition).await.unwrap_or(0);
             if position < end {
                 return false;
             }
         }
     }
-    any
+    has_partitions
 }

@@ -140,8 +140,8 @@ async fn prepare<'a>(
 }
 
 impl ConsumeArgs {
-    /// krafka's share consumer fetches again if its task runs during the end of a poll. Records beyond `--max-messages` would
-    /// then lose one of their deliveries.
+    /// Whether the runtime must have only one worker thread. With more, krafka's share consumer may fetch again while a
+    /// poll ends. It would acquire records beyond `--max-messages`, which counts against their delivery limit.
     pub(super) fn needs_one_thread(&self) -> bool {
         self.group.is_some() && self.max_messages.is_some()
     }
@@ -169,9 +169,9 @@ async fn share_group<'a>(args: &'a ConsumeArgs, admin: &Admin) -> CliResult<Opti
 }
 
 trait RecordSource {
-    /// The next records, which may be none. `None` at the end.
+    /// Polls for records. The list is empty if none have arrived yet, and `None` means that reading is finished.
     async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>>;
-    /// Tells the group which of them are done.
+    /// Tells the source which records of the last poll were printed, so that only those are committed or acknowledged.
     async fn settle(&self, printed: &[ConsumerRecord], unprinted: &[ConsumerRecord]) -> CliResult;
 }
 
@@ -180,6 +180,7 @@ struct Printer<'a> {
     args: &'a ConsumeArgs,
     decoder: RecordDecoder<'a>,
     output: Output,
+    /// How many records may still be printed.
     left: u64,
 }
 
@@ -202,16 +203,17 @@ impl<'a> Printer<'a> {
             let Some(mut records) = records else { break };
 
             // If printing fails, all of these records count as unprinted.
-            let count = self.print(&mut records).await;
-            let (printed, unprinted) = records.split_at(*count.as_ref().unwrap_or(&0));
-            let settled = reader.settle(printed, unprinted).await;
-            count?;
-            settled?;
+            let print_result = self.print(&mut records).await;
+            let printed_count = print_result.as_ref().copied().unwrap_or(0);
+            let (printed, unprinted) = records.split_at(printed_count);
+            let settle_result = reader.settle(printed, unprinted).await;
+            print_result?;
+            settle_result?;
         }
         Ok(())
     }
 
-    /// Prints the first records, and returns how many.
+    /// Prints as many of the records as `--max-messages` still allows, and returns their number.
     async fn print(&mut self, records: &mut [ConsumerRecord]) -> CliResult<usize> {
         let count = usize::try_from(self.left).unwrap_or(usize::MAX).min(records.len());
         self.decoder.decode(&mut records[..count]).await?;
@@ -240,6 +242,7 @@ fn is_stdout_closed() -> bool {
     let out = io::stdout();
     // Errors and hang-ups are always reported, so no other events are requested.
     let mut fds = [PollFd::new(&out, PollFlags::empty())];
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-    rustix::event::poll(&mut fds, Some(&now)).is_ok() && fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+    let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
+    let polled = rustix::event::poll(&mut fds, Some(&no_wait));
+    polled.is_ok() && fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }

@@ -1,4 +1,6 @@
 //! Reads as a member of a share group, and acknowledges what was printed.
+//!
+//! A share group has a *start offset* in each partition: the group is done with all records before it.
 
 use std::time::{Duration, Instant};
 
@@ -35,12 +37,12 @@ pub(super) enum Acknowledgement {
 pub(super) struct ShareReader {
     admin: Admin,
     consumer: ShareConsumer,
-    /// Its clients share the cache of leaders with `consumer`.
+    /// Creates the admin client for [`follow_leaders`], which shares its cache of partition leaders with `consumer`.
     kafka: Kafka,
     read_check: ReadCheck,
     group: String,
     acknowledgement: Acknowledgement,
-    /// The ends when the command started, with `--exit-at-end`.
+    /// The end offsets when the command started. `None` without `--exit-at-end`.
     ends: Option<Offsets>,
     next_end_check: Instant,
     /// Since when this member has had partitions and got no record.
@@ -64,7 +66,7 @@ impl ShareReader {
         let builder = kafka.share_consumer(group).metrics_push(false);
         let mut builder = builder.acknowledgement_mode(AcknowledgementMode::Explicit);
         if let Some(count) = args.max_messages {
-            // A record that is acquired and not printed loses one of its deliveries.
+            // Acquire no more records than needed: each acquisition counts against the record's delivery limit.
             let count = u16::try_from(count).unwrap_or(u16::MAX).clamp(1, MAX_POLL_RECORDS);
             builder = builder.acquire_mode(AcquireMode::RecordLimit).max_poll_records(count.into());
         }
@@ -88,9 +90,9 @@ impl ShareReader {
     }
 
     pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
-        let leaders = tokio::spawn(follow_leaders(self.kafka.admin(), self.consumer.clone()));
+        let leader_task = tokio::spawn(follow_leaders(self.kafka.admin(), self.consumer.clone()));
         let read = printer.print_all(&mut self).await;
-        leaders.abort();
+        leader_task.abort();
 
         // Releases the records that were not printed and leaves the group, also after an error.
         let closed = self.consumer.close().await;
@@ -128,7 +130,7 @@ impl ShareReader {
         Ok(())
     }
 
-    /// Whether the group, with all its members, is done with the records before the ends.
+    /// Whether the whole group is done with the records before `ends`. Asks the broker at most once per `POLL_TIMEOUT`.
     async fn is_at_end(&mut self) -> CliResult<bool> {
         let Some(ends) = &self.ends else { return Ok(false) };
         if Instant::now() < self.next_end_check {
@@ -141,7 +143,8 @@ impl ShareReader {
             starts => starts?,
         };
         Ok(ends.iter().all(|(partition, end)| match starts.get(partition) {
-            Some(offset) => offset.as_ref().is_ok_and(|offset| offset.start >= *end || offset.lag == Some(0)),
+            Some(Ok(offset)) => offset.start >= *end || offset.lag == Some(0),
+            Some(Err(_)) => false,
             None => *end == 0 || self.idle_since.elapsed() >= IDLE_WITHOUT_START,
         }))
     }
@@ -173,39 +176,41 @@ impl RecordSource for ShareReader {
     }
 }
 
-/// krafka's share consumer stops fetching from a partition whose leader it has once found missing, and never asks again. ListOffsets
-/// renews the leaders that are missing or wrong.
+/// Keeps the cache of partition leaders fresh. krafka's share consumer stops fetching from a partition without a known
+/// leader, and never looks the leader up again. Sending ListOffsets makes krafka look up missing and wrong leaders.
 async fn follow_leaders(client: AdminClient, consumer: ShareConsumer) {
     loop {
         tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
-        let mut ends = Vec::new();
+        let mut queries = Vec::new();
         for (topic, partitions) in consumer.assignment() {
             for partition in partitions {
-                ends.push((
+                queries.push((
                     krafka::consumer::TopicPartition::new(&topic, partition),
                     krafka::admin::OffsetSpec::Latest,
                 ));
             }
         }
 
-        // `ReadCheck` reports a partition that cannot be read.
-        _ = client.list_offsets(ends, ListOffsetsOptions::default()).await;
+        // The response is not needed, and `ReadCheck` reports a partition that cannot be read.
+        let _ = client.list_offsets(queries, ListOffsetsOptions::default()).await;
     }
 }
 
-/// Gives the partitions without a start offset their first one. Members cannot ask for that as those of consumer groups do.
+/// Sets the group's start offset to the log start offset, in the partitions where it has none. Unlike a member of a
+/// consumer group, a member of a share group has no reset policy of its own.
 async fn start_at_beginning(admin: &Admin, group: &str, partitions: &[TopicPartition]) -> CliResult {
     let starts = match admin.share_group_offsets(group).await {
         Err(error) if error.is_not_found() => Default::default(),
         starts => starts?,
     };
-    let new: Vec<_> = partitions.iter().filter(|partition| !starts.contains_key(partition)).cloned().collect();
-    if new.is_empty() {
+    let without_start: Vec<_> =
+        partitions.iter().filter(|partition| !starts.contains_key(partition)).cloned().collect();
+    if without_start.is_empty() {
         return Ok(());
     }
 
-    let firsts = offsets(admin, &new, OffsetSpec::Earliest).await?;
-    match admin.set_group_offsets(group, GroupKind::Share, &firsts).await {
+    let log_starts = offsets(admin, &without_start, OffsetSpec::Earliest).await?;
+    match admin.set_group_offsets(group, GroupKind::Share, &log_starts).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => eprintln!(
             "lockgate: warning: --from-beginning has no effect while the share group {group} has members; its config \
              share.auto.offset.reset decides where it starts"

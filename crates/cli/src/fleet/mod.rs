@@ -176,7 +176,8 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
         FleetCommand::Apply { yes } => apply(&fleet, yes, output).await?,
         FleetCommand::Upgrade => {
             let changed = fleet.upgrade(&*watch(output, Watched::Changing)).await.map_err(failed)?;
-            print_changed(&changed, true, output)?;
+            let with_details = true;
+            print_changed(&changed, with_details, output)?;
         }
         FleetCommand::Restart => {
             fleet.restart(&*watch(output, Watched::Changing)).await.map_err(failed)?;
@@ -253,13 +254,15 @@ async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
         if !plan.is_empty() {
             // The plan goes to standard error, like the question: with --json, standard output is for programs.
             eprint!("{}", plan::text(&plan));
-            ask("Make these changes?".to_owned(), false).await?;
+            ask("Make these changes?".to_owned(), yes).await?;
         }
     }
 
     // The apply runs even without changes: an interrupted run may have left a broker that is not ready yet.
     let changed = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(failed)?;
-    print_changed(&changed, yes, output)
+    // Without --yes, the plan has shown the details already.
+    let with_details = yes;
+    print_changed(&changed, with_details, output)
 }
 
 /// Asks on its own thread, so that Ctrl-C works.

@@ -134,7 +134,8 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
 
 pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Output) -> CliResult {
     let group = args.group.as_str();
-    let Some(kind) = group_kind(admin, group, false).await? else {
+    let require_share_group = false;
+    let Some(kind) = group_kind(admin, group, require_share_group).await? else {
         return Err(CliError::Text(format!(
             "The group {group} does not exist; `lockgate group list` shows the groups."
         )));

@@ -12,7 +12,8 @@ use crate::logs::line::printable;
 
 /// A lag takes several round trips, so this many are read at once.
 const CONCURRENT_READS: usize = 8;
-/// This many consumer groups without members share their requests to the partitions' leaders. A cluster can have thousands.
+/// Empty consumer groups are read in batches of this size, which share their ListOffsets requests. A cluster can have
+/// thousands of such groups.
 const BATCH_GROUPS: usize = 25;
 /// After this time, the list is shown with the lags that are known.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,7 +29,7 @@ pub(super) struct Summary {
 
 impl Summary {
     pub(super) fn new(members: usize, partitions: &[PartitionProgress]) -> Self {
-        // A sum without some partitions would make the group look better than it is.
+        // The sum is `None` if any partition's lag is unknown. A partial sum would make the group look better than it is.
         let lag = if partitions.is_empty() { None } else { partitions.iter().map(|row| row.lag).sum() };
         let seconds = match lag {
             Some(0) => Some(0),
@@ -38,15 +39,21 @@ impl Summary {
     }
 }
 
+struct GroupSummary {
+    name: String,
+    summary: Summary,
+}
+
+/// The work of one task.
 enum Read {
     Group(String),
     EmptyGroups(Vec<String>),
 }
 
 impl Read {
-    async fn run(self, admin: Admin) -> Vec<Result<(String, Summary)>> {
+    async fn run(self, admin: Admin) -> Vec<Result<GroupSummary>> {
         match self {
-            Self::Group(name) => vec![read_group(&admin, &name).await.map(|summary| (name, summary))],
+            Self::Group(name) => vec![read_group(&admin, &name).await.map(|summary| GroupSummary { name, summary })],
             Self::EmptyGroups(names) => read_empty_groups(&admin, names).await.unwrap_or_else(|error| vec![Err(error)]),
         }
     }
@@ -72,7 +79,7 @@ pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> Ha
         let Some(finished) = next else { break };
         for result in finished.expect("reading a lag does not panic") {
             match result {
-                Ok((name, summary)) => {
+                Ok(GroupSummary { name, summary }) => {
                     summaries.insert(name, summary);
                 }
                 Err(error) => failure = Some(printable(&error.to_string())),
@@ -115,7 +122,8 @@ async fn read_group(admin: &Admin, name: &str) -> Result<Summary> {
     Ok(Summary::new(group.members.len(), &partitions))
 }
 
-async fn read_empty_groups(admin: &Admin, names: Vec<String>) -> Result<Vec<Result<(String, Summary)>>> {
+/// Returns one result per group. The outer error is that of a request which all the groups share.
+async fn read_empty_groups(admin: &Admin, names: Vec<String>) -> Result<Vec<Result<GroupSummary>>> {
     let mut results = Vec::new();
     // The partitions of all groups share one list, in which each group has a range.
     let mut rows = Vec::new();
@@ -144,12 +152,13 @@ async fn read_empty_groups(admin: &Admin, names: Vec<String>) -> Result<Vec<Resu
     admin.add_backlogs(&mut rows).await?;
 
     for (name, range) in ranges {
-        results.push(Ok((name, Summary::new(0, &rows[range]))));
+        let members = 0;
+        results.push(Ok(GroupSummary { name, summary: Summary::new(members, &rows[range]) }));
     }
     Ok(results)
 }
 
-/// Counts as [`Admin::group_lag`] does, for the rows of several groups.
+/// Sets the lag as [`Admin::group_lag`] computes it, but asks only once for a partition that several groups read.
 async fn add_lags(admin: &Admin, rows: &mut [PartitionProgress]) -> Result<()> {
     let distinct = BTreeSet::from_iter(rows.iter().map(|row| row.partition.clone()));
     let partitions = Vec::from_iter(distinct);

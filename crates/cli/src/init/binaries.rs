@@ -1,4 +1,7 @@
-//! What Terraform and the machines run: the provider, and the broker's package. They are not in version control.
+//! Finds the binaries of a folder, which are not in version control.
+//!
+//! The *package* is the `.deb` that the brokers' machines install. A *program* is a build of `lockgate` for one platform,
+//! which Terraform runs as the provider. To *pack* this program is to build a package from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,7 +23,7 @@ pub(super) struct Sources<'a> {
     pub(super) package: Option<&'a Path>,
     /// A folder with the files of a release.
     pub(super) release: Option<&'a Path>,
-    /// The folder that gets them. It may have some already.
+    /// The output folder, which may already have binaries from an earlier run.
     pub(super) output: &'a Path,
     pub(super) address: ProviderAddress,
 }
@@ -60,7 +63,7 @@ impl Sources<'_> {
         Ok(package)
     }
 
-    /// The package with the programs of the release, or with this program alone.
+    /// Combines the package with the programs of `--release`. If that lists none for this platform, this program is added.
     pub(super) fn binaries(&self, package: Option<BrokerPackage>) -> CliResult<Binaries> {
         let id = package.as_ref().map(PackageId::of);
         let mut release = Release { version: VERSION.to_owned(), package: id, programs: BTreeMap::new() };
@@ -84,7 +87,7 @@ impl Sources<'_> {
         Ok(Binaries { release, package, programs })
     }
 
-    /// The files that have the checksums of a folder's release.
+    /// Finds the package and the programs with the release's checksums. Fails without the package or this platform's program.
     pub(super) fn restore(&self, release: Release) -> CliResult<Binaries> {
         let version = &release.version;
         let platform = own_platform();
@@ -127,14 +130,15 @@ impl Sources<'_> {
             .map_err(|error| CliError::File(format!("The program {} cannot be read", self.program.display()), error))
     }
 
-    /// The paths at which a file may be: in the given folder under either of its names, and in the output folder.
-    fn places(&self, in_release: &str, in_folder: &str) -> Vec<PathBuf> {
+    /// The paths at which to look for a file. `--release` may be a download of a release or a copy of an output folder, so
+    /// both of the file's names are tried there.
+    fn places(&self, name_in_release: &str, name_in_output: &str) -> Vec<PathBuf> {
         let mut places = Vec::new();
         if let Some(folder) = self.release {
-            places.push(folder.join(in_release));
-            places.push(folder.join(in_folder));
+            places.push(folder.join(name_in_release));
+            places.push(folder.join(name_in_output));
         }
-        places.push(self.output.join(in_folder));
+        places.push(self.output.join(name_in_output));
         places
     }
 
@@ -150,7 +154,8 @@ impl Sources<'_> {
         programs
     }
 
-    /// Finds a program for a platform. The static one has no Kerberos, so it comes last where glibc is known to work.
+    /// Reads the first program for a platform that `accepts` approves. The statically linked build lacks Kerberos, so it is
+    /// the last choice where glibc is known to work.
     pub(super) fn find_program(
         &self,
         version: &str,
@@ -159,17 +164,17 @@ impl Sources<'_> {
     ) -> Option<Vec<u8>> {
         let usual = self.places(&download::program_name(version, platform), &self.address.file(version, platform));
         let own = if platform == own_platform() { vec![self.program.to_owned()] } else { Vec::new() };
-        let portable = match self.release {
+        let static_build = match self.release {
             Some(folder) => vec![folder.join(download::static_name(version, platform))],
             None => Vec::new(),
         };
 
-        let places = if crate::runs_without_glibc() { [own, portable, usual] } else { [usual, own, portable] };
+        let places = if crate::runs_without_glibc() { [own, static_build, usual] } else { [usual, own, static_build] };
         places.iter().flatten().filter_map(|path| std::fs::read(path).ok()).find(|content| accepts(content))
     }
 
-    /// Finds the package with this checksum. With `may_pack`, it last tries to pack this program, which always gives the
-    /// same package.
+    /// Finds the package with this checksum. With `may_pack`, the last resort is to pack this program: packing is
+    /// reproducible, so the checksum matches if the package was made that way.
     fn find_package(&self, id: &PackageId, may_pack: bool) -> Option<BrokerPackage> {
         let mut places = self.places(&download::package_name(&id.version, &id.architecture), PACKAGE);
         if let Some(given) = self.package {

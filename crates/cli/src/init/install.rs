@@ -1,4 +1,6 @@
 //! `lockgate provider install`: puts the provider where Terraform finds it, for one folder or for the user.
+//!
+//! A *mirror* here is Terraform's filesystem mirror: a folder of providers, by address, version and platform.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -61,6 +63,7 @@ pub(crate) fn run(ProviderCommand::Install(args): ProviderCommand, output: Outpu
 }
 
 pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
+    // With --user alone, no configuration and no lock file are involved.
     let has_folder = args.folder.is_some() || !args.user;
     let folder = args.folder.as_deref().unwrap_or(Path::new("."));
     require_folder(folder)?;
@@ -71,15 +74,15 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
         return Err(CliError::Usage("with --user, --update needs the folder of the lock file".to_owned()));
     }
 
-    let address = if has_folder { FolderProvider::of(folder).0 } else { ProviderAddress::Local };
+    let address = if has_folder { FolderProvider::of(folder).address } else { ProviderAddress::Local };
     let program = &std::env::current_exe()?;
     let sources = Sources { program, package: None, release: args.release.as_deref(), output: folder, address };
 
-    let old = if has_folder { address.read_lock(folder)? } else { None };
-    let named = if has_folder { Release::read(folder)? } else { None };
-    let mut lock = choose_lock(&sources, named.as_ref(), old.as_ref(), args.update)?;
+    let old_lock = if has_folder { address.read_lock(folder)? } else { None };
+    let folder_release = if has_folder { Release::read(folder)? } else { None };
+    let mut lock = choose_lock(&sources, folder_release.as_ref(), old_lock.as_ref(), args.update)?;
     let content = find_program(&sources, &lock)?;
-    if let Some(old) = &old
+    if let Some(old) = &old_lock
         && old.version == lock.version
     {
         lock.hashes.extend(old.hashes.iter().cloned());
@@ -92,9 +95,9 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
         write_index(&mirror.join(address.as_str()), &lock.version)?;
     }
 
-    let lock_changed = has_folder && old.as_ref() != Some(&lock);
+    let lock_changed = has_folder && old_lock.as_ref() != Some(&lock);
     if lock_changed {
-        OutputFolder::new(folder.to_owned(), true, "").write_file(&address.file_with_lock(folder, &lock)?)?;
+        OutputFolder::overwriting(folder).write_file(&address.file_with_lock(folder, &lock)?)?;
     }
 
     let mut warnings = Vec::new();
@@ -103,7 +106,7 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
     {
         warnings.push(format!("{LOCK_FILE} lacks programs of release {VERSION}; --update adds them."));
     }
-    if lock_changed && old.is_some_and(|old| old.hashes.len() > lock.hashes.len()) {
+    if lock_changed && old_lock.is_some_and(|old| old.hashes.len() > lock.hashes.len()) {
         warnings.push(format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms."));
     }
     warn(warnings);
@@ -158,13 +161,14 @@ fn find_program(sources: &Sources, lock: &Lock) -> CliResult<Vec<u8>> {
     })
 }
 
-/// Replaces `file` in one step, since Terraform may be running it, and only by a program that starts on this machine.
-fn write_program(versions: &Path, file: &Path, content: Vec<u8>) -> CliResult {
-    let output = OutputFolder::new(versions.to_owned(), true, "");
+/// Stages the program in `provider_folder`, checks that it starts, and renames it to `file`. The rename is atomic, which
+/// matters because Terraform may be running the old program.
+fn write_program(provider_folder: &Path, file: &Path, content: Vec<u8>) -> CliResult {
+    let output = OutputFolder::overwriting(provider_folder);
     output.write(".gitignore", "*\n")?;
 
     let new = NewFile::executable(format!("new-{:x}", rand::random::<u64>()), content);
-    let staged = versions.join(&new.name);
+    let staged = provider_folder.join(&new.name);
     let result = output.write_file(&new).and_then(|()| check_start(&staged)).and_then(|()| {
         move_alone(&staged, file)
             .map_err(|error| CliError::File(format!("{} cannot be written", file.display()), error))
@@ -175,14 +179,15 @@ fn write_program(versions: &Path, file: &Path, content: Vec<u8>) -> CliResult {
     result
 }
 
-/// Terragrunt's provider cache needs the lists of a network mirror. It then links to the program, and opens no archive.
-fn write_index(versions: &Path, version: &str) -> CliResult {
-    let output = OutputFolder::new(versions.to_owned(), true, "");
+/// Writes the JSON indexes of a network mirror, which Terragrunt's provider cache needs. Terragrunt then links to the
+/// installed program, so the archive that the index names does not have to exist.
+fn write_index(provider_folder: &Path, version: &str) -> CliResult {
+    let output = OutputFolder::overwriting(provider_folder);
     let archives = json!({"archives": {own_platform(): {"url": "unused.zip"}}});
     output.write(&format!("{version}.json"), &archives.to_string())?;
 
     let mut index = json!({"versions": {}});
-    for entry in fs::read_dir(versions)? {
+    for entry in fs::read_dir(provider_folder)? {
         let name = entry?.file_name();
         if let Ok(version) = semver::Version::parse(&name.to_string_lossy()) {
             index["versions"][version.to_string()] = json!({});
@@ -210,7 +215,7 @@ fn check_start(program: &Path) -> CliResult {
 /// Moves `staged` to `file`, and deletes all other files in its folder, because Terraform's hash covers the whole folder.
 fn move_alone(staged: &Path, file: &Path) -> std::io::Result<()> {
     let folder = file.parent().expect("it is in a mirror");
-    // The files behind a link are not the mirror's.
+    // Replace a symbolic link by a real folder, so that no files outside the mirror are deleted below.
     if folder.is_symlink() {
         fs::remove_file(folder)?;
     }

@@ -1,5 +1,8 @@
 //! `lockgate init`: writes a folder with everything that `terraform apply` needs for a cluster in a cloud: the root module, the
 //! modules that it uses, the provider, and the package that the machines install. `projects` writes the folders for other tools.
+//!
+//! A folder *names its release* in [`RELEASE_FILE`], with the checksums of its package and provider. Those two are not in
+//! version control, so `--restore` finds them again after a clone. Folders of older versions lack that file.
 
 mod binaries;
 mod download;
@@ -155,6 +158,7 @@ struct Changes {
     files: Vec<NewFile>,
     /// Files that replace existing ones.
     records: Vec<NewFile>,
+    /// The message for the user, in which the word FOLDER stands for the output folder.
     summary: &'static str,
 }
 
@@ -195,14 +199,15 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
 fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<(Vec<String>, String)> {
     const ALTERNATIVE: &str = "update it with --update";
 
-    let folder = OutputFolder::new(output.to_owned(), false, ALTERNATIVE);
+    let overwrite = false;
+    let folder = OutputFolder::new(output.to_owned(), overwrite, ALTERNATIVE);
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
     folder.check(&names)?;
     for file in &files {
         folder.write_file(file)?;
     }
 
-    let overwriting = OutputFolder::new(output.to_owned(), true, ALTERNATIVE);
+    let overwriting = OutputFolder::overwriting(output);
     for file in &records {
         overwriting.write_file(file)?;
     }
@@ -260,13 +265,14 @@ fn restore(sources: &Sources) -> CliResult<Changes> {
 fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let mut files = modules::read(&args.modules, cloud)?;
     let old = Release::read(&args.output)?;
+    // A configuration with the local address is new enough to name its release, even if that file is missing.
     let names_release = old.is_some() || sources.address == ProviderAddress::Local;
     let binaries = match old {
         Some(old) => Some(update::of_named(sources, old, args.force, warnings)?),
         None if names_release || args.output.join(secrets::PUBLIC_KEY).exists() => {
             Some(update::of_unnamed(sources, warnings)?)
         }
-        // The oldest folders get the provider from elsewhere, and have an image.
+        // The oldest folders have neither file: their provider is installed elsewhere, and their machines boot from an image.
         None => None,
     };
 
@@ -308,7 +314,8 @@ impl Cloud {
         }
     }
 
-    /// The name of the file that a template makes, if it is for this cloud.
+    /// The name of the file that a template makes. Templates at the top level are for all clouds. Returns `None` for a
+    /// template in another folder than this cloud's.
     fn file_of(self, template: &'static str) -> Option<&'static str> {
         match Path::new(template).parent() {
             Some(folder) if folder == Path::new("") => Some(template),
@@ -326,14 +333,14 @@ fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Ve
     context.insert("project", &args.project);
     context.insert("network", &args.network);
     context.insert("subnets", &args.subnets);
-    // The variable in release.tf, so that each use of the package is checked.
+    // Templates refer to the package through the variable in release.tf, so that Terraform checks each use.
     context.insert("package", "${var.package}");
     context.insert("provider", ProviderAddress::Local.as_str());
     context.insert("arm", &is_arm);
     context.insert("size", &args.size.map(|size| size.choice(cloud, is_arm)));
     context.insert("acknowledge", if args.size == Some(Size::Large) { "auto" } else { "journal" });
 
-    // What all clouds have in common is a variable in their templates.
+    // The templates in parts/ are shared by all clouds. Each is rendered into a variable for the other templates.
     for (path, template) in TEMPLATES {
         if let Some(part) = path.strip_prefix("parts/") {
             let text = render(path, template, &context)?;
@@ -351,6 +358,7 @@ fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Ve
 }
 
 fn render(file: &str, template: &str, context: &Context) -> CliResult<String> {
-    Tera::one_off(template, context, false)
+    let escape_html = false;
+    Tera::one_off(template, context, escape_html)
         .map_err(|error| CliError::Text(format!("The template of {file} is invalid: {error:?}.")))
 }

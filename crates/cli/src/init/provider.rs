@@ -22,7 +22,7 @@ pub(super) const LOCK_FILE: &str = ".terraform.lock.hcl";
 pub(super) enum ProviderAddress {
     /// Its host can never exist (RFC 6761), so without `terraform.d/` no registry supplies another program.
     Local,
-    /// The address in Terraform's registry, which folders use that do not name their release.
+    /// The address in Terraform's registry. Older folders, which have no [`RELEASE_FILE`], use it.
     Registry,
 }
 
@@ -95,23 +95,26 @@ fn read_locks(folder: &Path) -> CliResult<String> {
     }
 }
 
-/// The provider of a folder that is not one of `lockgate init`. An existing folder keeps the address that is in its state.
-pub(crate) struct FolderProvider(pub(super) ProviderAddress);
+/// The provider of a folder that `lockgate init` did not write. An existing configuration keeps its provider address,
+/// because Terraform's state refers to it.
+pub(crate) struct FolderProvider {
+    pub(super) address: ProviderAddress,
+}
 
 impl FolderProvider {
     pub(crate) fn of(folder: &Path) -> Self {
-        let is_old =
+        let uses_registry =
             names_source(folder, "lockgate/lockgate") || names_source(folder, ProviderAddress::Registry.as_str());
-        Self(if is_old { ProviderAddress::Registry } else { ProviderAddress::Local })
+        Self { address: if uses_registry { ProviderAddress::Registry } else { ProviderAddress::Local } }
     }
 
     pub(crate) fn source(&self) -> &'static str {
-        self.0.as_str().trim_start_matches("registry.terraform.io/")
+        self.address.as_str().trim_start_matches("registry.terraform.io/")
     }
 
     /// Makes this program or the release the folder's provider, unless the folder has one or gets it elsewhere.
     pub(crate) fn install(&self, folder: &Path, release: Option<PathBuf>) -> CliResult {
-        let Self(address) = *self;
+        let address = self.address;
         if address == ProviderAddress::Registry {
             eprintln!(
                 "lockgate: warning: the provider stays {}; do not install it from the public registry",
@@ -121,7 +124,7 @@ impl FolderProvider {
             if !folder.join(".gitignore").exists() {
                 let ignored = "# After a clone, run `lockgate provider install`; for terraform -chdir, add `. --user`.\n\
                                terraform.d/\n.terraform/\n*.tfstate\n*.tfstate.*\n";
-                OutputFolder::new(folder.to_owned(), true, "").write(".gitignore", ignored)?;
+                OutputFolder::overwriting(folder).write(".gitignore", ignored)?;
             }
             install(&InstallArgs { folder: Some(folder.to_owned()), user: false, release, update: true })?;
             return Ok(());

@@ -1,4 +1,7 @@
-//! Chooses the package and the provider for `--update`, and says what is doubtful about them.
+//! Chooses the package and the provider for `--update`, and warns of risky changes.
+//!
+//! A package with another checksum makes the next `terraform apply` replace every broker. A folder *names its release*
+//! if it has [`RELEASE_FILE`], which records the checksums.
 
 use lockgate_fleet::{BrokerPackage, is_older};
 
@@ -25,23 +28,27 @@ pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliRe
     Ok(binaries)
 }
 
-/// Chooses the binaries for a folder that names its release. Without `force`, a clone that lacks this release's package
-/// cannot change to another: its user more likely wants the same brokers than new ones.
+/// Chooses the binaries for a folder that names its release. If the folder lacks that release's package, as a fresh clone
+/// does, changing the package needs `force`: the user probably meant `--restore`.
 pub(super) fn of_named(
     sources: &Sources,
     old: Release,
     force: bool,
     warnings: &mut Vec<String>,
 ) -> CliResult<Binaries> {
-    // Packing the program again would give another package than that of its release.
-    if !force && !sources.is_chosen() && old.has_program(&own_platform(), &sources.read_program()?) {
+    // If this program belongs to the folder's release, keep that release. A package that is built from this program
+    // could differ from the released one.
+    let wants_other_files = force || sources.is_chosen();
+    if !wants_other_files && old.has_program(&own_platform(), &sources.read_program()?) {
         return sources.restore(old);
     }
 
     let architecture = old.package.as_ref().map(|package| package.architecture.as_str());
     let package = match sources.package(architecture) {
+        Ok(package) => Some(package),
+        // A folder whose machines boot from an image can stay without a package.
         Err(_) if old.package.is_none() && !sources.is_chosen() => None,
-        package => Some(package?),
+        Err(error) => return Err(error),
     };
     let mut binaries = sources.binaries(package)?;
 
@@ -87,6 +94,7 @@ fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
     }
 }
 
+/// The package that the output folder has now. `None` if it is missing or unreadable.
 fn own_package(sources: &Sources) -> Option<PackageId> {
     BrokerPackage::read(&sources.output.join(PACKAGE)).ok().as_ref().map(PackageId::of)
 }

@@ -1,26 +1,29 @@
-//! Waits for a mirror by polling its status. The brokers go on without this command.
+//! Waits for a mirror to reach a goal, by polling its status. The brokers do the work, even if this command ends.
+//!
+//! A mirror or topic is in a *final* state when it is promoted or failed over: it is writable and no longer copied.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use lockgate_client::Admin;
-use lockgate_client::admin::{MirrorState, MirrorStatus, MirrorTopicStatus};
+use lockgate_client::admin::{MirrorState, MirrorStatus, MirrorTopicStatus, TopicPartition};
 use tokio::time::{Instant, sleep};
 
+use crate::cluster::MAX_WAIT_SECONDS;
 use crate::failure::{CliError, CliResult};
 use crate::logs::line::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two lines that say what the command waits for.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
-/// With more lag, a partition is not caught up: its source is out of reach, or faster than the mirror.
+/// The highest lag of a topic that counts as caught up. More means that the source is unreachable, or faster than the mirror.
 const MAX_CAUGHT_UP_SECONDS: u64 = 10;
 
 #[derive(Debug, Args)]
 pub struct TimeoutArgs {
     /// Maximum time to wait; the mirror goes on afterwards
-    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(..=MAX_WAIT_SECONDS))]
     timeout: u64,
 }
 
@@ -44,10 +47,18 @@ enum Progress {
     Failed(String),
 }
 
-/// The first end of the source that was seen, by topic and partition. A busy partition never reaches the present one.
-type FirstEnds = HashMap<(String, i32), i64>;
+/// The part of a mirror that has to reach the goal.
+#[derive(Clone, Copy, PartialEq)]
+enum Scope {
+    WholeMirror,
+    NamedTopics,
+}
 
-/// Waits for these topics, or for the whole mirror if there are none. A broker that restarts is no error.
+/// The source's end offset of each partition, as this wait first saw it. Catching up means reaching these offsets,
+/// because the copy of a busy partition never reaches the source's current end offset.
+type FirstEnds = BTreeMap<TopicPartition, i64>;
+
+/// Waits for `topics`, or for the whole mirror if the list is empty. Transient errors, as in a broker's restart, are retried.
 pub(super) async fn wait(
     admin: &Admin,
     name: &str,
@@ -58,31 +69,34 @@ pub(super) async fn wait(
     let start = Instant::now();
     let mut last_notice = start;
     let mut first_ends = FirstEnds::new();
-    let mut has_failed = false;
+    let mut previous_poll_failed = false;
 
     loop {
-        let failed_before = std::mem::take(&mut has_failed);
+        let mut this_poll_failed = false;
         let reason = match admin.mirror_status(name).await {
             Ok(status) => match progress(&status, topics, goal, &mut first_ends) {
                 Progress::Reached => return Ok(status),
                 Progress::Waiting(reason) => printable(&reason),
-                Progress::Failed(reason) if failed_before => return Err(CliError::Text(printable(&reason))),
-                // A failure counts only if it repeats: the broker's catalog may be a moment behind the controller's report.
                 Progress::Failed(reason) => {
-                    has_failed = true;
+                    // Only a second failure in a row counts: the broker's catalog may be a moment behind the controller's.
+                    if previous_poll_failed {
+                        return Err(CliError::Text(printable(&reason)));
+                    }
+                    this_poll_failed = true;
                     printable(&reason)
                 }
             },
             Err(error) if error.is_transient() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
+        previous_poll_failed = this_poll_failed;
 
         let elapsed = start.elapsed().as_secs();
         let reason = reason.trim_end_matches('.');
         if elapsed >= timeout {
             let advice = match goal {
                 Goal::Promoted => format!("The promotion goes on; `lockgate mirror pause {name}` cancels it."),
-                _ => format!("See `lockgate mirror status {name}`."),
+                Goal::CaughtUp | Goal::Writable | Goal::FailedOver => format!("See `lockgate mirror status {name}`."),
             };
             return Err(CliError::Text(format!("Timed out after {timeout} s: {reason}. {advice}")));
         }
@@ -95,30 +109,34 @@ pub(super) async fn wait(
     }
 }
 
-fn progress(mirror: &MirrorStatus, names: &[String], goal: Goal, first_ends: &mut FirstEnds) -> Progress {
+/// Compares one status of the mirror with the goal. Adds the partitions that it sees for the first time to `first_ends`.
+fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_ends: &mut FirstEnds) -> Progress {
+    let scope = if topic_names.is_empty() { Scope::WholeMirror } else { Scope::NamedTopics };
     let topics: Vec<_> = mirror
         .topics
         .iter()
         .filter(|topic| topic.state != MirrorState::Skipped)
-        .filter(|topic| names.is_empty() || names.contains(&topic.name))
+        .filter(|topic| scope == Scope::WholeMirror || topic_names.contains(&topic.name))
         .collect();
-    if let Some(reason) = obstacle(mirror, &topics, names.is_empty(), goal) {
+    if let Some(reason) = obstacle(mirror, &topics, scope, goal) {
         return Progress::Failed(reason);
     }
 
     let mut pending = Vec::new();
-    for topic in &topics {
-        let is_done = topic.state.is_final() || (goal == Goal::CaughtUp && is_caught_up(topic, first_ends));
-        if !is_done {
-            pending.push(topic);
+    for topic in topics.iter().filter(|topic| !topic.state.is_final()) {
+        if goal == Goal::CaughtUp {
+            remember_first_ends(topic, first_ends);
+            if is_caught_up(topic, first_ends) {
+                continue;
+            }
         }
+        pending.push(topic);
     }
 
-    // A failover does not need the source, so the mirror's error does not explain its wait.
-    let error = if goal == Goal::FailedOver { None } else { mirror.error.clone() };
+    // A failover does not read the source, so an error there is not the reason for waiting.
+    let source_error = if goal == Goal::FailedOver { None } else { mirror.error.clone() };
     if let Some(topic) = pending.first() {
-        let behind = topic.lag_records.map(|records| format!("{records} records behind"));
-        let reason = error.or(topic.reason.clone()).or(behind).unwrap_or_else(|| topic.state.name().to_owned());
+        let reason = source_error.unwrap_or_else(|| pending_reason(topic));
         return Progress::Waiting(format!(
             "{} of {} topics, such as {}: {reason}",
             pending.len(),
@@ -127,20 +145,52 @@ fn progress(mirror: &MirrorStatus, names: &[String], goal: Goal, first_ends: &mu
         ));
     }
 
-    let topics_suffice = if goal == Goal::CaughtUp { mirror.error.is_none() } else { !names.is_empty() };
-    if mirror.state.is_final() || (topics_suffice && !topics.is_empty()) {
+    if is_mirror_done(mirror, &topics, scope, goal) {
         return Progress::Reached;
     }
-    Progress::Waiting(
-        error.unwrap_or_else(|| format!("the mirror is {}, with {} topics", mirror.state.name(), topics.len())),
-    )
+    match source_error {
+        Some(error) => Progress::Waiting(error),
+        None => Progress::Waiting(format!("the mirror is {}, with {} topics", mirror.state.name(), topics.len())),
+    }
 }
 
-/// Why waiting cannot reach the goal, if so. `is_whole` says that the wait is for the whole mirror.
-fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], is_whole: bool, goal: Goal) -> Option<String> {
+/// The most specific explanation of why a topic has not reached the goal.
+fn pending_reason(topic: &MirrorTopicStatus) -> String {
+    if let Some(reason) = &topic.reason {
+        reason.clone()
+    } else if let Some(records) = topic.lag_records {
+        format!("{records} records behind")
+    } else {
+        topic.state.name().to_owned()
+    }
+}
+
+/// Whether the wait is over, given that each of `topics` has reached the goal.
+fn is_mirror_done(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, goal: Goal) -> bool {
+    if mirror.state.is_final() {
+        return true;
+    }
+    // The mirror may not have found its topics yet.
+    if topics.is_empty() {
+        return false;
+    }
+
+    match goal {
+        // While the source cannot be read, it may have records that the status does not show.
+        Goal::CaughtUp => mirror.error.is_none(),
+        // A wait for the whole mirror lasts until the mirror's own state is final too.
+        Goal::Writable | Goal::Promoted | Goal::FailedOver => scope == Scope::NamedTopics,
+    }
+}
+
+/// Explains why waiting cannot reach the goal. Returns `None` if it still can.
+fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, goal: Goal) -> Option<String> {
     let name = &mirror.name;
-    let with_state = |state| topics.iter().find(|topic| topic.state == state);
-    let is_in_state = |state| if is_whole { mirror.state == state } else { with_state(state).is_some() };
+    let topic_in_state = |state| topics.iter().find(|topic| topic.state == state);
+    let is_in_state = |state| match scope {
+        Scope::WholeMirror => mirror.state == state,
+        Scope::NamedTopics => topic_in_state(state).is_some(),
+    };
 
     if goal == Goal::Promoted && is_in_state(MirrorState::FailedOver) {
         return Some(format!(
@@ -148,15 +198,17 @@ fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], is_whole: bool
         ));
     }
 
-    if goal != Goal::FailedOver && mirror.state != MirrorState::FailingOver {
-        if let Some(topic) = with_state(MirrorState::Stopped) {
+    // Only a failover can finish while topics are stopped or paused.
+    let is_failover = goal == Goal::FailedOver || mirror.state == MirrorState::FailingOver;
+    if !is_failover {
+        if let Some(topic) = topic_in_state(MirrorState::Stopped) {
             let reason = topic.reason.as_deref().unwrap_or_default().trim_end_matches('.');
             return Some(format!(
                 "{0} is stopped: {reason}. `lockgate mirror failover {name} --topic {0}` makes it writable as it is.",
                 topic.name
             ));
         }
-        if is_in_state(MirrorState::Paused) || with_state(MirrorState::Paused).is_some() {
+        if is_in_state(MirrorState::Paused) || topic_in_state(MirrorState::Paused).is_some() {
             return Some(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
         }
     }
@@ -176,21 +228,30 @@ fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], is_whole: bool
     None
 }
 
-fn is_caught_up(topic: &MirrorTopicStatus, first_ends: &mut FirstEnds) -> bool {
-    let mut is_reached = !topic.partitions.is_empty();
-    // The loop visits all partitions, so that each gets its entry in `first_ends`.
+fn remember_first_ends(topic: &MirrorTopicStatus, first_ends: &mut FirstEnds) {
     for partition in &topic.partitions {
-        let Some(source_end) = partition.source_end else {
-            is_reached = false;
-            continue;
-        };
-        let key = (topic.name.clone(), partition.partition);
-        let wanted = *first_ends.entry(key).or_insert(source_end);
-        if partition.end.is_none_or(|end| end < wanted) {
-            is_reached = false;
+        if let Some(source_end) = partition.source_end {
+            first_ends.entry(TopicPartition::new(&topic.name, partition.partition)).or_insert(source_end);
         }
     }
-    is_reached && topic.lag_seconds.is_some_and(|seconds| seconds <= MAX_CAUGHT_UP_SECONDS)
+}
+
+/// Whether every partition is copied up to its offset in `first_ends`, and the lag is small. A topic with an unknown
+/// end offset or lag is not caught up.
+fn is_caught_up(topic: &MirrorTopicStatus, first_ends: &FirstEnds) -> bool {
+    if topic.partitions.is_empty() {
+        return false;
+    }
+
+    for partition in &topic.partitions {
+        let key = TopicPartition::new(&topic.name, partition.partition);
+        let Some(&wanted_end) = first_ends.get(&key) else { return false };
+        let Some(copied_end) = partition.end else { return false };
+        if partition.source_end.is_none() || copied_end < wanted_end {
+            return false;
+        }
+    }
+    topic.lag_seconds.is_some_and(|seconds| seconds <= MAX_CAUGHT_UP_SECONDS)
 }
 
 #[cfg(test)]
@@ -275,7 +336,8 @@ mod tests {
         for (end, source_end, wanted) in [(5, 10, false), (9, 20, false), (10, 30, true)] {
             topic.partitions[0].end = Some(end);
             topic.partitions[0].source_end = Some(source_end);
-            assert_eq!(is_caught_up(&topic, &mut first_ends), wanted, "at {end}");
+            remember_first_ends(&topic, &mut first_ends);
+            assert_eq!(is_caught_up(&topic, &first_ends), wanted, "at {end}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Projects for Ansible and Packer, and the package alone.
 //!
-//! A package's name has its version, so that the one before stays for a rollback. A small file tells the project which one to use.
+//! A package's file name contains its version, so the previous package stays for a rollback. The project finds the current
+//! one through a symbolic link (Ansible) or a file of variables (Packer).
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -38,10 +39,13 @@ impl Tool {
         if folder.join(PACKAGE_VARIABLES).exists() {
             return Some(Self::Packer);
         }
-        // A copy of the folder may have a file in place of the link.
+
+        // The link to the package marks an Ansible project. So does the collection, because copying a folder may turn the
+        // link into a plain file.
         let has_collection = folder.join(COLLECTION_FOLDER).is_dir() && folder.join("ansible.cfg").exists();
-        let has_package = folder.join(PACKAGE).is_symlink() || has_collection;
-        if has_package && !folder.join(RELEASE_FILE).exists() { Some(Self::Ansible) } else { None }
+        let has_ansible_files = folder.join(PACKAGE).is_symlink() || has_collection;
+        // Only Terraform's folders have a release file.
+        if has_ansible_files && !folder.join(RELEASE_FILE).exists() { Some(Self::Ansible) } else { None }
     }
 
     /// The files that `--update` replaces.
@@ -184,7 +188,7 @@ fn read_package(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) 
 fn write_package(package: &BrokerPackage, output: &Path, tool: Option<Tool>) -> CliResult<Vec<String>> {
     let id = PackageId::of(package);
     let name = package_name(&id.version, &id.architecture);
-    let folder = OutputFolder::new(output.to_owned(), true, "");
+    let folder = OutputFolder::overwriting(output);
     folder.write_file(&NewFile::new(&name, package.content.to_vec()))?;
 
     match tool {

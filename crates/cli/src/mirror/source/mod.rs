@@ -1,4 +1,4 @@
-//! The flags that name a mirror's source. Files are read here: the brokers get only texts.
+//! The flags that name a mirror's source. This command reads the files that they name, and sends the brokers the contents.
 
 mod own_brokers;
 
@@ -83,7 +83,7 @@ impl SourceArgs {
         self.from.is_some() || self.source_credential.is_some() || self.flags.source_bootstrap_servers.is_some()
     }
 
-    /// `current` with the changes of these flags, and the secrets that they bring. `target` is the mirror's cluster.
+    /// Applies these flags to `current`. Returns the new source and its secrets. `target` is the cluster that runs the mirror.
     pub(super) async fn resolve(
         &self,
         current: MirrorSource,
@@ -105,8 +105,8 @@ impl SourceArgs {
             Some(url) if url.contains("://") => self.read_cluster_url(url).await?,
             Some(path) => read_properties(Path::new(path))?,
         };
-        let variable = std::env::var(PASSWORD_VARIABLE).ok();
-        self.flags.apply(&mut source, &mut secrets, variable.as_deref())?;
+        let env_password = std::env::var(PASSWORD_VARIABLE).ok();
+        self.flags.apply(&mut source, &mut secrets, env_password.as_deref())?;
 
         if let Some(url) = &self.from
             && url.contains("://")
@@ -129,12 +129,15 @@ impl SourceArgs {
     }
 
     async fn read_cluster_url(&self, url: &str) -> CliResult<Source> {
-        if self.flags.source_sasl_username.is_none() && self.flags.source_tls_client_cert_file.is_none() {
+        let has_own_login =
+            self.flags.source_sasl_username.is_some() || self.flags.source_tls_client_cert_file.is_some();
+        if !has_own_login {
             let settings = Settings { cluster: Some(url.to_owned()), ..Settings::default() };
-            return Ok(lockgate_client::Profile::from_settings(settings).await?.as_mirror_source(0));
+            let first_credential = 0;
+            return Ok(lockgate_client::Profile::from_settings(settings).await?.as_mirror_source(first_credential));
         }
 
-        // With a login of its own, the right to the public files is enough.
+        // Read only the CA and the addresses, so that the user needs no access to the admin's password.
         let url: ClusterUrl = url.parse().map_err(lockgate_client::Error::from)?;
         let tls = MirrorTls { ca_certificate: Some(discovery::authorities(&url).await?), client_certificate: None };
         let bootstrap_servers = discovery::bootstrap_servers(&url).await?;
@@ -143,8 +146,8 @@ impl SourceArgs {
 }
 
 impl SourceFlags {
-    /// `variable` is the password in the environment. It counts if neither a flag nor `--from` has one.
-    fn apply(&self, source: &mut MirrorSource, secrets: &mut MirrorSecrets, variable: Option<&str>) -> CliResult {
+    /// Applies the flags that are set. `env_password` is used if neither a flag nor `--from` has a password.
+    fn apply(&self, source: &mut MirrorSource, secrets: &mut MirrorSecrets, env_password: Option<&str>) -> CliResult {
         if let Some(list) = &self.source_bootstrap_servers {
             source.bootstrap_servers = split_servers(list);
         }
@@ -175,7 +178,7 @@ impl SourceFlags {
             return Ok(());
         };
 
-        // The password of --from belongs to its user.
+        // A password that came with --from is not valid for another user.
         if let Some(username) = &self.source_sasl_username
             && *username != sasl.username
         {
@@ -187,7 +190,7 @@ impl SourceFlags {
         if self.source_sasl_password_file.is_some() {
             secrets.password = Some(read_password(&sasl.username, self.source_sasl_password_file.as_ref())?);
         } else if secrets.password.is_none() {
-            let password = variable.map(|text| text.trim_end_matches(['\r', '\n']));
+            let password = env_password.map(|text| text.trim_end_matches(['\r', '\n']));
             secrets.password = password.filter(|text| !text.is_empty()).map(Secret::from);
         }
         Ok(())
@@ -211,14 +214,20 @@ impl SourceFlags {
             };
         }
 
-        sasl.token_endpoint = self.source_token_endpoint.clone().or(sasl.token_endpoint.take());
-        sasl.scope = self.source_scope.clone().or(sasl.scope.take());
+        replace_if_given(&mut sasl.token_endpoint, self.source_token_endpoint.clone());
+        replace_if_given(&mut sasl.scope, self.source_scope.clone());
         replace_list(&mut sasl.extensions, &self.source_sasl_extension);
 
         let ca_file = self.source_token_endpoint_ca_file.as_deref();
         let ca = read_pem("token endpoint's CA", None, ca_file, pem::certificate_bundle)?;
-        sasl.token_endpoint_ca_certificate = ca.or(sasl.token_endpoint_ca_certificate.take());
+        replace_if_given(&mut sasl.token_endpoint_ca_certificate, ca);
         Ok(())
+    }
+}
+
+fn replace_if_given<T>(setting: &mut Option<T>, given: Option<T>) {
+    if given.is_some() {
+        *setting = given;
     }
 }
 
@@ -262,7 +271,7 @@ fn read_properties(path: &Path) -> CliResult<Source> {
     Ok((source, secrets))
 }
 
-/// Replaces what the settings have. Certificates and key are separated, since one file may hold both.
+/// Applies the TLS settings that are set. One file may hold both certificate and key, but the key goes only into `secrets`.
 fn apply_tls(settings: &TlsSettings, tls: &mut MirrorTls, secrets: &mut MirrorSecrets) -> CliResult {
     let ca = read_pem("source's CA", settings.ca_pem.as_deref(), settings.ca_file.as_deref(), pem::certificate_bundle)?;
 
@@ -274,9 +283,9 @@ fn apply_tls(settings: &TlsSettings, tls: &mut MirrorTls, secrets: &mut MirrorSe
     let file = settings.client_key_file.as_deref();
     let key = read_pem("client key", text, file, |text| pem::private_key(text).map(|key| pem::private_key_text(&key)))?;
 
-    tls.ca_certificate = ca.or(tls.ca_certificate.take());
-    tls.client_certificate = certificate.or(tls.client_certificate.take());
-    secrets.client_key = key.map(Secret::from).or(secrets.client_key.take());
+    replace_if_given(&mut tls.ca_certificate, ca);
+    replace_if_given(&mut tls.client_certificate, certificate);
+    replace_if_given(&mut secrets.client_key, key.map(Secret::from));
     Ok(())
 }
 

@@ -1,11 +1,14 @@
-//! Notices that the URL of a copy leads to the brokers of the original. A mirror would then read its own cluster, and succeed
-//! without the copy's records.
+//! Keeps a mirror from reading its own cluster by mistake.
+//!
+//! A *copy* of a cluster's bucket may still list the addresses of the original's brokers. A mirror from that copy into the
+//! original would then read the original itself, and report success without any of the copy's records.
 //!
 //! A copy has the original's cluster id, CA and users, so only its bucket tells them apart. The command line has to check this,
 //! because brokers get the source's addresses and not its URL.
 
 use std::time::Duration;
 
+use lockgate_client::admin::Broker;
 use lockgate_client::{Admin, ClusterUrl, Error, ErrorCode, Settings, discovery};
 use lockgate_common::extensions::{DamageProgress, DamageRequest};
 
@@ -14,6 +17,7 @@ use crate::{BucketAccess, CliError, CliResult, ConnectionArgs};
 /// Only the brokers have to reach a source, so the command does not wait long for it.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Whether brokers use the bucket with a given fingerprint.
 #[derive(PartialEq)]
 enum BucketInUse {
     This,
@@ -54,22 +58,33 @@ pub(super) async fn check(
         ssh: connection.resolved()?.ssh,
         ..Settings::default()
     };
-    let is_original = tokio::time::timeout(SOURCE_TIMEOUT, async {
-        let source = Admin::open(settings).await?;
-        let has_same_brokers = source.describe_cluster().await?.brokers == cluster.brokers;
-        Ok::<_, Error>(has_same_brokers || bucket_in_use(&source, &fingerprint).await == BucketInUse::Another)
-    });
 
     let servers = servers.join(",");
-    match is_original.await {
-        Ok(Ok(true)) => return Err(refusal(url, &servers)),
-        Ok(Ok(false)) => {}
+    match tokio::time::timeout(SOURCE_TIMEOUT, leads_to_original(settings, &cluster.brokers, &fingerprint)).await {
+        Ok(Ok(is_original)) => {
+            if is_original {
+                return Err(refusal(url, &servers));
+            }
+        }
         Ok(Err(_)) | Err(_) => eprintln!(
             "Warning: {url} is a copy of this cluster, and this command cannot log in at {servers} as its admin. Make sure \
              that this address leads to the copy's brokers, and not to this cluster's."
         ),
     }
     Ok(())
+}
+
+/// Logs in at the source. Returns whether its brokers are the original's, or use another bucket than the copy.
+async fn leads_to_original(
+    settings: Settings,
+    original_brokers: &[Broker],
+    copy_fingerprint: &str,
+) -> Result<bool, Error> {
+    let source = Admin::open(settings).await?;
+    if source.describe_cluster().await?.brokers == original_brokers {
+        return Ok(true);
+    }
+    Ok(bucket_in_use(&source, copy_fingerprint).await == BucketInUse::Another)
 }
 
 /// Whether the bucket with this fingerprint is known not to be that of `target`.
@@ -83,13 +98,14 @@ async fn is_copy(fingerprint: &str, target: &Admin, bucket: &dyn BucketAccess) -
     Ok(bucket_in_use(target, fingerprint).await != BucketInUse::This)
 }
 
-/// Asks for a check that was never started, which changes nothing. Brokers, also those of earlier releases, compare the
-/// bucket before they fail to find the check.
+/// Finds out which bucket the brokers use, by polling for a damage check that was never started. That changes nothing,
+/// and works with earlier releases too: brokers compare the fingerprint before they look for the check.
 async fn bucket_in_use(brokers: &Admin, fingerprint: &str) -> BucketInUse {
     let request = DamageRequest { id: 0, start: None, bucket: Some(fingerprint.to_owned()) };
     match brokers.check_or_repair(&request).await {
         Ok(DamageProgress::OtherBucket) => BucketInUse::Another,
         Ok(DamageProgress::Running | DamageProgress::Done(_)) => BucketInUse::This,
+        // The broker did not find the check, so the fingerprint has matched.
         Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => BucketInUse::This,
         Err(_) => BucketInUse::Unknown,
     }

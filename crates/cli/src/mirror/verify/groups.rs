@@ -1,4 +1,6 @@
-//! Compares the offsets of groups. Both sides may be moving, so a copy has to reach what the source had at first.
+//! Compares the offsets of groups at the source with their copies *here*, in the cluster that runs the mirror.
+//!
+//! Groups may commit during the comparison. So a copy only has to reach the offset that was first read at the source.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,12 +25,12 @@ struct PendingGroup {
     wanted: Offsets,
 }
 
-/// Reads groups' offsets at the source, as their copies should have them.
+/// Reads a group's offsets at the source, and translates them into the offsets that the copy should have.
 struct SourceOffsets<'a> {
     source: &'a Admin,
     /// The names of the topics here, by their names at the source.
     names: BTreeMap<&'a String, &'a String>,
-    /// The ends of the copied partitions. A copied offset is never beyond the end.
+    /// The end offsets of the partitions here. A group's copied offset is never beyond them.
     ends: Offsets,
 }
 
@@ -74,27 +76,40 @@ pub(super) async fn compare(
         }
     }
 
-    let count = pending.len();
+    let group_count = pending.len();
+    wait_for_copies(copy, &source_offsets, pending, differences).await?;
+    Ok(group_count)
+}
+
+/// Polls the groups' offsets here. Adds the groups that are still behind after `COPY_TIMEOUT` to `differences`.
+async fn wait_for_copies(
+    copy: &Admin,
+    source_offsets: &SourceOffsets<'_>,
+    mut pending: Vec<PendingGroup>,
+    differences: &mut Vec<String>,
+) -> CliResult {
     let began = Instant::now();
     while !pending.is_empty() {
-        let is_last = began.elapsed() >= COPY_TIMEOUT;
-        for mut group in std::mem::take(&mut pending) {
+        let has_timed_out = began.elapsed() >= COPY_TIMEOUT;
+        let mut still_behind = Vec::new();
+        for mut group in pending {
             let here = read(copy, &group.name, group.kind).await?;
             group.wanted.retain(|partition, offset| is_behind(&here, partition, *offset));
-            if is_last {
+            if has_timed_out {
                 // The group may have been reset at the source meanwhile.
-                let now = source_offsets.read(&group.name, group.kind).await?;
-                differences.extend(first_difference(&group, &here, &now));
+                let at_source = source_offsets.read(&group.name, group.kind).await?;
+                differences.extend(first_difference(&group, &here, &at_source));
             } else if !group.wanted.is_empty() {
-                pending.push(group);
+                still_behind.push(group);
             }
         }
+        pending = still_behind;
 
         if !pending.is_empty() {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
-    Ok(count)
+    Ok(())
 }
 
 /// Whether the partition has no offset in `here`, or a lower one than `wanted`.
@@ -102,10 +117,10 @@ fn is_behind(here: &Offsets, partition: &TopicPartition, wanted: i64) -> bool {
     here.get(partition).is_none_or(|offset| *offset < wanted)
 }
 
-/// Describes the first pending partition that is also behind the offset that the source has `now`.
-fn first_difference(group: &PendingGroup, here: &Offsets, now: &Offsets) -> Option<String> {
+/// Describes the first pending partition that is also behind the group's current offset at the source.
+fn first_difference(group: &PendingGroup, here: &Offsets, at_source: &Offsets) -> Option<String> {
     for (partition, offset) in &group.wanted {
-        if let Some(&current) = now.get(partition)
+        if let Some(&current) = at_source.get(partition)
             && is_behind(here, partition, current)
         {
             let name = &group.name;

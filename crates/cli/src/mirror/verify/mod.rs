@@ -119,14 +119,14 @@ async fn compare_topic(
         }
 
         // After a promotion or failover, later records are this cluster's own.
-        let ended = if topic.state.is_final() {
+        let final_end = if topic.state.is_final() {
             topic.partitions.iter().find(|status| status.partition == index).and_then(|status| status.end)
         } else {
             None
         };
         let here = TopicPartition::new(&topic.name, index);
         let sides = [Side::open(copy, here.clone()).await?, Side::open(source, at_source).await?];
-        let comparison = Comparison::new(sides, compaction, ended);
+        let comparison = Comparison::new(sides, compaction, final_end);
         counts.lag += comparison.lag();
         counts.before_start += comparison.before_start();
 
@@ -171,6 +171,6 @@ fn text(report: &Report, layout: Layout) -> String {
 
     let table = table.text(layout);
     let lines: String = report.differences.iter().take(LISTED).map(|line| printable(line) + "\n").collect();
-    let end = if lines.is_empty() { "No differences found.\n" } else { "" };
-    format!("{table}Compared the offsets of {} groups.\n{lines}{end}", report.groups)
+    let verdict = if lines.is_empty() { "No differences found.\n" } else { "" };
+    format!("{table}Compared the offsets of {} groups.\n{lines}{verdict}", report.groups)
 }

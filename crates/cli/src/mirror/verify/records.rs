@@ -63,6 +63,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
+    /// Counts a difference. Only the first one is described.
     fn differs(&mut self, describe: impl FnOnce() -> String) {
         self.differences += 1;
         self.first_difference.get_or_insert_with(describe);
@@ -76,23 +77,23 @@ impl Outcome {
         }
     }
 
-    /// Compares the last records of a key. A tombstone is as good as no record.
+    /// Compares the last records of a key on both sides. A tombstone counts as no record.
     fn compare_last_values(&mut self, last: [Option<Fingerprint>; 2]) {
-        let here = last[COPY].filter(|record| !record.is_tombstone);
-        let there = last[SOURCE].filter(|record| !record.is_tombstone);
-        if here == there {
+        let in_copy = last[COPY].filter(|record| !record.is_tombstone);
+        let at_source = last[SOURCE].filter(|record| !record.is_tombstone);
+        if in_copy == at_source {
             return;
         }
 
-        if let Some(there) = there {
-            self.differs(|| format!("the last value of the key at offset {} is missing", there.offset));
-        } else if let Some(here) = here {
-            self.differs(|| format!("the key at offset {} is deleted at the source", here.offset));
+        if let Some(record) = at_source {
+            self.differs(|| format!("the last value of the key at offset {} is missing", record.offset));
+        } else if let Some(record) = in_copy {
+            self.differs(|| format!("the key at offset {} is deleted at the source", record.offset));
         }
     }
 }
 
-/// The keys whose hashes end with these bits.
+/// A subset of the keys: those whose hash has `bits` in the low bits that `mask` selects.
 #[derive(Clone, Copy)]
 struct KeyShare {
     mask: u128,
@@ -117,17 +118,24 @@ impl KeyShare {
 /// The last record of each suspect in the copy and at the source.
 type Suspects = HashMap<u128, [Option<Fingerprint>; 2]>;
 
+enum FirstPass {
+    Finished { outcome: Outcome, suspects: Suspects },
+    TooManySuspects,
+}
+
 pub(super) struct Comparison<L> {
     /// The copy and the source.
     logs: [L; 2],
     compaction: Compaction,
+    /// The first offset that is not compared.
     end: i64,
     max_suspects: usize,
 }
 
 impl<L: Log> Comparison<L> {
-    pub(super) fn new(logs: [L; 2], compaction: Compaction, ended: Option<i64>) -> Self {
-        let end = ended.unwrap_or(logs[COPY].bounds().end);
+    /// `final_end` is the offset at which mirroring has ended. With `None`, the whole copy is compared.
+    pub(super) fn new(logs: [L; 2], compaction: Compaction, final_end: Option<i64>) -> Self {
+        let end = final_end.unwrap_or(logs[COPY].bounds().end);
         Self { logs, compaction, end, max_suspects: MAX_SUSPECTS }
     }
 
@@ -149,70 +157,71 @@ impl<L: Log> Comparison<L> {
     }
 
     pub(super) async fn run(&self) -> CliResult<Outcome> {
-        let mut outcome = Outcome::default();
+        let mut total = Outcome::default();
         let mut shares = vec![KeyShare::ALL];
         while let Some(share) = shares.pop() {
-            let Some((found, mut suspects)) = self.compare_offsets(share).await? else {
-                shares.extend(share.halves());
-                continue;
-            };
-            outcome.add(found);
-
-            self.find_last_records(&mut suspects).await?;
-            for last in suspects.into_values() {
-                outcome.compare_last_values(last);
+            match self.compare_offsets(share).await? {
+                FirstPass::TooManySuspects => shares.extend(share.halves()),
+                FirstPass::Finished { outcome, mut suspects } => {
+                    total.add(outcome);
+                    self.find_last_records(&mut suspects).await?;
+                    for last in suspects.into_values() {
+                        total.compare_last_values(last);
+                    }
+                }
             }
         }
-        Ok(outcome)
+        Ok(total)
     }
 
-    /// The first pass, which compares the records at each offset. Returns `None` if there are too many suspects.
-    async fn compare_offsets(&self, share: KeyShare) -> CliResult<Option<(Outcome, Suspects)>> {
+    /// The first pass, which compares the records at each offset, for the keys in `share`.
+    async fn compare_offsets(&self, share: KeyShare) -> CliResult<FirstPass> {
         let mut outcome = Outcome::default();
         let mut suspects = Suspects::new();
 
         let source_end = self.end.min(self.logs[SOURCE].bounds().end);
         let mut copy = self.logs[COPY].read(self.start(COPY), Some(self.end)).await?;
         let mut source = self.logs[SOURCE].read(self.start(SOURCE), Some(source_end)).await?;
-        let mut here = copy.next().await?;
-        let mut there = source.next().await?;
+        let mut copy_record = copy.next().await?;
+        let mut source_record = source.next().await?;
 
         // Each round takes the lowest offset that either side has next.
-        while let Some(first) = [here, there].into_iter().flatten().min_by_key(|record| record.offset) {
-            let offset = first.offset;
-            let is_here = here.is_some_and(|record| record.offset == offset);
-            let is_there = there.is_some_and(|record| record.offset == offset);
+        while let Some(lowest) = [copy_record, source_record].into_iter().flatten().min_by_key(|record| record.offset) {
+            let Fingerprint { offset, key, .. } = lowest;
+            let is_in_copy = copy_record.is_some_and(|record| record.offset == offset);
+            let is_at_source = source_record.is_some_and(|record| record.offset == offset);
 
-            if share.contains(first.key) {
-                if here == there {
+            if share.contains(key) {
+                if copy_record == source_record {
                     outcome.equal += 1;
-                    suspects.remove(&first.key);
-                } else if is_here && is_there {
+                    suspects.remove(&key);
+                } else if is_in_copy && is_at_source {
                     outcome.differs(|| format!("offset {offset} has another record"));
                 } else if self.compaction != Compaction::Never {
-                    suspects.insert(first.key, [None; 2]);
-                } else if is_there {
+                    // The second pass fills in the key's last records.
+                    suspects.insert(key, [None; 2]);
+                } else if is_at_source {
                     outcome.differs(|| format!("offset {offset} is missing"));
                 } else {
                     outcome.differs(|| format!("offset {offset} is not at the source"));
                 }
             }
             if suspects.len() > self.max_suspects {
-                return Ok(None);
+                return Ok(FirstPass::TooManySuspects);
             }
 
-            if is_here {
-                here = copy.next().await?;
+            if is_in_copy {
+                copy_record = copy.next().await?;
             }
-            if is_there {
-                there = source.next().await?;
+            if is_at_source {
+                source_record = source.next().await?;
             }
         }
-        Ok(Some((outcome, suspects)))
+        Ok(FirstPass::Finished { outcome, suspects })
     }
 
-    /// The second pass, which finds the suspects' last records. It forgets the keys that have a record beyond the end,
-    /// which compaction may have applied on one side.
+    /// The second pass, which finds the suspects' last records. A key with a record at or after `self.end` is no longer a
+    /// suspect: because of that record, compaction may have removed the earlier ones on one side only.
     async fn find_last_records(&self, suspects: &mut Suspects) -> CliResult {
         for (side, log) in self.logs.iter().enumerate() {
             if suspects.is_empty() {
@@ -232,6 +241,7 @@ impl<L: Log> Comparison<L> {
     }
 }
 
+/// A partition in one of the two clusters, with the offsets that it had when it was opened.
 pub(super) struct Side<'a> {
     admin: &'a Admin,
     partition: TopicPartition,
