@@ -148,6 +148,8 @@ impl ServerObserver {
         let clock_ms = self.services.clock.now_ms();
         let oldest_start_ms = self.services.transactions.oldest_start_ms().unwrap_or(clock_ms);
         let tokens = self.services.clients.authenticator.tokens();
+        // Finding out who uses up the limits would read much of the catalog.
+        let with_holders = false;
 
         ObservedState {
             topic_bytes: image
@@ -182,7 +184,7 @@ impl ServerObserver {
             timed_out_transactions: self.services.transactions.timed_out_count(),
             token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|at| at / 1000),
             expiring_token_keys: tokens.map(|tokens| Vec::from_iter(tokens.expiring_keys())).unwrap_or_default(),
-            usage: self.services.own_usage(false),
+            usage: self.services.own_usage(with_holders),
             authentication_failures,
             denied_operations,
             catalog_version: image.version,

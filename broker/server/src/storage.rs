@@ -73,7 +73,8 @@ impl BrokerStorage {
         }
     }
 
-    /// The task that deletes old logs. It uses the cluster's time, so one wrong clock does not delete them early.
+    /// The task that deletes the brokers' old log files from the bucket, or `None` if none are stored there. It uses the
+    /// cluster's time, so one wrong clock does not delete them early.
     pub(super) fn log_retention(&self, settings: &LogSettings) -> Option<impl Future<Output = ()> + use<>> {
         if !settings.bucket {
             return None;
@@ -144,6 +145,7 @@ impl BrokerStorage {
 /// The addresses that this broker registers. `host` is where other brokers reach this one.
 fn advertised_listeners(bound: &[BoundListener], host: &str, metrics: Option<Address>) -> AdvertisedListeners {
     let bootstrap = bootstrap_listeners(bound.iter());
+    // A listener with a domain shares one address with all brokers, so it also registers where others forward to it.
     let shared = bound.iter().filter(|listener| listener.domain().is_some());
     let direct =
         shared.map(|listener| direct_address(&listener.name, host.trim_matches(['[', ']']), listener.address.port()));

@@ -34,7 +34,9 @@ pub struct MoveBatch {
 /// What the controller asks of the owner of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveStep {
+    /// The source shard stops the partitions' writes.
     Seal,
+    /// The target shard takes the sealed partitions over.
     Import,
 }
 
@@ -52,7 +54,7 @@ impl MoveStep {
 pub struct StepResults {
     /// The writer epoch of the shard that did the step.
     pub epoch: i32,
-    /// The result of each move: whether the bucket has the step.
+    /// One result for each move of the batch, in its order. `Ok` means that the step is durable in the bucket.
     pub results: Vec<Result<(), String>>,
 }
 

@@ -63,19 +63,19 @@ impl Cluster for PeerService {
 
         let handler = self.handler.clone();
         let stop = self.stop.clone();
-        let decided = self.tasks.spawn(async move {
+        let task = self.tasks.spawn(async move {
             let deciding = timeout(PROPOSAL_TIMEOUT, handler.propose(request.into()));
             let decided = stop.run_until_cancelled(deciding).await;
             drop(permit);
             match decided {
-                Some(Ok(decided)) => decided,
+                Some(Ok(outcome)) => outcome,
                 Some(Err(_)) => Err(unknown("the request timed out")),
                 None => Err(unknown("the broker is stopping")),
             }
         });
 
-        let decided = decided.await.unwrap_or_else(|_| Err(unknown("the request was interrupted")));
-        Ok(Response::new(decided.into()))
+        let outcome = task.await.unwrap_or_else(|_| Err(unknown("the request was interrupted")));
+        Ok(Response::new(outcome.into()))
     }
 
     type WatchCatalogStream = BoxStream<'static, Result<proto::CatalogPart, Status>>;
@@ -144,7 +144,9 @@ impl Cluster for PeerService {
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Reply<proto::DrainResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
-        let refusal = self.answer_in_time(self.handler.drain(request.drain)).await?.err().unwrap_or_default();
+        let drained = self.answer_in_time(self.handler.drain(request.drain)).await?;
+        // An empty refusal means success.
+        let refusal = drained.err().unwrap_or_default();
         Ok(Response::new(proto::DrainResponse { refusal }))
     }
 
@@ -216,7 +218,9 @@ impl Cluster for PeerService {
     async fn forget_broker(&self, request: Request<proto::ForgetBrokerRequest>) -> Reply<proto::ForgetBrokerResponse> {
         let proto::ForgetBrokerRequest { version, address } = request.into_inner();
         wire::check_version(version)?;
-        self.handler.forget_broker(wire::address("address", address).map_err(wire::refusal)?, None);
+        // Unlike `forget_members`, this older request cannot exempt the process that runs at the address now.
+        let live_incarnation = None;
+        self.handler.forget_broker(wire::address("address", address).map_err(wire::refusal)?, live_incarnation);
         Ok(Response::new(proto::ForgetBrokerResponse {}))
     }
 
@@ -227,8 +231,9 @@ impl Cluster for PeerService {
         let proto::ForgetMembersRequest { version, address, running } = request.into_inner();
         wire::check_version(version)?;
         let address = wire::address("address", address).map_err(wire::refusal)?;
-        let running = running.map(|running| wire::incarnation("running", &running)).transpose();
-        self.handler.forget_broker(address, running.map_err(wire::refusal)?);
+        let live_incarnation =
+            running.map(|bytes| wire::incarnation("running", &bytes)).transpose().map_err(wire::refusal)?;
+        self.handler.forget_broker(address, live_incarnation);
         Ok(Response::new(proto::ForgetBrokerResponse {}))
     }
 

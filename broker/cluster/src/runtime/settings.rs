@@ -169,8 +169,9 @@ pub(super) fn agreed_log_config(topic: &Topic, own_defaults: &TopicDefaults, all
     let mut config = topic.log_config(own_defaults);
     let Some(sections) = all_defaults else { return keep_everything(config) };
 
+    let is_internal = false;
     for file in sections {
-        let other = topic_config::log_config(&topic.configs, &TopicDefaults { file, ..*own_defaults }, false);
+        let other = topic_config::log_config(&topic.configs, &TopicDefaults { file, ..*own_defaults }, is_internal);
         if other.cleanup != config.cleanup {
             return keep_everything(config);
         }
