@@ -15,7 +15,7 @@ use super::cleaned_transactions::CleanedTransactionMetadata;
 use super::compact::{BatchRetention, CompactionRules, OffsetMap};
 use super::config::LogConfig;
 use super::handle::PartitionHandle;
-use super::header::{BatchHeader, NO_TIMESTAMP, RecordBatches};
+use super::header::{NO_TIMESTAMP, RecordBatches};
 use super::partition::{MaintenanceState, Partition};
 use super::slices::{read_slice_blocking, run_blocking};
 use crate::store::{BatchSlice, LogSegment, Offset, ReadRange, StoreError};
@@ -419,6 +419,7 @@ fn cleaning_error(offset: Offset, error: impl std::fmt::Display) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::super::codec::Codec;
+    use super::super::header::BatchHeader;
     use super::super::records::{NewRecord, Record, read_records};
     use super::super::tests::Rig;
     use super::super::{Acks, CleanupPolicy, IsolationLevel, read_slice};
