@@ -60,6 +60,10 @@ const MOVED: &[&[(&str, &str)]] = &[
         ("lockgate_handlers::producer_ids", "lockgate_services::transactions::producer_ids"),
         ("lockgate_handlers::transaction_markers", "lockgate_services::transactions::markers"),
     ],
+    &[
+        ("lockgate_cluster::rpc::mesh", "lockgate_cluster::rpc::mesh"),
+        ("lockgate_cluster::rpc::mesh", "lockgate_cluster::rpc::outage"),
+    ],
 ];
 
 /// The directives of a filter, such as `lockgate::group=debug`, with today's paths.

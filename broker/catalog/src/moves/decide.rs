@@ -1,4 +1,4 @@
-//! The records that start, redirect and finish moves. These are pure functions of an image.
+//! The records that start, queue and finish moves. These are pure functions of an image.
 //!
 //! In a move, the *source* shard first *seals* the partition against writes, and the *target* shard then *imports* it.
 //! A partition that a person has placed is *pinned*: for some time, balancing leaves it where it is.

@@ -188,7 +188,7 @@ impl EntryFilter<'_> {
         query.until_ms.is_none_or(|until_ms| entry.time_ms < until_ms)
             && query.broker.is_none_or(|broker| entry.broker == Some(broker))
             && query.host.as_ref().is_none_or(|host| *host == entry.host)
-// A notice of dropped entries is always shown, because those entries might have matched.
+            // A notice of dropped entries is always shown, because those entries might have matched.
             && (entry.target == DROPPED_TARGET || self.matches_content(entry))
     }
 

@@ -74,11 +74,12 @@ fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>)
         let name = entry.file_name();
         let path = entry.path();
         let name = name.to_string_lossy();
+        let is_template = folder.ends_with("templates") && !name.starts_with('.');
         if path.is_dir() {
             if !name.starts_with('.') && name != "tests" {
                 read_folder(modules, &folder.join(&*name), files)?;
             }
-        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" || folder.ends_with("templates")
+        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" || is_template
         {
             let text = std::fs::read_to_string(&path).map_err(unreadable)?;
             files.push((format!("{}/{name}", folder.display()), text));
