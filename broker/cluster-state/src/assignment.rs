@@ -6,6 +6,9 @@
 //! An owner can also give itself short leases, by *proving* through the bucket that nobody else has opened the shard. So a
 //! new owner has to *settle*: it waits until such leases of earlier owners have expired. It need not wait after a *clean*
 //! stop, in which a settled owner has reported that it no longer serves the shard.
+//!
+//! The usual order of the [phases](AssignmentPhase) is `Free`, `Ordered`, `Held`, `Releasing`, and `Free` again. A new
+//! controller starts at `Unknown`, and goes straight to `Held` when the present owner claims the shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,22 +44,19 @@ pub(super) enum AssignmentPhase {
     Ordered {
         to: Incarnation,
         order: OrderId,
+        /// The shard's epoch before the opening. The opening fails if it finds another one.
         expected: Epoch,
+        /// For how long the new owner has to settle.
         settle_ms: u64,
+        /// Carried over from `Free`.
         clean: Option<Epoch>,
+        /// The start of the order's timeout.
         since: ActiveTime,
     },
-    Held {
-        by: Incarnation,
-        epoch: Epoch,
-    },
+    /// A broker claims the shard. It may not be confirmed yet.
+    Held { by: Incarnation, epoch: Epoch },
     /// The owner was ordered to stop.
-    Releasing {
-        by: Incarnation,
-        epoch: Epoch,
-        order: OrderId,
-        since: ActiveTime,
-    },
+    Releasing { by: Incarnation, epoch: Epoch, order: OrderId, since: ActiveTime },
 }
 
 /// A read of a shard's epoch that is in progress.
@@ -80,6 +80,7 @@ pub(super) struct Assignment {
     /// The writer epoch, as read from the manifest by this controller or reported by an owner. `None` after anything
     /// that may have raised it.
     pub(super) epoch: Option<Epoch>,
+    /// The read of the manifest that will set `epoch`.
     pub(super) reading: Option<PendingRead>,
     /// The last confirmed owner, until it has stopped.
     leased: Option<(Incarnation, Epoch)>,
@@ -93,6 +94,7 @@ pub(super) struct Assignment {
     failures: u32,
     /// Brokers that failed to open the shard since it had an owner, or since all had their turn.
     tried: BTreeSet<Incarnation>,
+    /// When the claim of the last owner was accepted.
     held_since: Option<ActiveTime>,
     /// No broker is ordered to open the shard before this time.
     retry_at: ActiveTime,
@@ -150,7 +152,7 @@ impl Assignment {
         }
     }
 
-    /// Whether the shard can move without another wait for its next owner.
+    /// Whether the shard has an owner that has settled. Its stop would be clean, so the next owner would not have to wait.
     pub(super) fn has_settled(&self) -> bool {
         matches!(self.phase, AssignmentPhase::Held { epoch, .. } if self.settled == Some(epoch))
     }
@@ -180,6 +182,7 @@ impl Assignment {
         }
     }
 
+    /// Counts a failure, and sets the time of the next attempt. The pause doubles with each failure after the first pause.
     fn record_failure(&mut self, at: &Moment) {
         self.end_ownership(at);
         self.failures = self.failures.saturating_add(1);
@@ -220,41 +223,49 @@ impl Assignment {
         let release_timeout_ms = at.extended(timing.failover_ms);
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
 
-        self.phase = match self.phase {
-            AssignmentPhase::Unknown if at.active_time >= self.free_at && self.epoch.is_some() => {
-                AssignmentPhase::Free { clean: None, avoid: None }
-            }
-            // The next owner opens the shard during the lease, and is confirmed at `free_at`.
-            AssignmentPhase::Held { by, .. } | AssignmentPhase::Releasing { by, .. } if is_suspected(by) => {
-                AssignmentPhase::Free { clean: None, avoid: Some(by) }
-            }
-            AssignmentPhase::Held { by, .. }
-                if registry.get(by).is_none_or(|registration| !registration.is_reachable())
-                    && at.active_time >= self.free_at =>
-            {
-                AssignmentPhase::Free { clean: None, avoid: None }
-            }
-            // Flushing may take longer than the lease lasts; the owner renews it with its own proofs.
-            AssignmentPhase::Releasing { by, since, .. } if at.active_time.since(since) >= release_timeout_ms => {
-                AssignmentPhase::Free { clean: None, avoid: Some(by) }
+        match self.phase {
+            AssignmentPhase::Free { .. } => {}
+            AssignmentPhase::Unknown => {
+                if at.active_time >= self.free_at && self.epoch.is_some() {
+                    self.phase = AssignmentPhase::Free { clean: None, avoid: None };
+                }
             }
             AssignmentPhase::Ordered { to, order, clean, since, .. } => {
                 let has_failed =
                     registry.get(to).is_none_or(|broker| broker.heartbeat.failed_orders.contains(&(shard, order)));
                 let has_timed_out = at.active_time.since(since) >= timing.order_timeout_ms;
                 if has_failed || is_suspected(to) || has_timed_out {
-                    self.record_failure(at);
-                    self.tried.insert(to);
-                    // The failed opening may have raised the epoch.
-                    self.epoch = None;
-                    self.reading = None;
-                    AssignmentPhase::Free { clean, avoid: Some(to) }
-                } else {
-                    self.phase
+                    self.give_up_order(at, to, clean);
                 }
             }
-            phase => phase,
-        };
+            AssignmentPhase::Held { by, .. } => {
+                let is_gone = registry.get(by).is_none_or(|owner| !owner.is_reachable());
+                if is_suspected(by) {
+                    // The lease may still be valid. That is safe, because the next owner is not confirmed before `free_at`.
+                    self.phase = AssignmentPhase::Free { clean: None, avoid: Some(by) };
+                } else if is_gone && at.active_time >= self.free_at {
+                    self.phase = AssignmentPhase::Free { clean: None, avoid: None };
+                }
+            }
+            AssignmentPhase::Releasing { by, since, .. } => {
+                // A release has its own timeout, because flushing may take longer than the granted lease lasts.
+                let has_timed_out = at.active_time.since(since) >= release_timeout_ms;
+                if is_suspected(by) || has_timed_out {
+                    self.phase = AssignmentPhase::Free { clean: None, avoid: Some(by) };
+                }
+            }
+        }
+    }
+
+    /// Frees the shard after `broker` has failed to open it.
+    fn give_up_order(&mut self, at: &Moment, broker: Incarnation, clean_epoch: Option<Epoch>) {
+        self.record_failure(at);
+        self.tried.insert(broker);
+
+        // The failed opening may have raised the epoch, so it has to be read again.
+        self.epoch = None;
+        self.reading = None;
+        self.phase = AssignmentPhase::Free { clean: clean_epoch, avoid: Some(broker) };
     }
 
     /// Accepts the claim with the highest epoch, whose opening has fenced all others.
@@ -269,12 +280,13 @@ impl Assignment {
             self.settled = self.settled.max(Some(epoch));
         }
 
-        let accepted = match self.phase {
+        let is_new_owner = match self.phase {
             AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => epoch >= known_epoch,
             AssignmentPhase::Ordered { expected, .. } => epoch > expected,
-            AssignmentPhase::Held { epoch: held, .. } | AssignmentPhase::Releasing { epoch: held, .. } => epoch > held,
+            AssignmentPhase::Held { epoch: owner_epoch, .. }
+            | AssignmentPhase::Releasing { epoch: owner_epoch, .. } => epoch > owner_epoch,
         };
-        if accepted {
+        if is_new_owner {
             self.epoch = Some(epoch.max(known_epoch));
             self.phase = AssignmentPhase::Held { by, epoch };
             self.end_ownership(at);
@@ -321,10 +333,13 @@ impl Assignment {
         }
     }
 
-    /// Whether the owner may be confirmed now. `active` says that a controller has confirmed it before.
-    pub(super) fn is_grantable(&self, at: &Moment, by: Incarnation, epoch: Epoch, active: bool) -> bool {
-        let held = self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch);
-        held && (active || self.leased == Some((by, epoch)) || at.active_time >= self.free_at)
+    /// Whether a broker that claims the shard may get a lease now. `is_active` says that it already serves the shard, so
+    /// some controller has confirmed it before.
+    pub(super) fn is_grantable(&self, at: &Moment, by: Incarnation, epoch: Epoch, is_active: bool) -> bool {
+        let is_newest_owner = self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch);
+        let is_renewal = is_active || self.leased == Some((by, epoch));
+        let earlier_leases_expired = at.active_time >= self.free_at;
+        is_newest_owner && (is_renewal || earlier_leases_expired)
     }
 
     /// Returns the owner if it is not confirmed yet, and may be confirmed now.

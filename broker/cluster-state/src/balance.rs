@@ -1,7 +1,8 @@
 //! Choice of brokers for shards: evenly over brokers first and then over zones, with as few moves as possible. These
 //! are pure functions.
 //!
-//! The *load* of a broker or a zone is its number of shards.
+//! The *load* of a broker or a zone is its number of shards. The *size* of a shard is its number of partitions, and that of
+//! a broker is the sum over its shards. The controller is *idle* if it has only shard 0.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +63,8 @@ pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Inc
     Some(best.incarnation)
 }
 
-/// How much a move between two brokers gains. The highest rank wins, and earlier fields count more.
+/// How much a move between two brokers gains. The highest rank wins, and earlier fields count more. Each difference is the
+/// amount by which the giving broker, or its zone, exceeds the receiving one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct MoveRank {
     evens_out_brokers: bool,
@@ -98,34 +100,27 @@ pub(super) fn choose_move_by_size(
     sizes: &BTreeMap<ShardId, u64>,
 ) -> Option<(ShardId, Incarnation)> {
     let size = |shard: &ShardId| sizes.get(shard).copied().unwrap_or(0);
-    let totals: Vec<u64> = candidates.iter().map(|candidate| candidate.shards.iter().map(size).sum()).collect();
+    let broker_sizes: Vec<u64> = candidates.iter().map(|candidate| candidate.shards.iter().map(size).sum()).collect();
     let zones = zone_loads(candidates);
     let zone_load = |candidate: &PlacementCandidate| zones.get(&*candidate.zone).copied().unwrap_or(0);
 
     let mut best: Option<RankedMove<'_>> = None;
-    for (from, from_total) in candidates.iter().zip(&totals) {
+    for (from, from_size) in candidates.iter().zip(&broker_sizes) {
         if !from.shards.iter().any(|shard| is_movable(*shard)) {
             continue;
         }
-        for (to, to_total) in candidates.iter().zip(&totals).filter(|(to, _)| to.settled) {
+        for (to, to_size) in candidates.iter().zip(&broker_sizes).filter(|(to, _)| to.settled) {
             let shard_difference = from.shards.len().saturating_sub(to.shards.len());
             let zone_difference = if from.zone == to.zone { 0 } else { zone_load(from).saturating_sub(zone_load(to)) };
-
-            // With a difference of one shard, a move only swaps the two loads, so it needs another reason.
-            let evens_out_brokers = shard_difference >= 2;
-            let fills_idle_controller = to.is_controller_with(0);
-            let leaves_controller_idle = from.is_controller_with(1);
-            let evens_out_zones = zone_difference >= 2 && !leaves_controller_idle;
-            let is_useful_swap = shard_difference == 1 && (fills_idle_controller || evens_out_zones);
-            let is_useful = evens_out_brokers || is_useful_swap;
-
             let rank = MoveRank {
-                evens_out_brokers,
-                size_difference: from_total.saturating_sub(*to_total),
+                evens_out_brokers: shard_difference >= 2,
+                size_difference: from_size.saturating_sub(*to_size),
                 shard_difference,
                 zone_difference,
                 receiver: Reverse(to.id),
             };
+
+            let is_useful = rank.evens_out_brokers || is_useful_swap(from, to, rank);
             if is_useful && best.as_ref().is_none_or(|best| rank > best.rank) {
                 best = Some(RankedMove { rank, from, to: to.incarnation });
             }
@@ -142,6 +137,18 @@ pub(super) fn choose_move_by_size(
         .filter(|shard| is_movable(**shard))
         .min_by_key(|shard| (rank.size_difference.abs_diff(2 * size(shard)), size(shard)))?;
     Some((*shard, to))
+}
+
+/// Whether a move between brokers that differ by one shard is useful. It only swaps their loads, so it needs another reason.
+fn is_useful_swap(from: &PlacementCandidate, to: &PlacementCandidate, rank: MoveRank) -> bool {
+    if rank.shard_difference != 1 {
+        return false;
+    }
+
+    let fills_idle_controller = to.is_controller_with(0);
+    let leaves_controller_idle = from.is_controller_with(1);
+    let evens_out_zones = rank.zone_difference >= 2 && !leaves_controller_idle;
+    fills_idle_controller || evens_out_zones
 }
 
 #[cfg(test)]

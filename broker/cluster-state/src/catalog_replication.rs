@@ -1,7 +1,7 @@
 //! Decides when a catalog change is acknowledged: after all brokers with a lease on the catalog have applied it.
 //!
-//! A slow broker delays this only for a limited time. Its lease counts from the moment at which it was last up to
-//! date, so it expires before.
+//! A slow broker delays the acknowledgement by at most `max_wait_ms`. That is safe, because the broker's lease counts from
+//! the moment at which it was last up to date, and so has expired by then.
 
 use std::collections::VecDeque;
 
@@ -20,6 +20,7 @@ pub(super) struct CatalogReplication {
     /// The newest acknowledged version; no broker has a lease with an older one. `None` until this controller has
     /// read the catalog.
     replicated: Option<u64>,
+    /// The newest committed version.
     newest: u64,
 }
 
@@ -54,11 +55,16 @@ impl CatalogReplication {
         up_to_date_at.minus(received.active_time)
     }
 
-    /// Returns the newest version that can be acknowledged now, if it is new. `applied` has the versions of all brokers
-    /// that may have a lease.
-    pub(super) fn advance(&mut self, at: &Moment, applied: impl Iterator<Item = u64>) -> Option<u64> {
-        let applied_by_all =
-            if at.active_time >= self.all_registered_at { applied.min().unwrap_or(u64::MAX) } else { 0 };
+    /// Marks the versions that can be acknowledged now as replicated, and returns the newest of them, if there are any.
+    /// `applied_versions` has the versions of all brokers that may have a lease.
+    pub(super) fn advance(&mut self, at: &Moment, applied_versions: impl Iterator<Item = u64>) -> Option<u64> {
+        let applied_by_all = if at.active_time >= self.all_registered_at {
+            // If no broker has a lease, no version has to wait.
+            applied_versions.min().unwrap_or(u64::MAX)
+        } else {
+            // A broker that has not registered yet may have a lease, and may have applied nothing.
+            0
+        };
 
         let mut newest = None;
         while let Some((version, since)) = self.committed.front().copied()

@@ -1,9 +1,12 @@
 //! Decides whether this broker's wall clock can be trusted, and knows the cluster's time for messages between
 //! brokers.
 //!
-//! The cluster's time is the latest time that any broker has seen. Records get their timestamps from
-//! `ClusterClock` in `lockgate_store_bucket`, which receives this time. It reads the system's clocks, while this state
-//! machine gets all times as arguments and can be simulated. Which broker may write never depends on clocks.
+//! The wall clock is *trusted* unless it has jumped, compared with the monotonic clock, or is far from the clock of the
+//! bucket (the *store*). The *cluster's time* is the latest time that any broker has seen.
+//!
+//! Records get their timestamps from `ClusterClock` in `lockgate_store_bucket`, which is told the cluster's time. That type
+//! reads the system's clocks, while this one gets all times as arguments and can be simulated. Which broker may write never
+//! depends on clocks.
 
 use lockgate_common::clock::ClockTooFarAhead;
 
@@ -32,8 +35,14 @@ impl ClockMonitor {
         Self { max_skew_ms, trusted: now, remote: None, last_ms: now.wall_ms, jump_ms: 0, ahead_of_store_ms: 0 }
     }
 
-    /// Checks the wall clock, and returns the cluster's time (ms since 1970).
+    /// [Advances](Self::advance) to `now`, and returns the cluster's time (ms since 1970).
     pub(super) fn now_ms(&mut self, now: ClockReading) -> i64 {
+        self.advance(now);
+        self.last_ms
+    }
+
+    /// Checks whether the wall clock has jumped, and advances the cluster's time.
+    pub(super) fn advance(&mut self, now: ClockReading) {
         let expected_wall_ms = extrapolate(self.trusted, now);
         self.jump_ms = now.wall_ms.saturating_sub(expected_wall_ms);
         let own_ms = if self.is_far(self.jump_ms) {
@@ -46,7 +55,6 @@ impl ClockMonitor {
 
         let remote_ms = self.remote.map_or(own_ms, |remote| extrapolate(remote, now));
         self.last_ms = self.last_ms.max(own_ms).max(remote_ms);
-        self.last_ms
     }
 
     /// Takes the time of another broker (ms since 1970).
@@ -97,15 +105,16 @@ impl ClockMonitor {
         self.last_ms.saturating_sub(now.wall_ms)
     }
 
-    fn is_far(&self, ms: i64) -> bool {
-        ms.unsigned_abs() > self.max_skew_ms
+    /// Whether a difference between two clocks is more than allowed, in either direction.
+    fn is_far(&self, difference_ms: i64) -> bool {
+        difference_ms.unsigned_abs() > self.max_skew_ms
     }
 }
 
 /// The time of an earlier reading, continued with the monotonic clock.
 fn extrapolate(reading: ClockReading, now: ClockReading) -> i64 {
-    let since = signed(now.monotonic.since(reading.monotonic));
-    reading.wall_ms.saturating_add(since)
+    let elapsed_ms = signed(now.monotonic.since(reading.monotonic));
+    reading.wall_ms.saturating_add(elapsed_ms)
 }
 
 #[cfg(test)]

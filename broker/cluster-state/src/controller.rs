@@ -4,6 +4,10 @@
 //! A *proof* is a request to the bucket which shows that this broker still owned shard 0 when the request began. Leases
 //! count from the newest proof. The *predecessor* is the previous controller. [`super::assignment`] explains orders, claims
 //! and confirmations.
+//!
+//! The work has three steps. [`ControllerState::heartbeat`] records what a broker reports. [`ControllerState::tick`] decides
+//! who owns which shard, and renews the *view*, the list of brokers and owners that clients get. [`ControllerState::answer`]
+//! then gives each broker in `answers_due` its leases, its orders and the view.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,6 +64,7 @@ pub(super) struct ControllerState {
     predecessor: Option<Incarnation>,
     /// The time at which the leases that the predecessor had as a follower have expired. They count from before its election.
     predecessor_leases_end: ActiveTime,
+    /// The number of the last order that this controller has given.
     last_order: u64,
     /// Brokers that an answer has to be sent to.
     pub(super) answers_due: BTreeSet<Incarnation>,
@@ -146,14 +151,14 @@ impl ControllerState {
             }
         }
 
-        let arrival = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
-        if matches!(arrival, HeartbeatOutcome::Outdated) {
+        let outcome = self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.features);
+        if outcome == HeartbeatOutcome::Outdated {
             return;
         }
         if incarnation != self.controller.incarnation {
             self.had_followers = true;
         }
-        if arrival == HeartbeatOutcome::Left {
+        if outcome == HeartbeatOutcome::Left {
             for assignment in self.assignments.values_mut() {
                 assignment.broker_left(at, incarnation);
             }
@@ -165,7 +170,7 @@ impl ControllerState {
         let has_just_requested_proof =
             self.proof_requested_at.is_some_and(|asked| at.active_time.since(asked) < MIN_PROOF_INTERVAL_MS);
         if awaits_confirmation && !has_just_requested_proof {
-            // An owner is confirmed only with a proof that is younger than the opening.
+            // The broker has just opened a shard. Confirming it takes a proof from after that opening, so one is requested now.
             self.proof_requested_at = Some(at.active_time);
             effects.push(Effect::ProveShard { shard: CATALOG_SHARD, epoch: self.controller.epoch });
         }
@@ -195,8 +200,8 @@ impl ControllerState {
                 assignment.reading = None;
 
                 let predecessor_ownership = match self.previous_view.shards.get(shard) {
-                    Some(before) if Some(before.incarnation) == self.predecessor => {
-                        Some((before.epoch, self.predecessor_leases_end))
+                    Some(last_owner) if Some(last_owner.incarnation) == self.predecessor => {
+                        Some((last_owner.epoch, self.predecessor_leases_end))
                     }
                     _ => None,
                 };
@@ -205,6 +210,7 @@ impl ControllerState {
         }
     }
 
+    /// Records that this version of the catalog is durable.
     pub(super) fn committed(&mut self, at: &Moment, version: u64) {
         self.replication.record_commit(at, version);
     }
@@ -217,11 +223,23 @@ impl ControllerState {
         }
         self.registry.expire(at, &self.timing);
         self.act_on_suspicions(at, effects);
+        self.update_assignments(at, last_request_id, effects);
 
+        if self.is_proven(at) && (at.active_time >= self.place_shards_at || self.knows_all_owners(at)) {
+            self.place_unowned_shards(at);
+            self.plan_moves(at);
+        }
+
+        self.advance_replication(at, effects);
+        self.renew_view(at, effects);
+    }
+
+    /// Updates each shard's assignment from the heartbeats, and starts to read the epochs that are unknown.
+    fn update_assignments(&mut self, at: &Moment, last_request_id: &mut u64, effects: &mut Vec<Effect>) {
         for (shard, assignment) in &mut self.assignments {
             assignment.update(at, *shard, &self.registry, &self.timing);
 
-            // The owner should not have to wait for its next heartbeat.
+            // An owner that can be confirmed now gets an answer at once, and not only after its next heartbeat.
             if let Some(owner) = assignment.awaits_grant(at)
                 && self.registry.get(owner).is_some_and(may_be_granted)
             {
@@ -229,21 +247,18 @@ impl ControllerState {
             }
 
             let timeout_ms = at.extended(EPOCH_READ_TIMEOUT_MS);
-            let reading = assignment.reading.is_some_and(|read| at.active_time.since(read.since) < timeout_ms);
-            if assignment.epoch.is_none() && !reading {
+            let is_reading = assignment.reading.is_some_and(|read| at.active_time.since(read.since) < timeout_ms);
+            if assignment.epoch.is_none() && !is_reading {
                 *last_request_id += 1;
                 let request = *last_request_id;
                 assignment.reading = Some(PendingRead { request, since: at.active_time });
                 effects.push(Effect::ReadEpoch { shard: *shard, request });
             }
         }
+    }
 
-        if self.is_proven(at) && (at.active_time >= self.place_shards_at || self.knows_all_owners(at)) {
-            self.place_unowned_shards(at);
-            self.plan_moves(at);
-        }
-
-        // A catalog version is replicated when all brokers that may have a lease have applied it.
+    /// Reports a catalog version as replicated when all brokers that may have a lease have applied it.
+    fn advance_replication(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let applied_versions = self
             .registry
             .iter()
@@ -252,7 +267,6 @@ impl ControllerState {
         if let Some(version) = self.replication.advance(at, applied_versions) {
             effects.push(Effect::CatalogReplicated { version });
         }
-        self.renew_view(at, effects);
     }
 
     /// Whether all brokers of the predecessor have registered, and their claims are checked.
@@ -264,15 +278,15 @@ impl ControllerState {
 
     /// Whether a recent proof shows that this broker is the controller. Otherwise it changes no assignments.
     fn is_proven(&self, at: &Moment) -> bool {
-        let limit = signed(self.timing.failover_ms);
-        // The wall clock also counts the time while the machine was suspended.
-        self.proof.is_some_and(|proof| at.now.longest_since(proof) < limit)
+        let max_age_ms = signed(self.timing.failover_ms);
+        // The age is taken from both clocks, because the monotonic one may stop while the machine is suspended.
+        self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
     }
 
     /// Whether the newest proof is young enough to renew leases, or as young as a slow bucket allows.
     pub(super) fn is_proof_current(&self, at: &Moment) -> bool {
-        let limit = signed(self.timing.granted_lease_ms + at.bucket_ms);
-        self.proof.is_some_and(|proof| at.now.longest_since(proof) < limit)
+        let max_age_ms = signed(self.timing.granted_lease_ms + at.bucket_ms);
+        self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
     }
 
     pub(super) fn next_order(&mut self) -> OrderId {
@@ -435,10 +449,12 @@ impl ControllerState {
         })
     }
 
+    /// Lists the shards that a broker has to open or to release.
     fn orders_for(&mut self, to: Incarnation) -> Vec<Order> {
         let claims = self.registry.get(to).map(|registration| registration.claims().to_vec()).unwrap_or_default();
         let mut orders = Vec::new();
-        let mut strays = Vec::new();
+        // The shards that the broker has open although they are not assigned to it. It has to release them.
+        let mut stray_claims = Vec::new();
 
         for (shard, assignment) in &self.assignments {
             let claim = claims.iter().find(|claim| claim.shard == *shard);
@@ -451,16 +467,18 @@ impl ControllerState {
                 }
                 AssignmentPhase::Held { by, .. } if by == to => {}
                 AssignmentPhase::Unknown => {}
-                _ => {
-                    // The shard is not this broker's, so it has to release it if it has it open.
+                AssignmentPhase::Free { .. }
+                | AssignmentPhase::Ordered { .. }
+                | AssignmentPhase::Held { .. }
+                | AssignmentPhase::Releasing { .. } => {
                     if let Some(claim) = claim {
-                        strays.push((*shard, claim.epoch));
+                        stray_claims.push((*shard, claim.epoch));
                     }
                 }
             }
         }
 
-        for (shard, epoch) in strays {
+        for (shard, epoch) in stray_claims {
             orders.push(Order { id: self.next_order(), shard, action: Action::Release { epoch } });
         }
         orders

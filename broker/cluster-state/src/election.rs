@@ -36,11 +36,14 @@ const ASK_AGAIN_MS: u64 = 200;
 /// Under which condition this broker may replace a silent controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Candidacy {
+    /// This broker cannot become controller now.
     None,
     /// The controller may be alive, so most brokers of the view have to miss it.
     WithMajority {
+        /// The number of brokers in the controller's own view; 0 if it is unknown.
         controller_brokers: usize,
     },
+    /// A liveness request has timed out, so no majority is needed.
     Unconditional,
 }
 
@@ -48,6 +51,7 @@ pub(super) enum Candidacy {
 #[derive(Debug)]
 struct PreVote {
     round: u64,
+    /// The end of the wait for the peers' answers.
     until: ActiveTime,
     /// Whether each peer has answered. A peer that hears the controller ends the pre-vote.
     peers: BTreeMap<Address, bool>,
@@ -59,12 +63,20 @@ struct PreVote {
     epoch: Option<Epoch>,
 }
 
+/// The steps by which a broker becomes controller, in their order. Any failure leads back to `Following`.
 #[derive(Debug)]
 enum ElectionStep {
     Following,
+    /// The broker asks its peers and the bucket whether the controller is gone.
     Asking(PreVote),
+    /// The broker opens shard 0, which fences the old controller.
     Opening,
-    Creating { object: ControllerRef, retry: ActiveTime },
+    /// The broker creates its controller object. The next attempt is at the time `retry`.
+    Creating {
+        object: ControllerRef,
+        retry: ActiveTime,
+    },
+    /// The broker is the controller.
     Leading,
 }
 
@@ -75,6 +87,7 @@ pub(super) struct ControllerElection {
     random: StdRng,
     /// The newest known controller.
     pub(super) controller: Option<ControllerRef>,
+    /// When this broker learned of `controller`.
     pub(super) known_since: ActiveTime,
     suspicion: ControllerSuspicion,
     /// Addresses of earlier controllers, which are asked while there is no view.
@@ -86,11 +99,13 @@ pub(super) struct ControllerElection {
     step: ElectionStep,
     /// No pre-vote starts before this time.
     not_before: ActiveTime,
+    /// When the controller objects are listed again, if the controller is quiet then.
     next_list: ActiveTime,
     /// The newest controller's epoch when the controller objects were first listed.
     first_listed: Option<Epoch>,
     /// An epoch of shard 0 without a controller object, and when it was first seen.
     unannounced: Option<(Epoch, ActiveTime)>,
+    /// The number of pre-votes that this broker has started.
     rounds: u64,
     /// How often the wait before an election is doubled. See [`MAX_DOUBLINGS`].
     doublings: u32,
@@ -122,24 +137,25 @@ impl ControllerElection {
         self.controller.as_ref().map_or(0, |known| known.epoch)
     }
 
-    /// Takes a controller, and returns whether it is newer than the known one.
+    /// Follows a controller from now on if it is newer than the known one. Returns whether it is.
     pub(super) fn learn_controller(&mut self, at: &Moment, controller: &ControllerRef) -> bool {
-        let newer = controller.epoch > self.controller_epoch();
-        if newer {
-            self.suspicion.controller_changed(at, self.controller.as_ref(), &self.timing);
-            self.controller = Some(controller.clone());
-            self.known_since = at.active_time;
-            self.silent_since = at.active_time;
-            self.last_answer = None;
-            self.unannounced = None;
-            if matches!(self.step, ElectionStep::Asking(_)) {
-                self.step = ElectionStep::Following;
-            }
+        if controller.epoch <= self.controller_epoch() {
+            return false;
         }
-        newer
+
+        self.suspicion.controller_changed(at, self.controller.as_ref(), &self.timing);
+        self.controller = Some(controller.clone());
+        self.known_since = at.active_time;
+        self.silent_since = at.active_time;
+        self.last_answer = None;
+        self.unannounced = None;
+        if matches!(self.step, ElectionStep::Asking(_)) {
+            self.step = ElectionStep::Following;
+        }
+        true
     }
 
-    /// The controller has answered with a recent proof.
+    /// Records an answer that was fresh enough to renew leases. It ends the controller's silence, and any pre-vote.
     pub(super) fn controller_answered(&mut self, at: &Moment) {
         self.silent_since = at.active_time;
         self.last_answer = Some(at.active_time);
@@ -148,13 +164,14 @@ impl ControllerElection {
         }
     }
 
-    /// An answer has arrived, however old its proof is.
+    /// Records any answer, even one that renews no lease. It ends only the suspicion of the controller.
     pub(super) fn answer_arrived(&mut self, at: &Moment, controller: Epoch) {
         if controller == self.controller_epoch() {
             self.suspicion.answer_arrived(at);
         }
     }
 
+    /// Suspects the controller if it is the broker at `address`, which refuses connections.
     pub(super) fn connections_refused(&mut self, address: &Address) {
         if let Some(known) = &self.controller
             && known.address == *address
@@ -195,28 +212,31 @@ impl ControllerElection {
     pub(super) fn hears_controller(&self, at: &Moment, controller: Epoch) -> bool {
         // The limit is half of the failover time: otherwise, the first broker that misses a dead controller would hear
         // from its peers that it still lives.
-        let limit = at.extended(self.timing.failover_ms) / 2;
-        let recently = self.last_answer.is_some_and(|heard| at.active_time.since(heard) < limit);
-        recently && self.controller_epoch() >= controller && !self.suspicion.is_suspected(at, &self.timing)
+        let limit_ms = at.extended(self.timing.failover_ms) / 2;
+        let has_answered = self.last_answer.is_some_and(|answer_at| at.active_time.since(answer_at) < limit_ms);
+        has_answered && self.controller_epoch() >= controller && !self.suspicion.is_suspected(at, &self.timing)
     }
 
     /// Takes the controller objects from the bucket, and returns whether one is newer than the known controller.
     pub(super) fn controllers_listed(&mut self, at: &Moment, objects: &[ControllerRef]) -> bool {
-        self.first_listed.get_or_insert(objects.iter().map(|object| object.epoch).max().unwrap_or(0));
+        let newest_object = objects.iter().max_by_key(|object| object.epoch);
+        if self.first_listed.is_none() {
+            self.first_listed = Some(newest_object.map_or(0, |object| object.epoch));
+        }
         self.earlier_addresses = objects
             .iter()
             .filter(|object| object.incarnation != self.own)
             .map(|object| object.address.clone())
             .collect();
 
-        let newer = match objects.iter().max_by_key(|object| object.epoch) {
+        let has_newer_controller = match newest_object {
             Some(newest) => self.learn_controller(at, newest),
             None => false,
         };
         if let ElectionStep::Asking(pre_vote) = &mut self.step {
             pre_vote.listed = true;
         }
-        newer
+        has_newer_controller
     }
 
     pub(super) fn epoch_read(&mut self, request: u64, epoch: Option<Epoch>) {
@@ -227,13 +247,14 @@ impl ControllerElection {
         }
     }
 
-    pub(super) fn peer_answered(&mut self, at: &Moment, from: &Address, round: u64, heard: bool) {
+    /// Counts a peer's answer in the pre-vote. If the peer hears the controller, the pre-vote ends, and the next one has to wait.
+    pub(super) fn peer_answered(&mut self, at: &Moment, from: &Address, round: u64, hears_controller: bool) {
         let ElectionStep::Asking(pre_vote) = &mut self.step else { return };
         if pre_vote.round != round {
             return;
         }
 
-        if heard {
+        if hears_controller {
             let pause_ms = if self.is_early(at) {
                 ASK_AGAIN_MS
             } else {
@@ -291,11 +312,9 @@ impl ControllerElection {
     }
 
     fn list_if_silent(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let quiet = self.controller.is_none() || self.is_quiet(at);
-        if quiet
-            && at.active_time >= self.next_list
-            && !matches!(self.step, ElectionStep::Leading | ElectionStep::Creating { .. })
-        {
+        let lacks_controller = self.controller.is_none() || self.is_quiet(at);
+        let has_catalog_shard = matches!(self.step, ElectionStep::Leading | ElectionStep::Creating { .. });
+        if lacks_controller && !has_catalog_shard && at.active_time >= self.next_list {
             self.list(at, effects);
         }
     }
@@ -323,11 +342,12 @@ impl ControllerElection {
     /// Whether a pre-vote should start now.
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
         let limit_ms = at.extended(self.timing.failover_ms) << self.doublings;
-        let silent = self.silent_ms(at) >= limit_ms;
-        let is_missing = silent || (may_be_early && self.is_early(at)) || self.is_surely_gone(own_address);
+        let has_timed_out = self.silent_ms(at) >= limit_ms;
+        let is_missing = has_timed_out || (may_be_early && self.is_early(at)) || self.is_surely_gone(own_address);
         self.first_listed.is_some() && at.active_time >= self.not_before && is_missing
     }
 
+    /// Starts a pre-vote: asks the peers about the controller, and the bucket for the epoch and the controller objects.
     fn ask_peers(
         &mut self,
         at: &Moment,
@@ -376,10 +396,8 @@ impl ControllerElection {
             return None;
         };
 
-        let interval = self.timing.list_interval_ms;
-        self.not_before = at.active_time + interval + self.random.random_range(0..=interval);
-        let is_early = self.is_early(at);
-        if is_early {
+        self.postpone_pre_vote(at);
+        if self.is_early(at) {
             // An early attempt must not delay the regular one.
             self.not_before = self.not_before.min(self.silent_since + at.extended(self.timing.failover_ms));
         }
@@ -389,25 +407,14 @@ impl ControllerElection {
         }
         let epoch = pre_vote.epoch?;
 
-        // This broker counts as reached. The silent controller is not among the peers.
-        let reached = 1 + pre_vote.peers.values().filter(|answered| **answered).count();
-        let voters = 1 + pre_vote.peers.len();
-        let is_minority = reached * 2 <= voters;
-        let factor = if is_minority { MINORITY_FACTOR } else { 1 };
-        let wait_ms = (self.timing.failover_ms * factor) << self.doublings;
-        // A suspicion shortens the wait only for a broker that has reached a majority.
-        let may_skip_wait = is_early && !is_minority;
-        let keeps_waiting = self.silent_ms(at) < wait_ms && !may_skip_wait;
-        let may_be_cut_off = match candidacy {
-            Candidacy::WithMajority { controller_brokers } => !self.has_majority(reached, view, controller_brokers),
-            Candidacy::None | Candidacy::Unconditional => false,
-        };
-        if (keeps_waiting || may_be_cut_off) && !self.is_surely_gone(own_address) {
+        let may_take_over = self.is_pre_vote_won(at, &pre_vote, candidacy, view) || self.is_surely_gone(own_address);
+        if !may_take_over {
             return None;
         }
 
-        // Another broker may have just opened shard 0. Opening it again would fence that one.
-        if !self.is_announced(at, epoch) {
+        // Another broker may have just opened shard 0. Opening it again would fence that one, so it gets time to announce itself.
+        if !self.is_announced(epoch) && !self.is_abandoned(at, epoch) {
+            self.note_unannounced(at, epoch);
             return None;
         }
 
@@ -415,30 +422,60 @@ impl ControllerElection {
         Some(epoch)
     }
 
-    /// Whether `reached` brokers may replace a controller that is alive, and has `controller_brokers` in its own view.
-    fn has_majority(&self, reached: usize, view: &View, controller_brokers: usize) -> bool {
-        let is_majority_of_view = !view.brokers.is_empty() && reached > 1 && reached * 2 > view.brokers.len();
+    /// Delays the next pre-vote by a random time, so that brokers do not keep trying at the same moment.
+    fn postpone_pre_vote(&mut self, at: &Moment) {
+        let interval_ms = self.timing.list_interval_ms;
+        self.not_before = at.active_time + interval_ms + self.random.random_range(0..=interval_ms);
+    }
+
+    /// Whether enough brokers miss the controller, and it has been silent for long enough.
+    fn is_pre_vote_won(&self, at: &Moment, pre_vote: &PreVote, candidacy: Candidacy, view: &View) -> bool {
+        // This broker votes too. The silent controller is not among the peers.
+        let votes = 1 + pre_vote.peers.values().filter(|has_answered| **has_answered).count();
+        let voters = 1 + pre_vote.peers.len();
+        let is_minority = votes * 2 <= voters;
+
+        let factor = if is_minority { MINORITY_FACTOR } else { 1 };
+        let wait_ms = (self.timing.failover_ms * factor) << self.doublings;
+        // A suspicion shortens the wait only for a broker that has reached a majority.
+        let may_skip_wait = self.is_early(at) && !is_minority;
+        if self.silent_ms(at) < wait_ms && !may_skip_wait {
+            return false;
+        }
+
+        match candidacy {
+            Candidacy::None => false,
+            Candidacy::WithMajority { controller_brokers } => self.has_majority(votes, view, controller_brokers),
+            Candidacy::Unconditional => true,
+        }
+    }
+
+    /// Whether this many votes may replace a controller that is alive, and has `controller_brokers` in its own view.
+    fn has_majority(&self, votes: usize, view: &View, controller_brokers: usize) -> bool {
+        let is_majority_of_view = !view.brokers.is_empty() && votes > 1 && votes * 2 > view.brokers.len();
 
         // The view of an earlier controller may have shrunk to the brokers that were cut off with that controller. A majority
         // of such a view also has to outnumber the brokers of the current controller.
         let is_view_current = view.controller == self.controller_epoch();
-        is_majority_of_view && (is_view_current || reached > controller_brokers)
+        is_majority_of_view && (is_view_current || votes > controller_brokers)
     }
 
-    /// Whether the last opening of shard 0 has a controller object, or was abandoned. The first call for an epoch without an
-    /// object starts the time after which it counts as abandoned.
-    fn is_announced(&mut self, at: &Moment, epoch: Epoch) -> bool {
-        if epoch <= self.controller_epoch() {
-            return true;
-        }
-        match self.unannounced {
-            Some((seen, since)) if seen == epoch => {
-                at.active_time.since(since) >= UNANNOUNCED_TIMEOUT_MS + OPENING_REQUESTS * at.bucket_ms
-            }
-            _ => {
-                self.unannounced = Some((epoch, at.active_time));
-                false
-            }
+    /// Whether a controller is known for this epoch of shard 0, or for a later one.
+    fn is_announced(&self, epoch: Epoch) -> bool {
+        epoch <= self.controller_epoch()
+    }
+
+    /// Whether this epoch of shard 0 has lacked a controller object for so long that its broker has probably failed.
+    fn is_abandoned(&self, at: &Moment, epoch: Epoch) -> bool {
+        let Some((unannounced_epoch, since)) = self.unannounced else { return false };
+        unannounced_epoch == epoch
+            && at.active_time.since(since) >= UNANNOUNCED_TIMEOUT_MS + OPENING_REQUESTS * at.bucket_ms
+    }
+
+    /// Starts the time after which this epoch counts as abandoned, unless that time is running already.
+    fn note_unannounced(&mut self, at: &Moment, epoch: Epoch) {
+        if self.unannounced.is_none_or(|(unannounced_epoch, _)| unannounced_epoch != epoch) {
+            self.unannounced = Some((epoch, at.active_time));
         }
     }
 
@@ -462,36 +499,37 @@ impl ControllerElection {
 
     pub(super) fn catalog_open_failed(&mut self, at: &Moment) {
         if matches!(self.step, ElectionStep::Opening) {
-            let interval = self.timing.list_interval_ms;
             self.step = ElectionStep::Following;
-            self.not_before = at.active_time + interval + self.random.random_range(0..=interval);
+            self.postpone_pre_vote(at);
             self.next_list = at.active_time;
         }
     }
 
-    /// Returns whether the object makes this broker the controller.
+    /// Takes the controller object that the bucket has after an attempt to create one. Returns whether it makes this broker
+    /// the controller.
     pub(super) fn object_created(&mut self, at: &Moment, object: &ControllerRef) -> bool {
-        let ElectionStep::Creating { object: wanted, .. } = &self.step else {
+        let ElectionStep::Creating { object: own_object, .. } = &self.step else {
             self.learn_controller(at, object);
             return false;
         };
-        if wanted.epoch != object.epoch {
+        if own_object.epoch != object.epoch {
             return false;
         }
 
-        let own = wanted.incarnation == object.incarnation;
+        let is_elected = own_object.incarnation == object.incarnation;
         self.learn_controller(at, object);
-        self.step = if own { ElectionStep::Leading } else { ElectionStep::Following };
-        own
+        self.step = if is_elected { ElectionStep::Leading } else { ElectionStep::Following };
+        is_elected
     }
 
-    /// Notes that this broker no longer has shard 0. `followed` says whether other brokers had registered.
-    pub(super) fn stepped_down(&mut self, at: &Moment, followed: bool) {
+    /// Notes that this broker no longer has shard 0. `had_followers` says whether other brokers had registered.
+    pub(super) fn stepped_down(&mut self, at: &Moment, had_followers: bool) {
         if matches!(self.step, ElectionStep::Leading) {
-            self.doublings = if followed { 0 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };
+            self.doublings = if had_followers { 0 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };
             self.silent_since = at.active_time;
             self.last_answer = None;
-            self.suspicion.controller_changed(at, None, &self.timing);
+            let suspected_controller = None;
+            self.suspicion.controller_changed(at, suspected_controller, &self.timing);
         }
         self.step = ElectionStep::Following;
         self.next_list = at.active_time;

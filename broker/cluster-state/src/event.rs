@@ -1,4 +1,7 @@
 //! Inputs and outputs of the state machine [`ClusterNode`](super::ClusterNode).
+//!
+//! The *driver* is the code that does the state machine's I/O. It carries out each [`Effect`], and reports the result, and
+//! anything else that happens, as an [`Event`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,8 +142,8 @@ pub enum Effect {
         shard: ShardId,
         request: u64,
     },
-    /// Open the shard if the epoch in its manifest is `expected`. Ends with `ShardOpened` or `ShardOpenFailed` unless
-    /// it makes progress. There is at most one opening per shard at a time.
+    /// Open the shard if the epoch in its manifest is `expected`. Ends with `ShardOpened` or `ShardOpenFailed`, and is given
+    /// up when it stops making progress. There is at most one opening per shard at a time.
     OpenShard {
         shard: ShardId,
         expected: Epoch,

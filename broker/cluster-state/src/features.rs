@@ -4,10 +4,10 @@
 //! when all registered brokers want it, whatever the state of the others, and never deactivates it. From then on it
 //! refuses brokers that do not support the feature.
 //!
-//! The active features are part of the [`View`](crate::View). A broker that has just started has no view, and can still
-//! become controller. So brokers repeat the active flags in their heartbeats, and a new controller adopts them, also
-//! those that it does not know. A controller of release 0.1.0 cannot do that: brokers ignore its answers and elect
-//! another one, which refuses it.
+//! Messages carry features as *flags*, one bit for each. The active features are part of the [`View`](crate::View). A
+//! broker that has just started has no view, and can still become controller. So brokers repeat the active flags in their
+//! heartbeats, and a new controller adopts them, even flags that it does not know. A controller of release 0.1.0 cannot do
+//! that: brokers ignore its answers and elect another controller, which then refuses the outdated broker.
 //!
 //! Nothing of this is stored. A feature that changes stored data also has to write something that earlier releases
 //! refuse to open, because all brokers may stop at once. Brokers that find it report the feature as active.
@@ -25,7 +25,7 @@ const VERSIONED: FeatureSet = FeatureSet(1 << Feature::Journal as u32 | 1 << Fea
 const VERSION_WITHOUT_FEATURE: u32 = 1;
 const VERSION_WITH_FEATURE: u32 = 2;
 
-/// A set of features. It keeps those of later releases, which have no [`Feature`] here.
+/// A set of features, as one bit for each. It keeps the bits of later releases, which have no [`Feature`] here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FeatureSet(u64);
 

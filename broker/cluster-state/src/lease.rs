@@ -1,4 +1,7 @@
 //! A lease: how long a broker may serve reads without a new confirmation.
+//!
+//! A lease counts from a *proof*: a request to the bucket which shows that no other broker had opened a shard when the
+//! request began. On a slow bucket, a lease can be *late*: it arrives only after the previous one has expired.
 
 use super::time::{ClockReading, signed};
 
@@ -12,6 +15,7 @@ pub const LATE_LEASE_MS: u64 = 6_000;
 /// Permission for a limited time, which counts from the proof that it is based on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
+    /// The time from which the lease counts.
     proven: ClockReading,
     length_ms: u64,
 }
@@ -64,7 +68,8 @@ pub struct LateLease {
 }
 
 impl LateLease {
-    /// Keeps `lease` if it is recent and ends later. A controller without new proofs repeats the last one.
+    /// Stores `lease` in `newest` if it ends later and its proof is recent. The age is checked because a controller without
+    /// new proofs keeps repeating its last one.
     pub(super) fn update(newest: &mut Option<Self>, lease: Lease, received: ClockReading) {
         let end = |lease: Lease| lease.proven.monotonic.as_millis().saturating_add(lease.length_ms);
         let is_recent = received.longest_since(lease.proven) < LATE_LEASE_MS as i64;

@@ -61,6 +61,7 @@ struct Inquiry {
     response: LastResponse,
     /// When the newest request was stored, unless it has a response.
     requested_at: Option<ActiveTime>,
+    /// Whether the last read has found that the newest request has timed out.
     is_unanswered: bool,
     /// [`LivenessNote::brokers`] of the newest response; 0 without one.
     brokers: usize,
@@ -69,13 +70,17 @@ struct Inquiry {
 #[derive(Debug)]
 pub(super) struct Liveness {
     timing: ClusterTiming,
+    /// What this broker writes, in requests and in responses.
     note: LivenessNote,
+    /// Present while this broker misses the controller.
     inquiry: Option<Inquiry>,
+    /// When this broker next reads the request object, in order to respond.
     next_poll: ActiveTime,
     /// The request that was read last.
     read_request: Option<LivenessNote>,
     /// The last request whose response is stored.
     answered_request: Option<LivenessNote>,
+    /// No isolated broker is reported before this time.
     next_report: ActiveTime,
     /// When a message of this broker last arrived at the controller's address.
     delivered_at: Option<ActiveTime>,
@@ -110,25 +115,36 @@ impl Liveness {
     /// Reads the objects that are due. A broker `asks` while it misses the controller, and `responds` while it knows
     /// that the controller is alive.
     pub(super) fn tick(&mut self, at: &Moment, asks: bool, responds: bool, effects: &mut Vec<Effect>) {
-        if responds && at.active_time >= self.next_poll {
+        if responds {
+            self.poll_request(at, effects);
+        }
+
+        if asks {
+            self.poll_response(at, effects);
+        } else {
+            self.inquiry = None;
+        }
+    }
+
+    /// Reads the request object four times per failover time, so that a request gets its response well before it times out.
+    fn poll_request(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
+        if at.active_time >= self.next_poll {
             self.next_poll = at.active_time + self.timing.failover_ms / 4;
             effects.push(Effect::ReadLiveness(LivenessObject::Request));
         }
+    }
 
-        if !asks {
-            self.inquiry = None;
-            return;
-        }
-
+    /// Starts an inquiry if there is none, and reads the response object when that is due.
+    fn poll_response(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let response_timeout = self.response_timeout_ms(at);
         let inquiry = self.inquiry.get_or_insert_default();
         if at.active_time >= inquiry.next_read {
-            let regular = at.active_time + self.timing.list_interval_ms;
+            let regular_read = at.active_time + self.timing.list_interval_ms;
             let deadline = inquiry.requested_at.map(|requested| requested + response_timeout);
             // Only a read notices that a request has timed out, so one is due at the deadline.
             inquiry.next_read = match deadline {
-                Some(deadline) if deadline > at.active_time => deadline.min(regular),
-                _ => regular,
+                Some(deadline) if deadline > at.active_time => deadline.min(regular_read),
+                _ => regular_read,
             };
             effects.push(Effect::ReadLiveness(LivenessObject::Response));
         }
@@ -146,6 +162,7 @@ impl Liveness {
         at.extended(timeout_ms)
     }
 
+    /// Gives this broker's note a new number, and returns the effect that writes it to `object`.
     fn write(&mut self, object: LivenessObject) -> Effect {
         self.note.number += 1;
         Effect::WriteLiveness(object, self.note.clone())
@@ -208,6 +225,7 @@ impl Liveness {
         effects.push(self.write(LivenessObject::Response));
     }
 
+    /// Records that the bucket has stored this broker's note. For a request, that starts the timeout.
     pub(super) fn written(&mut self, at: &Moment, object: LivenessObject) {
         match object {
             LivenessObject::Request => {
@@ -219,10 +237,12 @@ impl Liveness {
         }
     }
 
+    /// Records that a message of this broker has arrived at the controller's address.
     pub(super) fn delivered(&mut self, at: &Moment) {
         self.delivered_at = Some(at.active_time);
     }
 
+    /// Records that a message of another broker has arrived here.
     pub(super) fn received(&mut self, at: &Moment, message: &Message) {
         self.received_at = at.active_time;
         if matches!(message, Message::Answer(_)) {

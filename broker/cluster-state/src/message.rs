@@ -1,6 +1,10 @@
 //! Messages between brokers. `broker/cluster/proto/cluster.proto` uses the same names.
 //!
 //! Messages may be lost, delayed, duplicated or reordered. So each one describes a state, and none a change.
+//!
+//! Each broker sends [`Heartbeat`]s to the controller, with a [`Claim`] for each shard that it has open. The [`Answer`] has
+//! leases, [`Order`]s and the [`View`]. Leases count from the controller's *proof*: a request to the bucket which shows that
+//! it still owned shard 0. The other messages serve the election of a controller.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -182,7 +186,7 @@ pub struct Answer {
     /// When the broker's catalog was last up to date, in ms after the heartbeat arrived.
     pub catalog_offset_ms: i64,
     pub registration: RegistrationState,
-    /// Shards that the broker may serve, under a lease that counts from these two moments.
+    /// Shards that the broker may serve, under a lease that starts at [`Self::lease_from`].
     pub granted: Vec<(ShardId, Epoch)>,
     pub orders: Vec<Order>,
     pub view: Arc<View>,
@@ -246,7 +250,7 @@ impl View {
 }
 
 impl Answer {
-    /// Start of the lease, for a broker that sent the heartbeat at `sent`.
+    /// The start of the leases on shards: the earlier of the controller's proof and `sent`, the sending of the heartbeat.
     pub(super) fn lease_from(&self, sent: ClockReading) -> ClockReading {
         sent.offset(self.proof_offset_ms.min(0))
     }

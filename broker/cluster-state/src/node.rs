@@ -1,4 +1,13 @@
 //! One broker's state machine: takes events, returns effects, and knows what may be served.
+//!
+//! For each event, [`ClusterNode::handle`] ends the expired leases, passes the event to the part that it concerns, and then
+//! does the [work that is due](super::tick). The parts explain their own terms:
+//!
+//! * [`super::ownership`] has this broker's shards, with their proofs, leases and late leases.
+//! * [`super::election`] and [`super::liveness`] find the controller, and replace one that has failed.
+//! * [`super::controller`] assigns shards, while this broker is the controller.
+//!
+//! The *driver* is the caller, which does all I/O. A broker that *drains* hands its shards over and accepts none.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,7 +38,7 @@ pub struct ClusterNode {
     pub(super) controller_state: Option<ControllerState>,
     pub(super) view: Arc<View>,
     pub(super) id: Option<BrokerId>,
-    /// Recent heartbeats with their sending time, newest last.
+    /// The numbers of recent heartbeats with their sending times, newest last.
     pub(super) sent_heartbeats: VecDeque<(u64, ClockReading)>,
     /// The number of the last heartbeat that was sent.
     pub(super) sequence: u64,
@@ -37,27 +46,33 @@ pub struct ClusterNode {
     pub(super) answered_sequence: u64,
     /// The last heartbeat that was sent while this broker had shards.
     pub(super) last_busy_sequence: u64,
+    /// Since when this draining broker has had no shards.
     pub(super) idle_since: Option<ActiveTime>,
     /// Since when this controller is draining without a possible successor.
     pub(super) no_successor_since: Option<ActiveTime>,
     pub(super) heartbeat_due: ActiveTime,
     /// The lease on the catalog.
     pub(super) broker_lease: Option<Lease>,
+    /// The newest lease on the catalog that arrived after the previous one had expired.
     pub(super) late_broker_lease: Option<LateLease>,
     /// The bucket's latency, by which time limits are extended.
     bucket_ms: u64,
     pub(super) catalog_version: u64,
     data_shards: u32,
     shard_sizes: Arc<BTreeMap<ShardId, u64>>,
+    /// The features that the catalog shows as activated.
     pub(super) stored_features: FeatureSet,
+    /// The features that a request in the catalog waits for.
     pub(super) requested_features: FeatureSet,
     /// The id of the last [`Effect::ReadEpoch`].
     pub(super) requests: u64,
+    /// When the wall clock is next compared with the bucket's.
     pub(super) store_clock_due: ActiveTime,
     /// Whether the wall clock was compared with the bucket's at least once.
     pub(super) clock_checked: bool,
     pub(super) refusal: Option<Refusal>,
     pub(super) draining: bool,
+    /// Whether the drain is complete, so that the process may end.
     pub(super) drained: bool,
     pub(super) stopped: bool,
 }
@@ -121,6 +136,7 @@ impl ClusterNode {
             self.apply_event(&at, event, &mut effects);
             self.tick(&at, &mut effects);
         } else if let Event::ShardOpened { shard, epoch } = event {
+            // An opening that was under way at the stop has ended, and nobody will use the shard.
             effects.push(Effect::CloseShard { shard, epoch });
         }
 
@@ -129,13 +145,12 @@ impl ClusterNode {
     }
 
     fn end_expired_leases(&mut self, now: ClockReading) {
-        // Reading the time also checks the wall clock. A wall clock that was set back cannot show for how long the machine was
-        // suspended, so all leases end.
-        self.clock.now_ms(now);
-        let set_back = self.clock.was_set_back();
-        self.ownership.end_leases(now, set_back);
+        self.clock.advance(now);
 
-        if set_back {
+        // A wall clock that was set back cannot show for how long the machine was suspended, so then all leases end.
+        let clock_was_set_back = self.clock.was_set_back();
+        self.ownership.end_leases(now, clock_was_set_back);
+        if clock_was_set_back {
             self.broker_lease = None;
             self.late_broker_lease = None;
         } else {
@@ -155,6 +170,7 @@ impl ClusterNode {
         debug_assert!(!self.stopped || self.ownership.serves_nothing(), "a stopped broker serves no shard");
     }
 
+    /// Advances the active time to `now`, and returns both with the bucket's latency.
     pub(super) fn moment(&mut self, now: ClockReading) -> Moment {
         Moment { bucket_ms: self.bucket_ms, ..self.active_time.advance(now) }
     }
@@ -249,8 +265,8 @@ impl ClusterNode {
     fn apply_shard_event(&mut self, at: &Moment, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::ShardOpened { shard, epoch } => {
-                let wanted = self.ownership.opened(at, shard, epoch, effects);
-                if wanted && shard == CATALOG_SHARD {
+                let was_expected = self.ownership.opened(at, shard, epoch, effects);
+                if was_expected && shard == CATALOG_SHARD {
                     let id = self.id;
                     let incarnation = self.identity.incarnation;
                     let address = self.identity.address.clone();
@@ -335,7 +351,8 @@ impl ClusterNode {
     /// Ends the work as controller, after shard 0 was lost or released.
     pub(super) fn step_down(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let state = self.controller_state.take();
-        self.election.stepped_down(at, state.as_ref().is_none_or(|state| state.had_followers));
+        let had_followers = state.as_ref().is_none_or(|state| state.had_followers);
+        self.election.stepped_down(at, had_followers);
         if let Some(state) = state {
             effects.push(Effect::SteppedDown { epoch: state.controller.epoch });
         }
@@ -447,8 +464,9 @@ impl ClusterNode {
     pub fn late_leases(&self) -> impl Iterator<Item = ((ShardId, Epoch), LateLease)> {
         let mut leases = Vec::new();
         if !self.stopped {
-            if let Some(late) = self.late_broker_lease {
-                leases.push(((CATALOG_SHARD, 0), late));
+            if let Some(late_lease) = self.late_broker_lease {
+                let catalog_key = (CATALOG_SHARD, 0);
+                leases.push((catalog_key, late_lease));
             }
             leases.extend(self.ownership.late_leases());
         }

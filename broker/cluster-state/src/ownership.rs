@@ -1,7 +1,25 @@
 //! The shards that this broker opens, serves and releases.
 //!
-//! A *proof* is a request to the bucket which shows that no other broker had opened a shard when the request began. A new
-//! owner has *settled* when the leases that earlier owners got from their own proofs have expired.
+//! A data shard goes through these steps:
+//!
+//! 1. *Opening*: the controller has ordered this broker to open the shard, and the opening is under way.
+//! 2. *Open*: earlier owners are fenced. The broker *claims* the shard, which means that its heartbeats list it.
+//! 3. *Confirmed*: the controller has answered a claim by granting a lease.
+//! 4. *Active*: the broker serves the shard. For that, it has to be confirmed, and must also have *settled*: it has waited
+//!    until the leases that earlier owners gave themselves have expired.
+//! 5. *Stopping*: the controller has ordered the broker to release the shard, and the last writes are being made durable.
+//! 6. *Stopped*: the broker neither serves nor claims the shard. It closes the shard when the next owner serves it.
+//!
+//! Shard 0 needs no orders or claims: a broker opens it in an election, and is confirmed by winning that election.
+//!
+//! Reads of an active shard need a lease, and every lease rests on a *proof*: a request to the bucket which shows that no
+//! other broker had opened a shard when the request began. A lease has one of two sources:
+//!
+//! * The controller grants it in the answer to a heartbeat, based on the controller's proof for shard 0.
+//! * The owner gives it to itself, based on its own proof for the shard.
+//!
+//! A lease is *late* if it arrives after all earlier ones have expired. Reads that have waited for it can still be
+//! answered; see [`LateLease`].
 //!
 //! Invariant: a shard is served only after a controller has confirmed its owner with a proof that is younger than the
 //! opening. Then no other broker can be confirmed, and the leases of earlier owners have expired.
@@ -17,10 +35,13 @@ use super::timing::ClusterTiming;
 /// A released shard is closed after this time, even if no next owner is known (ms).
 const CLOSE_AFTER_MS: u64 = 15_000;
 
+/// The state of one shard on this broker.
 #[derive(Debug)]
 enum ShardHandle {
     Opening {
+        /// For how long after the opening the broker has to wait before it serves the shard.
         settle_ms: u64,
+        /// The order that started the opening; `None` for shard 0.
         order: Option<OrderId>,
     },
     Open(OpenShard),
@@ -31,26 +52,33 @@ enum ShardHandle {
     },
 }
 
+/// A shard from the end of its opening until it is stopped.
 #[derive(Debug)]
 struct OpenShard {
     epoch: Epoch,
-    /// The order whose result the controller may not have seen yet.
+    /// The order to open the shard. It is kept until a granted lease shows that the controller has seen the claim.
     order: Option<OrderId>,
+    /// The time at which the opening ended.
     opened: ClockReading,
-    /// Nothing is acknowledged before this time.
+    /// The time at which this owner has settled. It does not serve the shard before.
     settled: ActiveTime,
-    /// A controller has confirmed this owner.
+    /// Whether a controller has confirmed this owner.
     confirmed: bool,
-    /// The shard is served: it is confirmed and has settled.
+    /// Whether this broker serves the shard.
     active: bool,
+    /// Whether an [`Effect::StopWrites`] is under way.
     stopping: bool,
-    /// The lease from the controller.
+    /// The lease that the controller has granted.
     granted: Option<Lease>,
     /// The lease from this broker's own proofs.
     proven: Option<Lease>,
+    /// The newest lease, from either source, that arrived while the shard had no valid one.
     late: Option<LateLease>,
+    /// The time at which this broker last requested a proof.
     proof_asked: Option<ActiveTime>,
+    /// The start of the oldest write that is not durable yet.
     undurable_since: Option<MonotonicTime>,
+    /// The value that heartbeats report as [`Claim::journal_copies`].
     journal_copies: u32,
 }
 
@@ -73,23 +101,48 @@ impl OpenShard {
         }
     }
 
-    /// Remembers a lease as late if the shard has no valid one left. Call it before the lease is stored.
+    /// Adds a lease from the controller, and keeps the longer of the old and the new one.
+    fn add_granted_lease(&mut self, lease: Lease, now: ClockReading) {
+        self.note_if_late(lease, now);
+        self.granted = Lease::longer(self.granted, lease, now);
+    }
+
+    /// Adds a lease from this broker's own proof, and keeps the longer of the old and the new one.
+    fn add_proven_lease(&mut self, lease: Lease, now: ClockReading) {
+        self.note_if_late(lease, now);
+        self.proven = Lease::longer(self.proven, lease, now);
+    }
+
+    /// Remembers an arriving lease as late if the shard is served and all its earlier leases have expired.
     fn note_if_late(&mut self, lease: Lease, now: ClockReading) {
         if self.active && self.lease_left_ms(now) == 0 {
             LateLease::update(&mut self.late, lease, now);
         }
     }
 
+    /// The remaining time of the longer lease; 0 without a valid one.
     fn lease_left_ms(&self, now: ClockReading) -> u64 {
         [self.granted, self.proven].into_iter().flatten().map(|lease| lease.remaining_ms(now)).max().unwrap_or(0)
     }
+
+    /// The age of the oldest write that is not durable yet; 0 if there is none.
+    fn undurable_ms(&self, at: &Moment) -> u64 {
+        self.undurable_since.map_or(0, |since| at.now.monotonic.since(since))
+    }
+
+    /// Whether the broker should start to serve the shard now.
+    fn is_ready_to_activate(&self, at: &Moment) -> bool {
+        let has_settled = at.active_time >= self.settled;
+        self.confirmed && has_settled && !self.active
+    }
 }
 
+/// The states of all shards on this broker.
 #[derive(Debug)]
 pub(super) struct ShardOwnership {
     timing: ClusterTiming,
     handles: BTreeMap<ShardId, ShardHandle>,
-    /// The last followed order for each shard.
+    /// The newest order that this broker has followed for each shard. Repeated and older orders are ignored.
     followed: BTreeMap<ShardId, OrderId>,
     /// The last order for each shard that this broker could not carry out. Heartbeats report them.
     failed: BTreeMap<ShardId, OrderId>,
@@ -104,20 +157,22 @@ impl ShardOwnership {
 
     /// Opens shard 0 in order to become controller.
     pub(super) fn open_catalog(&mut self, expected: Epoch, settle_ms: u64, effects: &mut Vec<Effect>) {
-        self.open(CATALOG_SHARD, expected, settle_ms, None, effects);
+        let order = None;
+        self.open(CATALOG_SHARD, expected, settle_ms, order, effects);
     }
 
+    /// Starts to open a shard, after closing it if it is still open in an earlier epoch.
     fn open(
         &mut self,
         shard: ShardId,
-        expected: Epoch,
+        expected_epoch: Epoch,
         settle_ms: u64,
         order: Option<OrderId>,
         effects: &mut Vec<Effect>,
     ) {
         self.drop_handle(shard, effects);
         self.handles.insert(shard, ShardHandle::Opening { settle_ms, order });
-        effects.push(Effect::OpenShard { shard, expected });
+        effects.push(Effect::OpenShard { shard, expected: expected_epoch });
     }
 
     /// Removes a handle and closes its shard.
@@ -125,7 +180,8 @@ impl ShardOwnership {
         match self.handles.remove(&shard) {
             Some(ShardHandle::Open(open)) => {
                 self.has_news = true;
-                // The order is reported as failed. If the controller has missed the claim, it would otherwise wait for a timeout.
+                // The controller may not have seen the claim, and so may still wait for the opening. Reporting the order as
+                // failed spares it the wait for the order's timeout.
                 if let Some(order) = open.order {
                     self.failed.insert(shard, order);
                 }
@@ -146,32 +202,53 @@ impl ShardOwnership {
     /// Follows the controller's orders. Without `accepts_shards`, an order to open a shard is reported as failed.
     pub(super) fn follow(&mut self, at: &Moment, orders: &[Order], accepts_shards: bool, effects: &mut Vec<Effect>) {
         for order in orders {
-            let newest = self.followed.get(&order.shard);
-            if newest.is_some_and(|newest| *newest >= order.id) || order.shard == CATALOG_SHARD {
-                continue;
-            }
-            // An order that arrives during an opening is skipped. The controller repeats it.
-            if matches!(self.handles.get(&order.shard), Some(ShardHandle::Opening { .. })) {
+            if !self.should_follow(order) {
                 continue;
             }
 
             self.followed.insert(order.shard, order.id);
             match order.action {
-                // This broker has opened the shard already, and the controller has not seen the claim yet.
-                Action::Own { expected, .. } if self.epoch(order.shard).is_some_and(|epoch| epoch > expected) => {
-                    if let Some(ShardHandle::Open(open)) = self.handles.get_mut(&order.shard) {
-                        open.order = Some(order.id);
-                    }
-                }
-                Action::Own { .. } if !accepts_shards => {
-                    self.failed.insert(order.shard, order.id);
-                    self.has_news = true;
-                }
                 Action::Own { expected, settle_ms } => {
-                    self.open(order.shard, expected, settle_ms, Some(order.id), effects);
+                    self.follow_order_to_own(order, expected, settle_ms, accepts_shards, effects)
                 }
                 Action::Release { epoch } => self.release(at, order.shard, epoch, effects),
             }
+        }
+    }
+
+    /// Whether an order is new, and can be carried out now.
+    fn should_follow(&self, order: &Order) -> bool {
+        let is_outdated = self.followed.get(&order.shard).is_some_and(|last_order| *last_order >= order.id);
+        if is_outdated || order.shard == CATALOG_SHARD {
+            return false;
+        }
+
+        // An opening cannot be interrupted. Skipping the order does no harm, because the controller repeats it.
+        let is_opening = matches!(self.handles.get(&order.shard), Some(ShardHandle::Opening { .. }));
+        !is_opening
+    }
+
+    fn follow_order_to_own(
+        &mut self,
+        order: &Order,
+        expected_epoch: Epoch,
+        settle_ms: u64,
+        accepts_shards: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(ShardHandle::Open(open)) = self.handles.get_mut(&order.shard)
+            && open.epoch > expected_epoch
+        {
+            // This broker has opened the shard already, and the controller has not seen the claim yet.
+            open.order = Some(order.id);
+            return;
+        }
+
+        if accepts_shards {
+            self.open(order.shard, expected_epoch, settle_ms, Some(order.id), effects);
+        } else {
+            self.failed.insert(order.shard, order.id);
+            self.has_news = true;
         }
     }
 
@@ -183,8 +260,9 @@ impl ShardOwnership {
         }
 
         if !open.active {
-            let stopped = ShardHandle::Stopped { epoch: open.epoch, since: at.active_time };
-            self.handles.insert(shard, stopped);
+            // The shard was never served, so there are no writes to stop.
+            let stopped_handle = ShardHandle::Stopped { epoch: open.epoch, since: at.active_time };
+            self.handles.insert(shard, stopped_handle);
             self.has_news = true;
         } else if !open.stopping {
             open.stopping = true;
@@ -198,21 +276,20 @@ impl ShardOwnership {
         self.release(at, CATALOG_SHARD, any_epoch, effects);
     }
 
-    /// Takes an opened shard, or closes it if it is not expected. Returns whether it was expected.
+    /// Handles the successful end of an opening. Returns whether this broker was waiting for it; if not, closes the shard.
     pub(super) fn opened(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, effects: &mut Vec<Effect>) -> bool {
-        match self.handles.get(&shard) {
-            Some(&ShardHandle::Opening { settle_ms, order }) => {
-                self.handles.insert(shard, ShardHandle::Open(OpenShard::new(at, epoch, settle_ms, order)));
-                self.has_news = true;
-                true
-            }
-            _ => {
-                effects.push(Effect::CloseShard { shard, epoch });
-                false
-            }
-        }
+        let Some(&ShardHandle::Opening { settle_ms, order }) = self.handles.get(&shard) else {
+            effects.push(Effect::CloseShard { shard, epoch });
+            return false;
+        };
+
+        let open_shard = OpenShard::new(at, epoch, settle_ms, order);
+        self.handles.insert(shard, ShardHandle::Open(open_shard));
+        self.has_news = true;
+        true
     }
 
+    /// Handles a failed opening. The next heartbeat reports its order as failed.
     pub(super) fn open_failed(&mut self, shard: ShardId) {
         if let Some(&ShardHandle::Opening { order, .. }) = self.handles.get(&shard) {
             self.handles.remove(&shard);
@@ -223,26 +300,29 @@ impl ShardOwnership {
         }
     }
 
-    /// Removes a failed handle. Returns whether it was open.
+    /// Closes a shard that has failed in `epoch`. Returns whether it was open in that epoch, and not stopped yet.
     pub(super) fn handle_failed(&mut self, shard: ShardId, epoch: Epoch, effects: &mut Vec<Effect>) -> bool {
-        let current = self.epoch(shard) == Some(epoch);
-        let stopped =
-            matches!(self.handles.get(&shard), Some(ShardHandle::Stopped { epoch: stopped, .. }) if *stopped == epoch);
-        if current || stopped {
+        let was_open = self.epoch(shard) == Some(epoch);
+        let was_stopped = match self.handles.get(&shard) {
+            Some(ShardHandle::Stopped { epoch: stopped_epoch, .. }) => *stopped_epoch == epoch,
+            Some(ShardHandle::Opening { .. } | ShardHandle::Open(_)) | None => false,
+        };
+
+        if was_open || was_stopped {
             self.drop_handle(shard, effects);
         }
-        current
+        was_open
     }
 
-    /// Takes a proof that no other broker had opened the shard at `began`.
-    pub(super) fn proved(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, began: ClockReading) {
-        let lease = Lease::new(began, self.timing.proven_lease_ms);
+    /// Gives this broker a lease from its own proof that no other broker had opened the shard at `proof_start`.
+    pub(super) fn proved(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, proof_start: ClockReading) {
+        let lease = Lease::new(proof_start, self.timing.proven_lease_ms);
         if let Some(open) = self.open_mut(shard, epoch) {
-            open.note_if_late(lease, at.now);
-            open.proven = Lease::longer(open.proven, lease, at.now);
+            open.add_proven_lease(lease, at.now);
         }
     }
 
+    /// Completes the release of a stopping shard, whose writes are all durable now.
     pub(super) fn writes_stopped(&mut self, at: &Moment, shard: ShardId, epoch: Epoch, effects: &mut Vec<Effect>) {
         if self.open_mut(shard, epoch).is_some_and(|open| open.stopping) {
             effects.push(Effect::ShardLost { shard, epoch });
@@ -251,6 +331,7 @@ impl ShardOwnership {
         }
     }
 
+    /// Records the start of the shard's oldest write that is not durable yet; `None` if all writes are durable.
     pub(super) fn undurable(&mut self, shard: ShardId, epoch: Epoch, since: Option<MonotonicTime>) {
         if let Some(open) = self.open_mut(shard, epoch) {
             open.undurable_since = since;
@@ -263,28 +344,28 @@ impl ShardOwnership {
         }
     }
 
-    /// Takes the controller's confirmation, with a lease of `lease_ms` that starts at `from`. `proof` is the start of the
-    /// controller's proof for shard 0, on this machine's clocks.
+    /// Stores the leases that the controller has granted, and confirms this broker as the owner of those shards.
+    /// `proof_start` is the start of the controller's proof for shard 0, on this machine's clocks.
     pub(super) fn granted(
         &mut self,
         at: &Moment,
-        granted: &[(ShardId, Epoch)],
-        proof: ClockReading,
-        from: ClockReading,
+        granted_shards: &[(ShardId, Epoch)],
+        proof_start: ClockReading,
+        lease_start: ClockReading,
         lease_ms: u64,
     ) {
-        debug_assert!(from.monotonic <= proof.monotonic, "a shard lease never starts after its proof");
+        debug_assert!(lease_start.monotonic <= proof_start.monotonic, "a shard lease never starts after its proof");
 
-        let lease = Lease::new(from, lease_ms);
-        for (shard, epoch) in granted {
-            if let Some(open) = self.open_mut(*shard, *epoch) {
-                open.note_if_late(lease, at.now);
-                open.granted = Lease::longer(open.granted, lease, at.now);
-                open.order = None;
-                // Only a proof from after the opening shows that the controller was still in charge then.
-                if proof.monotonic > open.opened.monotonic {
-                    open.confirmed = true;
-                }
+        let lease = Lease::new(lease_start, lease_ms);
+        for &(shard, epoch) in granted_shards {
+            let Some(open) = self.open_mut(shard, epoch) else { continue };
+            open.add_granted_lease(lease, at.now);
+            open.order = None;
+
+            // The controller may have been replaced since its proof. So the grant confirms this owner only if the proof
+            // shows that the controller was still in charge when the shard was opened.
+            if proof_start.monotonic > open.opened.monotonic {
+                open.confirmed = true;
             }
         }
     }
@@ -296,12 +377,12 @@ impl ShardOwnership {
         }
     }
 
-    /// Removes expired leases, which must not become valid again when the wall clock is set back. With `all`, removes
-    /// every lease.
-    pub(super) fn end_leases(&mut self, now: ClockReading, all: bool) {
+    /// Removes expired leases, so that setting the wall clock back cannot make them valid again. If the clock was set back
+    /// already, the age of a lease is unknown, so every lease is removed.
+    pub(super) fn end_leases(&mut self, now: ClockReading, clock_was_set_back: bool) {
         for handle in self.handles.values_mut() {
             let ShardHandle::Open(open) = handle else { continue };
-            if all {
+            if clock_was_set_back {
                 open.granted = None;
                 open.late = None;
                 open.proven = None;
@@ -313,21 +394,21 @@ impl ShardOwnership {
         }
     }
 
-    /// Activates confirmed shards, and requests proofs before leases expire.
+    /// Activates confirmed shards, requests proofs before leases expire, and closes stopped shards.
     pub(super) fn tick(&mut self, at: &Moment, view: &View, effects: &mut Vec<Effect>) {
         let mut shards_to_close = Vec::new();
         for (shard, handle) in &mut self.handles {
             match handle {
                 ShardHandle::Open(open) => {
-                    let has_become_active = activate(at, *shard, open, effects);
-                    if has_become_active {
+                    if open.is_ready_to_activate(at) {
+                        activate(*shard, open, effects);
                         self.has_news = true;
                     }
                     ask_for_proof(at, *shard, open, &self.timing, effects);
                 }
                 ShardHandle::Stopped { epoch, since } => {
-                    let taken_over = view.shards.get(shard).is_some_and(|current| current.epoch > *epoch);
-                    if taken_over || at.active_time.since(*since) > CLOSE_AFTER_MS {
+                    let has_next_owner = view.shards.get(shard).is_some_and(|owner| owner.epoch > *epoch);
+                    if has_next_owner || at.active_time.since(*since) > CLOSE_AFTER_MS {
                         shards_to_close.push(*shard);
                     }
                 }
@@ -348,7 +429,7 @@ impl ShardOwnership {
         }
     }
 
-    /// The shards for the next heartbeat.
+    /// The open data shards, as the next heartbeat lists them.
     pub(super) fn claims(&self, at: &Moment) -> Vec<Claim> {
         let mut claims = Vec::new();
         for (&shard, handle) in &self.handles {
@@ -359,7 +440,7 @@ impl ShardOwnership {
                     shard,
                     epoch: open.epoch,
                     active: open.active,
-                    undurable_ms: open.undurable_since.map_or(0, |since| at.now.monotonic.since(since)),
+                    undurable_ms: open.undurable_ms(at),
                     journal_copies: open.journal_copies,
                 });
             }
@@ -370,7 +451,7 @@ impl ShardOwnership {
     /// Age of the oldest write that is not durable yet (ms); 0 if there is none.
     pub(super) fn undurable_ms(&self, at: &Moment, shard: ShardId) -> u64 {
         match self.handles.get(&shard) {
-            Some(ShardHandle::Open(open)) => open.undurable_since.map_or(0, |since| at.now.monotonic.since(since)),
+            Some(ShardHandle::Open(open)) => open.undurable_ms(at),
             _ => 0,
         }
     }
@@ -379,13 +460,19 @@ impl ShardOwnership {
         self.failed.iter().map(|(shard, order)| (*shard, *order)).collect()
     }
 
+    /// The shards that are being opened.
     pub(super) fn opening(&self) -> Vec<ShardId> {
         self.shards().filter(|shard| matches!(self.handles[shard], ShardHandle::Opening { .. })).collect()
     }
 
+    /// The data shards that have recently got a late lease, each with its epoch and that lease.
     pub(super) fn late_leases(&self) -> impl Iterator<Item = ((ShardId, Epoch), LateLease)> {
-        self.handles.iter().filter_map(|(shard, handle)| match handle {
-            ShardHandle::Open(open) if *shard != CATALOG_SHARD => Some(((*shard, open.epoch), open.late?)),
+        self.handles.iter().filter_map(|(&shard, handle)| match handle {
+            ShardHandle::Open(open) if shard != CATALOG_SHARD => {
+                let late_lease = open.late?;
+                let shard_and_epoch = (shard, open.epoch);
+                Some((shard_and_epoch, late_lease))
+            }
             _ => None,
         })
     }
@@ -432,6 +519,7 @@ impl ShardOwnership {
         self.handles.values().all(|handle| matches!(handle, ShardHandle::Stopped { .. }))
     }
 
+    /// The shard's state, if it is open in exactly this epoch.
     fn open_mut(&mut self, shard: ShardId, epoch: Epoch) -> Option<&mut OpenShard> {
         match self.handles.get_mut(&shard) {
             Some(ShardHandle::Open(open)) if open.epoch == epoch => Some(open),
@@ -440,25 +528,26 @@ impl ShardOwnership {
     }
 }
 
-/// Starts to serve a shard that is confirmed and has settled. Returns whether it did so now.
-fn activate(at: &Moment, shard: ShardId, open: &mut OpenShard, effects: &mut Vec<Effect>) -> bool {
-    let due = open.confirmed && !open.active && at.active_time >= open.settled;
-    if due {
-        open.active = true;
-        effects.push(Effect::ShardActive { shard, epoch: open.epoch });
-    }
-    due
+/// Starts to serve a shard.
+fn activate(shard: ShardId, open: &mut OpenShard, effects: &mut Vec<Effect>) {
+    open.active = true;
+    effects.push(Effect::ShardActive { shard, epoch: open.epoch });
 }
 
-/// Requests a proof if one is due. The controller always needs a recent one for shard 0, because the leases of all
-/// brokers depend on it. Other shards are proved only if the controller does not renew their leases.
+/// Requests a proof if one is due.
 fn ask_for_proof(at: &Moment, shard: ShardId, open: &mut OpenShard, timing: &ClusterTiming, effects: &mut Vec<Effect>) {
-    let needed = match shard {
-        CATALOG_SHARD => true,
-        _ => open.active && open.lease_left_ms(at.now) < timing.proven_lease_ms / 2,
+    let needs_proof = if shard == CATALOG_SHARD {
+        // The leases of all brokers depend on this proof, so it always has to be recent.
+        true
+    } else {
+        // The lease gets this short only if the controller does not renew it. The rest of it is left for the proof to arrive.
+        let renew_below_ms = timing.proven_lease_ms / 2;
+        open.active && open.lease_left_ms(at.now) < renew_below_ms
     };
-    let recent = open.proof_asked.is_some_and(|asked| at.active_time.since(asked) < timing.proof_interval_ms);
-    if needed && !recent {
+
+    let has_just_asked =
+        open.proof_asked.is_some_and(|asked_at| at.active_time.since(asked_at) < timing.proof_interval_ms);
+    if needs_proof && !has_just_asked {
         open.proof_asked = Some(at.active_time);
         effects.push(Effect::ProveShard { shard, epoch: open.epoch });
     }

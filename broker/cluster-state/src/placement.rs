@@ -1,5 +1,9 @@
 //! Assignment of shards to brokers: shards without an owner immediately, and moves for other reasons one after the
 //! other.
+//!
+//! A move has two steps: the controller orders the owner to release the shard, and then places it like any shard without an
+//! owner. A *candidate* is a broker that accepts shards. A shard has *stalled* if a write takes too long to become durable.
+//! [`super::assignment`] explains a shard's phases, clean stops and settling.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +37,7 @@ impl ControllerState {
             }
             let Some(to) = balance::choose_broker(&candidates, avoid) else { continue };
 
-            // If the last owner has confirmed its stop, there is no lease from its own proofs to wait for.
+            // After a clean stop of the last owner, none of its leases is in use, so the new owner need not wait.
             let settle_ms = if clean == Some(expected) { 0 } else { self.timing.settle_ms };
             let order = self.next_order();
             if let Some(assignment) = self.assignments.get_mut(&shard) {
@@ -76,15 +80,15 @@ impl ControllerState {
     /// Starts the next move, if one is due: from a draining broker, from a broker with a stalled store, or for
     /// balance.
     pub(super) fn plan_moves(&mut self, at: &Moment) {
-        let moving = self.assignments.values().filter(|assignment| is_moving(assignment.phase)).count();
+        let running_moves = self.assignments.values().filter(|assignment| is_moving(assignment.phase)).count();
         let candidates = self.candidates(at);
-        if candidates.is_empty() || moving >= MAX_CONCURRENT_MOVES {
+        if candidates.is_empty() || running_moves >= MAX_CONCURRENT_MOVES {
             return;
         }
 
         let mut next = self.next_shard_to_drain(&candidates);
         // Moves for other reasons than draining wait until all brokers have registered, and all shards have an owner.
-        let is_at_rest = moving == 0 && self.is_settled(at) && self.is_complete();
+        let is_at_rest = running_moves == 0 && self.is_settled(at) && self.is_complete();
         if next.is_none() && is_at_rest {
             next = self.next_stalled_shard(at, &candidates).or_else(|| self.next_unbalanced_shard(at, &candidates));
         }
@@ -98,7 +102,7 @@ impl ControllerState {
         self.assignments.values().all(|assignment| matches!(assignment.phase, AssignmentPhase::Held { .. }))
     }
 
-    /// A shard of a draining broker. Each broker releases one shard at a time.
+    /// A shard of a broker that is draining or has a wrong clock. Each broker releases one shard at a time.
     pub(super) fn next_shard_to_drain(&self, candidates: &[PlacementCandidate]) -> Option<ShardId> {
         if candidates.is_empty() {
             return None;
@@ -167,9 +171,10 @@ impl ControllerState {
         shard != CATALOG_SHARD && has_settled && !self.was_moved(at, shard)
     }
 
+    /// Whether the shard was moved so recently that it should not move again yet.
     fn was_moved(&self, at: &Moment, shard: ShardId) -> bool {
-        let moved = self.assignments.get(&shard).and_then(|assignment| assignment.moved);
-        moved.is_some_and(|moved| at.active_time.since(moved) < self.timing.move_pause_ms)
+        let last_move = self.assignments.get(&shard).and_then(|assignment| assignment.moved);
+        last_move.is_some_and(|moved_at| at.active_time.since(moved_at) < self.timing.move_pause_ms)
     }
 
     /// Orders the owner to stop. Afterwards the shard is assigned like any other without an owner.
@@ -199,13 +204,13 @@ impl ControllerState {
     /// Whether other brokers serve all data shards. A draining controller waits for that, because its successor would not
     /// know which leases have ended, and would confirm the new owners later.
     pub(super) fn has_handed_over(&self) -> bool {
-        let shown = &self.view().shards;
+        let owners = &self.view().shards;
+        let others_serve_all = self
+            .assignments
+            .keys()
+            .all(|shard| owners.get(shard).is_some_and(|owner| owner.incarnation != self.controller.incarnation));
         // The view alone is not enough, because it still shows an owner that is releasing its shard.
-        self.is_complete()
-            && self
-                .assignments
-                .keys()
-                .all(|shard| shown.get(shard).is_some_and(|owner| owner.incarnation != self.controller.incarnation))
+        others_serve_all && self.is_complete()
     }
 }
 

@@ -1,8 +1,11 @@
 //! Handles messages from other brokers.
+//!
+//! Most of the work is for the controller's *answer* to a heartbeat, which brings the view, leases, this broker's id, and
+//! orders. Leases count from the controller's *proof*: a request to the bucket which shows that it still owned shard 0.
 
 use super::event::Effect;
 use super::lease::{LateLease, Lease};
-use super::message::{Address, Answer, ControllerRef, Heartbeat, Message, RegistrationState};
+use super::message::{Address, Answer, ControllerRef, Epoch, Heartbeat, Message, RegistrationState};
 use super::node::{ClusterNode, Refusal};
 use super::time::{Moment, signed};
 
@@ -13,41 +16,49 @@ impl ClusterNode {
         match message {
             Message::Heartbeat(heartbeat) => self.apply_heartbeat(at, from, *heartbeat, effects),
             Message::Answer(answer) => self.apply_answer(at, *answer, effects),
-            Message::Newest(newest) => {
-                let is_newer = self.follow_if_newer(at, newest);
-                let is_from_controller = self.election.controller.as_ref().is_some_and(|known| known.address == from);
-                if !is_newer && is_from_controller {
-                    // The broker at the controller's address knows no newer controller, but the bucket may name one.
-                    self.election.list_soon(at);
-                }
-            }
-            Message::Ask { round, controller } => {
-                let heard = match &self.controller_state {
-                    Some(state) => state.is_proof_current(at),
-                    // A broker that is opening shard 0 holds the asking broker back too. A second candidate would fence it, and on a
-                    // slow bucket no opening would ever finish.
-                    None => self.election.is_opening() || self.election.hears_controller(at, controller),
-                };
-                let message = Message::Heard { round, heard, newest: self.election.controller.clone() };
-                effects.push(Effect::Send { to: from, message });
-            }
+            Message::Newest(newest) => self.apply_newest_controller(at, &from, newest),
+            Message::Ask { round, controller } => self.answer_pre_vote(at, from, round, controller, effects),
             Message::Heard { round, heard, newest } => {
                 self.election.peer_answered(at, &from, round, heard);
                 self.follow_if_newer(at, newest);
             }
-            Message::Resign { controller } => {
-                // A draining broker takes over as well: otherwise the cluster would have no controller.
-                if !self.is_clock_trusted() {
-                    return;
-                }
+            Message::Resign { controller } => self.succeed_controller(controller, effects),
+        }
+    }
 
-                let takes_over = self.election.take_over_from(controller);
-                if takes_over {
-                    // The previous controller has stopped, so there is no need to wait for its leases.
-                    let settle_ms = 0;
-                    self.ownership.open_catalog(controller, settle_ms, effects);
-                }
-            }
+    fn apply_newest_controller(&mut self, at: &Moment, from: &Address, newest: Option<ControllerRef>) {
+        let is_newer = self.follow_if_newer(at, newest);
+        let is_from_controller = self.election.controller.as_ref().is_some_and(|known| known.address == *from);
+        if !is_newer && is_from_controller {
+            // The broker at the controller's address knows no newer controller, but the bucket may name one.
+            self.election.list_soon(at);
+        }
+    }
+
+    /// Tells a peer that wants to replace the controller whether this broker still hears that controller.
+    fn answer_pre_vote(&self, at: &Moment, from: Address, round: u64, controller: Epoch, effects: &mut Vec<Effect>) {
+        let heard = match &self.controller_state {
+            Some(state) => state.is_proof_current(at),
+            // A broker that is opening shard 0 holds the asking broker back too. A second candidate would fence it, and on a
+            // slow bucket no opening would ever finish.
+            None => self.election.is_opening() || self.election.hears_controller(at, controller),
+        };
+        let message = Message::Heard { round, heard, newest: self.election.controller.clone() };
+        effects.push(Effect::Send { to: from, message });
+    }
+
+    /// Opens shard 0, because the controller has resigned and has chosen this broker as its successor.
+    fn succeed_controller(&mut self, controller: Epoch, effects: &mut Vec<Effect>) {
+        // Only a wrong clock is a reason to decline. Draining is not, because the cluster would be left without a controller.
+        if !self.is_clock_trusted() {
+            return;
+        }
+
+        let takes_over = self.election.take_over_from(controller);
+        if takes_over {
+            // The previous controller has stopped, so there is no need to wait for its leases.
+            let settle_ms = 0;
+            self.ownership.open_catalog(controller, settle_ms, effects);
         }
     }
 
@@ -145,11 +156,13 @@ impl ClusterNode {
         if let RegistrationState::Registered(_) = answer.registration {
             // The lease on the catalog counts from the oldest of three moments: the proof, the heartbeat, and the last time
             // that this broker's catalog was up to date.
-            let from = sent.offset(answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0));
-            debug_assert!(from.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
+            let start_offset_ms = answer.proof_offset_ms.min(answer.catalog_offset_ms).min(0);
+            let lease_start = sent.offset(start_offset_ms);
+            debug_assert!(lease_start.monotonic <= proof.monotonic, "a catalog lease never starts after its proof");
 
-            let lease = Lease::new(from, catalog_ms);
+            let lease = Lease::new(lease_start, catalog_ms);
             if self.broker_lease.is_none() {
+                // No earlier lease is valid, so requests may be waiting for this one.
                 LateLease::update(&mut self.late_broker_lease, lease, at.now);
             }
             self.broker_lease = Lease::longer(self.broker_lease, lease, at.now);

@@ -2,6 +2,10 @@
 //!
 //! The controller answers each heartbeat. A heartbeat says in `heard` which earlier heartbeat was last answered, and so
 //! shows whether the broker is *reachable*: whether the answers arrive.
+//!
+//! A broker is in the registry from its first heartbeat on, and gets an id once an answer has reached it. It loses the id
+//! when it becomes unreachable or is [suspected](super::suspicion) of having failed. It is removed when it leaves, or has
+//! been silent for the failover time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +24,9 @@ pub(super) struct BrokerRegistration {
     pub(super) state: RegistrationState,
     /// Arrival of the newest heartbeat.
     pub(super) received: Moment,
+    /// Arrival of the first heartbeat.
     joined: ActiveTime,
+    /// The number of the first heartbeat that this controller got. Answers to earlier ones say nothing about reachability.
     first_sequence: u64,
     /// When a heartbeat last showed that the controller's answers arrive.
     last_reachable: ActiveTime,
@@ -92,8 +98,8 @@ impl BrokerRegistration {
 
     pub(super) fn accepts_shards(&self) -> bool {
         let heartbeat = &self.heartbeat;
-        let willing = heartbeat.clock_trusted && !heartbeat.draining && !heartbeat.leaving;
-        self.id().is_some() && willing && !self.skewed && self.is_reachable()
+        let wants_shards = heartbeat.clock_trusted && !heartbeat.draining && !heartbeat.leaving;
+        self.id().is_some() && wants_shards && !self.skewed && self.is_reachable()
     }
 
     /// Whether shards may be moved to the broker for balance.
@@ -117,8 +123,11 @@ pub(super) struct BrokerRegistry {
 pub(super) enum HeartbeatOutcome {
     /// A newer heartbeat has arrived before, or the broker limit is reached.
     Outdated,
+    /// The broker's registration was renewed.
     Known,
+    /// The broker was added.
     Registered,
+    /// The broker is stopping, and was removed.
     Left,
 }
 
@@ -165,23 +174,23 @@ impl BrokerRegistry {
         active_features: FeatureSet,
     ) -> HeartbeatOutcome {
         let incarnation = heartbeat.broker.incarnation;
-        let known = self.by_incarnation.get(&incarnation);
-        if known.is_some_and(|known| known.heartbeat.sequence >= heartbeat.sequence) {
+        let old_registration = self.by_incarnation.get(&incarnation);
+        if old_registration.is_some_and(|registration| registration.heartbeat.sequence >= heartbeat.sequence) {
             return HeartbeatOutcome::Outdated;
         }
         if heartbeat.leaving {
             self.by_incarnation.remove(&incarnation);
             return HeartbeatOutcome::Left;
         }
-        let is_new = known.is_none();
+        let is_new = old_registration.is_none();
         if is_new && self.by_incarnation.len() >= PEER_BROKERS {
             return HeartbeatOutcome::Outdated;
         }
 
         self.supersede(at, &heartbeat.broker);
-        let hears = self.hears_answers(&heartbeat);
+        let hears_answers = self.hears_answers(&heartbeat);
         let state = match self.get(incarnation) {
-            Some(registration) if registration.is_unreachable && !hears => RegistrationState::Waiting,
+            Some(registration) if registration.is_unreachable && !hears_answers => RegistrationState::Waiting,
             _ => self.next_state(&heartbeat, may_assign_ids, active_features),
         };
 
@@ -190,7 +199,7 @@ impl BrokerRegistry {
         if heartbeat.failed_orders != registration.heartbeat.failed_orders {
             registration.failed = Some(at.active_time);
         }
-        if hears {
+        if hears_answers {
             registration.last_reachable = at.active_time;
             registration.is_unreachable = false;
             registration.suspected_sequence = None;
@@ -207,9 +216,9 @@ impl BrokerRegistry {
 
     /// Whether a new heartbeat shows that the controller's answers reach its broker.
     fn hears_answers(&self, heartbeat: &Heartbeat) -> bool {
-        let known = self.get(heartbeat.broker.incarnation);
-        let last_heard = known.map_or(0, |registration| registration.heartbeat.heard);
-        let suspected_sequence = known.and_then(|registration| registration.suspected_sequence);
+        let registration = self.get(heartbeat.broker.incarnation);
+        let last_heard = registration.map_or(0, |registration| registration.heartbeat.heard);
+        let suspected_sequence = registration.and_then(|registration| registration.suspected_sequence);
 
         // Answers arrive if the broker reports a new answer, or the answer to its previous heartbeat.
         let gets_answers = heartbeat.heard > last_heard || heartbeat.heard + 1 >= heartbeat.sequence;
@@ -230,6 +239,7 @@ impl BrokerRegistry {
         }
     }
 
+    /// Records refused connections as a sign of failure for the processes at this address.
     pub(super) fn connections_refused(&mut self, at: &Moment, address: &Address) {
         for registration in self.by_incarnation.values_mut() {
             if registration.heartbeat.broker.address == *address {
@@ -238,6 +248,7 @@ impl BrokerRegistry {
         }
     }
 
+    /// Decides whether the sender of a heartbeat is refused, has to wait, or gets an id, and which one.
     fn next_state(
         &self,
         heartbeat: &Heartbeat,
@@ -256,11 +267,11 @@ impl BrokerRegistry {
             return RegistrationState::Waiting;
         }
 
-        let taken: BTreeMap<BrokerId, &BrokerRegistration> = self.registered().collect();
+        let brokers_by_id: BTreeMap<BrokerId, &BrokerRegistration> = self.registered().collect();
         // A broker keeps the id that an earlier controller gave it, unless that is taken.
         if let Some(id) = heartbeat.id
             && id >= 0
-            && !taken.contains_key(&id)
+            && !brokers_by_id.contains_key(&id)
         {
             return RegistrationState::Registered(id);
         }
@@ -269,9 +280,9 @@ impl BrokerRegistry {
         }
 
         if let Some(id) = broker.configured_id {
-            return state_with_configured_id(id, taken.get(&id).copied());
+            return state_with_configured_id(id, brokers_by_id.get(&id).copied());
         }
-        match (0..=BrokerId::MAX).find(|id| !taken.contains_key(id)) {
+        match (0..=BrokerId::MAX).find(|id| !brokers_by_id.contains_key(id)) {
             Some(id) => RegistrationState::Registered(id),
             None => RegistrationState::Waiting,
         }

@@ -31,10 +31,10 @@ impl ClusterNode {
         let at = self.moment(now);
         let state = self.controller_state.as_ref()?;
 
-        let own = state.registry.get(self.identity.incarnation).and_then(BrokerRegistration::id);
+        let own_id = state.registry.get(self.identity.incarnation).and_then(BrokerRegistration::id);
         let catalog = ShardStatus {
             shard: CATALOG_SHARD,
-            owner: own,
+            owner: own_id,
             epoch: Some(state.controller.epoch),
             partitions: 1,
             oldest_write_ms: self.ownership.undurable_ms(&at, CATALOG_SHARD),
@@ -57,15 +57,14 @@ impl ClusterNode {
 
 impl ControllerState {
     fn describe_shard(&self, shard: ShardId, partitions: &BTreeMap<ShardId, i64>) -> ShardStatus {
-        let served = self.view().shards.get(&shard);
-        let claim = served.and_then(|served| {
-            self.registry.get(served.incarnation)?.claims().iter().find(|claim| claim.shard == shard)
-        });
+        let shard_view = self.view().shards.get(&shard);
+        let owner = shard_view.and_then(|view| self.registry.get(view.incarnation));
+        let claim = owner.and_then(|owner| owner.claims().iter().find(|claim| claim.shard == shard));
 
         ShardStatus {
             shard,
-            owner: served.map(|served| served.owner),
-            epoch: served.map(|served| served.epoch),
+            owner: shard_view.map(|view| view.owner),
+            epoch: shard_view.map(|view| view.epoch),
             partitions: partitions.get(&shard).map_or(0, |count| count.unsigned_abs()),
             oldest_write_ms: claim.map_or(0, |claim| claim.undurable_ms),
             waits_for: Vec::new(),
@@ -88,7 +87,7 @@ impl ControllerState {
             candidate.settled = true;
         }
 
-        // Shard 0 is about to move if the controller accepts no shards, and another broker does.
+        // Shard 0 stays where it is if no broker could take it, or if the controller itself accepts shards.
         let catalog_stays = candidates.is_empty()
             || candidates.iter().any(|candidate| candidate.incarnation == self.controller.incarnation);
         catalog_stays

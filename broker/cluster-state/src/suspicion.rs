@@ -59,7 +59,8 @@ impl SuspicionPauses {
 pub(super) struct ControllerSuspicion {
     /// The controller has refused connections since its last answer.
     pub(super) is_refused: bool,
-    /// Arrival of its last answer, even one with an old proof: a slow bucket is no reason to hurry.
+    /// Arrival of the controller's last answer. An answer that a slow bucket has made too old to renew leases counts too,
+    /// because it shows that the controller runs.
     answer_at: Option<ActiveTime>,
     pauses: SuspicionPauses,
 }
@@ -97,11 +98,11 @@ impl ControllerState {
     pub(super) fn act_on_suspicions(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         // Brokers that fall silent together reach the limit one after the other, so half of the limit already raises a doubt.
         let late_ms = self.timing.suspect_after_ms / 2;
-        let doubtful = self
+        let doubtful_brokers = self
             .other_brokers()
             .filter(|(_, broker)| broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms)
             .count();
-        if doubtful * 2 > self.registry.iter().count() {
+        if doubtful_brokers * 2 > self.registry.iter().count() {
             // With doubts about most brokers, it is more likely that this one is overloaded or cut off. The others
             // return one after the other, so suspicions are ignored for a while longer.
             self.ignores_suspicions_until = at.active_time + late_ms;
@@ -110,14 +111,14 @@ impl ControllerState {
             return;
         }
 
-        let mut due = Vec::new();
+        let mut suspects = Vec::new();
         for (incarnation, broker) in self.other_brokers() {
             if let Some(cause) = self.suspicion_of(at, broker) {
-                due.push((incarnation, cause));
+                suspects.push((incarnation, cause));
             }
         }
 
-        for (incarnation, cause) in due {
+        for (incarnation, cause) in suspects {
             let Some(broker) = self.registry.get_mut(incarnation) else { continue };
             broker.suspect();
             let address = broker.heartbeat.broker.address.clone();
@@ -130,6 +131,7 @@ impl ControllerState {
         self.registry.iter().filter(|(incarnation, _)| *incarnation != self.controller.incarnation)
     }
 
+    /// The reason to start suspecting a broker now, if there is one.
     fn suspicion_of(&self, at: &Moment, broker: &BrokerRegistration) -> Option<SuspicionCause> {
         let is_paused = self.suspicion_pauses.contains(at, broker.heartbeat.broker.incarnation);
         if is_paused || !broker.is_reachable() {

@@ -1,5 +1,8 @@
 //! Periodic work of the state machine, which follows every event: clock check, election, heartbeats, answers and
 //! draining.
+//!
+//! A broker that *drains* hands its shards over. It is *drained*, and may stop, when the controller knows that it has no
+//! shards left, or when no other broker can take them. A draining controller hands shard 0 over last.
 
 use super::controller::ControllerState;
 use super::election::Candidacy;
@@ -52,20 +55,21 @@ impl ClusterNode {
     /// Compares the wall clock with the bucket's when that is due. A broker with a wrong wall clock releases its
     /// shards: its records would get wrong timestamps.
     fn check_clock(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let trusted = self.clock.is_trusted();
-        if !trusted {
+        let is_clock_trusted = self.clock.is_trusted();
+        if !is_clock_trusted {
             self.release_all_shards(at, effects);
         }
 
         // When a doubt arises, a check that was scheduled with the long interval is done at once.
-        let doubted = !trusted || !self.clock_checked;
+        let is_in_doubt = !is_clock_trusted || !self.clock_checked;
         let latest_recheck = at.active_time + CLOCK_RECHECK_MS;
-        if doubted && self.store_clock_due > latest_recheck {
+        if is_in_doubt && self.store_clock_due > latest_recheck {
             self.store_clock_due = at.active_time;
         }
 
         if at.active_time >= self.store_clock_due {
-            self.store_clock_due = at.active_time + if doubted { CLOCK_RECHECK_MS } else { CLOCK_CHECK_MS };
+            let interval_ms = if is_in_doubt { CLOCK_RECHECK_MS } else { CLOCK_CHECK_MS };
+            self.store_clock_due = at.active_time + interval_ms;
             effects.push(Effect::ReadStoreClock);
         }
     }
@@ -169,14 +173,27 @@ impl ClusterNode {
         }
     }
 
+    /// Starts or resets the waits of a draining broker, which end after [`ANSWER_WAIT_MS`]. A controller waits while it has
+    /// no successor, and any other broker while it has no shards.
+    fn update_drain_waits(&mut self, at: &Moment) {
+        if let Some(state) = &self.controller_state {
+            let lacks_successor = state.successor(at).is_none() && !state.expects_brokers(at);
+            if lacks_successor {
+                self.no_successor_since.get_or_insert(at.active_time);
+            } else {
+                self.no_successor_since = None;
+            }
+        } else if self.ownership.is_idle() {
+            self.idle_since.get_or_insert(at.active_time);
+        } else {
+            self.idle_since = None;
+        }
+    }
+
     /// Whether all shards are released, and the controller knows it. If the process ended before, the next owners
     /// would have to wait for its leases to expire.
-    fn handover_acknowledged(&mut self, at: &Moment) -> bool {
-        if !self.ownership.is_idle() {
-            self.idle_since = None;
-            return false;
-        }
-        let since = *self.idle_since.get_or_insert(at.active_time);
+    fn handover_acknowledged(&self, at: &Moment) -> bool {
+        let Some(since) = self.idle_since else { return false };
         let controller_knows = self.answered_sequence > self.last_busy_sequence;
         controller_knows || at.active_time.since(since) >= ANSWER_WAIT_MS
     }
@@ -194,29 +211,25 @@ impl ClusterNode {
 
     /// Whether a draining controller may stop because no broker can succeed it. It leaves last, because the others
     /// learn from it that no broker takes their shards.
-    fn controller_may_leave(&mut self, at: &Moment) -> bool {
-        let state = match &self.controller_state {
-            Some(state) if state.successor(at).is_none() && !state.expects_brokers(at) => state,
-            _ => {
-                self.no_successor_since = None;
-                return false;
-            }
-        };
-        let since = *self.no_successor_since.get_or_insert(at.active_time);
+    fn controller_may_leave(&self, at: &Moment, state: &ControllerState) -> bool {
+        let Some(since) = self.no_successor_since else { return false };
         state.is_only_broker() || at.active_time.since(since) >= ANSWER_WAIT_MS
     }
 
-    /// Whether a draining broker may stop. Each call also starts or resets the wait of [`ANSWER_WAIT_MS`].
-    fn may_leave(&mut self, at: &Moment) -> bool {
-        match self.controller_state {
-            Some(_) => self.controller_may_leave(at),
+    /// Whether a draining broker may stop.
+    fn may_leave(&self, at: &Moment) -> bool {
+        match &self.controller_state {
+            Some(state) => self.controller_may_leave(at, state),
             None => self.handover_acknowledged(at) || self.has_no_handover_target(at),
         }
     }
 
     /// Continues to hand over shards, shard 0 last.
     fn continue_drain(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let drained = if self.draining { self.may_leave(at) } else { false };
+        if self.draining {
+            self.update_drain_waits(at);
+        }
+        let drained = self.draining && self.may_leave(at);
 
         if self.draining && !drained && self.ownership.active(CATALOG_SHARD).is_some() {
             let can_release_catalog = self.ownership.claims(at).is_empty()

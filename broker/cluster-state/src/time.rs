@@ -119,9 +119,10 @@ impl ActiveClock {
     }
 
     pub(super) fn advance(&mut self, now: ClockReading) -> Moment {
-        let gap = now.monotonic.since(self.last);
+        let gap_ms = now.monotonic.since(self.last);
+        let active_ms = if gap_ms > self.longest_gap_ms { USUAL_GAP_MS } else { gap_ms };
         self.last = self.last.max(now.monotonic);
-        self.active_time = self.active_time + if gap > self.longest_gap_ms { USUAL_GAP_MS } else { gap };
+        self.active_time = self.active_time + active_ms;
         Moment { now, active_time: self.active_time, bucket_ms: 0 }
     }
 }

@@ -1,4 +1,7 @@
 //! Durations of the cluster protocol, and the relations between them that its safety depends on.
+//!
+//! A *proof* is a request to the bucket which shows that no other broker had opened a shard when the request began. A
+//! broker is *suspected* when there are signs of its failure before the failover time has passed.
 
 use thiserror::Error;
 

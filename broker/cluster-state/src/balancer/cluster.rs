@@ -45,8 +45,8 @@ impl Load {
 
     /// The work that this load causes, expressed in bytes. With small batches, it depends on their number.
     pub(crate) fn weight(self) -> u64 {
-        let of_batches = (self.writes * BATCH_WEIGHT as f64).round() as u64;
-        self.bytes().max(of_batches.min(MAX_LOAD))
+        let batch_weight = (self.writes * BATCH_WEIGHT as f64).round() as u64;
+        self.bytes().max(batch_weight.min(MAX_LOAD))
     }
 }
 

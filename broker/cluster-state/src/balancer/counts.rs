@@ -1,4 +1,6 @@
 //! Spreads partitions without a load by their number: first those of each topic, then all.
+//!
+//! Topics, partitions and brokers are positions in the lists of the [`Layout`].
 
 use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
@@ -10,15 +12,21 @@ const MAX_PASSES: usize = 8;
 /// Whether moves would lower the difference between two brokers' numbers of partitions significantly.
 pub(crate) fn are_uneven(layout: &Layout) -> bool {
     let mean = layout.partitions.len() as f64 / layout.brokers.len() as f64;
-    let allowed = SIGNIFICANT_PARTITIONS.max((mean * START_DIFFERENCE) as usize);
-    if largest_difference(layout) <= allowed {
+    let allowed_difference = SIGNIFICANT_PARTITIONS.max((mean * START_DIFFERENCE) as usize);
+    if largest_difference(layout) <= allowed_difference {
         return false;
     }
 
-    // Zones, loads or pinned partitions may demand the difference.
-    let mut evened = layout.clone();
-    even_out(&mut evened);
-    layout.brokers.iter().zip(&evened.brokers).any(|(now, then)| then.partitions > now.partitions + allowed / 2)
+    // Zones, loads or pinned partitions may prevent the moves, so they are tried on a copy. Each moved partition lowers the
+    // difference between two brokers by two.
+    let mut even_layout = layout.clone();
+    even_out(&mut even_layout);
+    let significant_gain = allowed_difference / 2;
+    layout
+        .brokers
+        .iter()
+        .zip(&even_layout.brokers)
+        .any(|(before, after)| after.partitions > before.partitions + significant_gain)
 }
 
 fn largest_difference(layout: &Layout) -> usize {
@@ -55,6 +63,13 @@ fn spread(layout: &mut Layout, topic: usize) -> bool {
     has_moved
 }
 
+/// A broker's numbers of partitions. Those of the topic are compared first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PartitionCounts {
+    of_topic: u32,
+    total: usize,
+}
+
 /// Returns the broker to which the partition should move, if any. `counts` has its topic's partitions by broker.
 fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
     let load = &layout.partitions[partition];
@@ -62,13 +77,13 @@ fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
         return None;
     }
 
-    let to = (0..counts.len())
-        .filter(|broker| may_receive(layout, *broker, partition))
-        .min_by_key(|broker| (counts[*broker], layout.brokers[*broker].partitions))?;
+    let to = (0..counts.len()).filter(|broker| may_receive(layout, *broker, partition)).min_by_key(|broker| {
+        PartitionCounts { of_topic: counts[*broker], total: layout.brokers[*broker].partitions }
+    })?;
 
-    // The topic's partitions are compared first. If they are equally many, all partitions decide.
-    let target_after = (counts[to] + 1, layout.brokers[to].partitions + 1);
-    let source_before = (counts[load.broker], layout.brokers[load.broker].partitions);
+    let target_after = PartitionCounts { of_topic: counts[to] + 1, total: layout.brokers[to].partitions + 1 };
+    let source_before =
+        PartitionCounts { of_topic: counts[load.broker], total: layout.brokers[load.broker].partitions };
     if target_after < source_before { Some(to) } else { None }
 }
 
@@ -79,7 +94,7 @@ fn may_receive(layout: &Layout, broker: usize, partition: usize) -> bool {
     let to = &layout.brokers[broker];
     let in_zone = &layout.topics[load.topic].in_zone;
 
-    // A significant load would have to be moved away again.
+    // The move must not give the broker a significant load, which would have to be moved away again.
     let has_room = load.weight < IDLE_LOAD || to.weight + load.weight <= SIGNIFICANT_LOAD;
     has_room && (to.zone == from.zone || in_zone[to.zone] < in_zone[from.zone])
 }

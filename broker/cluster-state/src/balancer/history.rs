@@ -35,10 +35,10 @@ impl LoadHistory {
     ) {
         if self.lengths.current >= window {
             self.lengths.start_next();
-            self.totals.retain(|_, totals| {
+            for totals in self.totals.values_mut() {
                 totals.start_next();
-                totals.previous != Load::default()
-            });
+            }
+            self.totals.retain(|_, totals| totals.previous != Load::default());
         }
 
         self.lengths.current += interval;

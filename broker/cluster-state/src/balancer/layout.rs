@@ -2,6 +2,9 @@
 //! positions in the lists here.
 //!
 //! A *weight* is a load as one number, see [`Load::weight`]. The balancer never moves a *pinned* partition.
+//!
+//! A shard is *busy* from [`BUSY_WRITES`] writes per second on, and each busy shard costs requests to the bucket. So all
+//! partitions that move to a broker go into one of its shards, its *receiving* shard.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -36,7 +39,7 @@ pub(crate) struct BrokerLoad {
 
 #[derive(Clone, Default)]
 pub(crate) struct ZoneLoad {
-    /// Weight and position of each broker.
+    /// The weight and the position of each broker, so the lightest broker comes first.
     pub(crate) brokers: BTreeSet<(u64, usize)>,
     pub(crate) weight: u64,
 }
@@ -181,6 +184,7 @@ impl Layout {
         self.topics[partition.topic].in_zone[broker.zone] -= 1;
     }
 
+    /// Places a new or [taken](Self::take) partition on the broker `to`, and adds it to the sums.
     pub(crate) fn put(&mut self, partition: usize, to: usize) {
         let partition = &mut self.partitions[partition];
         partition.broker = to;
@@ -200,8 +204,9 @@ impl Layout {
         self.put(partition, to);
     }
 
-    /// The shard of a partition after the plan; `None` for one that has to be added.
+    /// The shard of a partition after the plan; `None` if its new broker has no shard yet.
     pub(crate) fn shard_of(&self, partition: &PartitionLoad) -> Option<ShardId> {
+        // A partition of a shard that is being emptied leaves that shard even if it stays on its broker.
         let stays = partition.broker == partition.origin && partition.reason != Some(Reason::BusyShards);
         if stays { Some(partition.partition.shard) } else { self.brokers[partition.broker].shard }
     }
@@ -251,36 +256,46 @@ impl Layout {
     }
 }
 
+/// Chooses the receiving shard of each broker that has a shard.
+fn receiving_shards(shards: &BTreeMap<ShardId, ShardLoad>) -> BTreeMap<BrokerId, ShardId> {
+    let mut ranked_shards: Vec<_> = shards.iter().collect();
+    ranked_shards.sort_by_key(|(_, shard)| ReceivingRank {
+        is_busy: shard.is_busy(),
+        is_busy_and_pinned: shard.is_busy() && shard.has_pinned,
+        partitions: shard.partitions,
+    });
+
+    // Later entries replace earlier ones, so each broker is left with its shard of the highest rank.
+    let mut shard_by_broker = BTreeMap::new();
+    for (number, shard) in ranked_shards {
+        shard_by_broker.insert(shard.owner, *number);
+    }
+    shard_by_broker
+}
+
 /// Lists the brokers that take part in the plan and their zones, without any partitions yet.
 fn empty_brokers(
     cluster: &Cluster,
     shards: &BTreeMap<ShardId, ShardLoad>,
     without_shards_too: bool,
 ) -> (Vec<BrokerLoad>, Vec<ZoneLoad>) {
-    let mut ranked: Vec<_> = shards.iter().collect();
-    ranked.sort_by_key(|(_, shard)| ReceivingRank {
-        is_busy: shard.is_busy(),
-        is_busy_and_pinned: shard.is_busy() && shard.has_pinned,
-        partitions: shard.partitions,
-    });
-    // Later entries replace earlier ones, so each broker is left with its shard of the highest rank.
-    let mut receiving = BTreeMap::new();
-    for (number, shard) in ranked {
-        receiving.insert(shard.owner, *number);
+    let shard_by_broker = receiving_shards(shards);
+    let (mut participants, brokers_without_shard): (Vec<_>, Vec<_>) =
+        cluster.serving().partition(|broker| shard_by_broker.contains_key(&broker.id));
+    // Brokers without a shard come last. Among equals the first broker is chosen, so existing shards are used first.
+    if without_shards_too {
+        participants.extend(brokers_without_shard);
     }
 
-    let serving = || cluster.serving().filter(|broker| without_shards_too || receiving.contains_key(&broker.id));
-    let zone_at = zone_positions(serving().map(|broker| &*broker.zone));
+    let zone_by_name = zone_positions(participants.iter().map(|broker| &*broker.zone));
     let mut brokers = Vec::new();
-    let mut zones = vec![ZoneLoad::default(); zone_at.len()];
-
-    // Among equals the first broker is chosen, so shards are added only when the existing ones are in use.
-    let (with_shard, without): (Vec<_>, Vec<_>) = serving().partition(|broker| receiving.contains_key(&broker.id));
-    for broker in with_shard.into_iter().chain(without) {
-        let zone = zone_at[&*broker.zone];
-        zones[zone].brokers.insert((0, brokers.len()));
-        let shard = receiving.get(&broker.id).copied();
-        brokers.push(BrokerLoad { id: broker.id, zone, shard, weight: 0, partitions: 0 });
+    let mut zones = vec![ZoneLoad::default(); zone_by_name.len()];
+    for (position, broker) in participants.iter().enumerate() {
+        let zone = zone_by_name[&*broker.zone];
+        let weight = 0;
+        zones[zone].brokers.insert((weight, position));
+        let shard = shard_by_broker.get(&broker.id).copied();
+        brokers.push(BrokerLoad { id: broker.id, zone, shard, weight, partitions: 0 });
     }
     (brokers, zones)
 }

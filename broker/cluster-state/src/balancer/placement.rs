@@ -19,12 +19,21 @@ pub struct OwnedShard<'a> {
 /// A broker that can get new partitions.
 struct Receiver {
     zone: usize,
-    /// The number of partitions in the broker's fullest shard, and that shard. It is the one that is busy.
+    /// The number of partitions in the broker's fullest shard, and that shard, which gets the broker's new partitions.
     fullest: (u64, ShardId),
     /// The broker's partitions of this topic.
     of_topic: u64,
     /// The broker's partitions of all topics.
     partitions: u64,
+}
+
+/// How well a broker suits a new partition. The lowest rank wins, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ReceiverRank {
+    topic_partitions_in_zone: u64,
+    is_outside_preferred_zone: bool,
+    topic_partitions: u64,
+    all_partitions: u64,
 }
 
 /// Chooses shards for `count` new partitions of a topic, whose existing ones are in `existing`. `None` without shards.
@@ -53,11 +62,14 @@ pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: 
     let remainder_start = total - total % zones;
     let mut placed = Vec::new();
     for index in existing.len()..total {
-        // The remainder goes where there is room, or else the first zones would get more of every topic.
-        let preferred = if index < remainder_start { Some(index % zones) } else { None };
-        let receiver = receivers.values_mut().min_by_key(|receiver| {
-            let is_elsewhere = Some(receiver.zone) != preferred;
-            (in_zone[receiver.zone], is_elsewhere, receiver.of_topic, receiver.partitions)
+        // The last partitions, which are too few to give each zone one, prefer no zone. Otherwise the first zones would get
+        // more of every topic.
+        let preferred_zone = if index < remainder_start { Some(index % zones) } else { None };
+        let receiver = receivers.values_mut().min_by_key(|receiver| ReceiverRank {
+            topic_partitions_in_zone: in_zone[receiver.zone],
+            is_outside_preferred_zone: Some(receiver.zone) != preferred_zone,
+            topic_partitions: receiver.of_topic,
+            all_partitions: receiver.partitions,
         })?;
 
         receiver.of_topic += 1;

@@ -1,4 +1,8 @@
 //! What is uneven in a settled cluster, and the moves that repair it. Both depend only on the cluster and its loads.
+//!
+//! A cluster is *settled* if every shard has an owner and nothing is moving. A shard is *busy* if it is written often
+//! enough for its requests to the bucket to cost money. A broker needs only one busy shard; its others are *surplus*.
+//! The [parent module](super) lists the steps of a plan.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -84,8 +88,10 @@ pub(crate) struct Findings {
     pub(crate) is_quiet: bool,
 }
 
+/// Lists the cluster's imbalances, without planning moves.
 pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
-    let layout = Layout::new(cluster, history, room_for_shards(cluster) > 0);
+    let may_add_shards = room_for_shards(cluster) > 0;
+    let layout = Layout::new(cluster, history, may_add_shards);
 
     let mut found: Vec<_> =
         weights::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
@@ -101,6 +107,7 @@ pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
     Findings { found, is_quiet: layout.is_quiet }
 }
 
+/// Plans the moves that even out the cluster, and counts the new shards that they need.
 pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -> Plan {
     let max_new_shards = room_for_shards(cluster);
     let may_add_shards = max_new_shards > 0;
@@ -135,11 +142,11 @@ fn has_surplus_shards(cluster: &Cluster, layout: &Layout) -> bool {
 
 fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Move> {
     if !has_surplus_shards(cluster, &layout) {
-        let mut evened = layout.clone();
-        even_out(&mut evened, trigger);
+        let mut trial_layout = layout.clone();
+        even_out(&mut trial_layout, trigger);
         // The moves may make too many shards busy. Then they are discarded, and the surplus shards are emptied first.
-        if !has_surplus_shards(cluster, &evened) {
-            return moves_of(&evened);
+        if !has_surplus_shards(cluster, &trial_layout) {
+            return moves_of(&trial_layout);
         }
     }
 
@@ -163,6 +170,7 @@ fn even_out(layout: &mut Layout, trigger: Trigger) {
     }
 }
 
+/// Lists the partitions that the layout has in another shard than before.
 fn moves_of(layout: &Layout) -> Vec<Move> {
     let mut moves = Vec::new();
     for load in &layout.partitions {

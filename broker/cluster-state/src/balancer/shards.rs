@@ -8,6 +8,7 @@ use crate::balancer::{Reason, ShardId};
 
 /// Counts the shards that are busy after the moves so far.
 pub(crate) fn busy_count(layout: &Layout) -> usize {
+    // The key includes the broker, because shards that have yet to be added have no number.
     let mut writes: BTreeMap<_, f64> = BTreeMap::new();
     for partition in &layout.partitions {
         *writes.entry((partition.broker, layout.shard_of(partition))).or_default() += partition.writes;
@@ -17,11 +18,11 @@ pub(crate) fn busy_count(layout: &Layout) -> usize {
 
 /// Returns the busy shards that can be emptied, because their owner has another one.
 pub(crate) fn surplus(layout: &Layout) -> BTreeSet<ShardId> {
-    let kept: BTreeSet<_> = layout.brokers.iter().filter_map(|broker| broker.shard).collect();
+    let receiving_shards: BTreeSet<_> = layout.brokers.iter().filter_map(|broker| broker.shard).collect();
     layout
         .shards
         .iter()
-        .filter(|(number, shard)| shard.is_busy() && !shard.has_pinned && !kept.contains(number))
+        .filter(|(number, shard)| shard.is_busy() && !shard.has_pinned && !receiving_shards.contains(number))
         .map(|(number, _)| *number)
         .collect()
 }

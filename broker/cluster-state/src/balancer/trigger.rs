@@ -2,6 +2,8 @@
 //!
 //! A *finding* is an imbalance that moves could mend. A plan is made when a finding has lasted long enough, and the cluster
 //! is *settled* (see [`Unsettled`] for the reasons why it may not be).
+//!
+//! The controller passes each poll of the loads to [`Balancer::record`], and asks [`Balancer::decide`] what to do.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -112,12 +114,13 @@ impl Balancer {
 
     /// Takes the result of a poll. The brokers have reported for `interval`, the time since the previous poll.
     pub fn record(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
-        let is_settled = self.follow(cluster).is_ok();
-        let silent = cluster.serving().find(|broker| !reports.contains_key(&broker.id));
+        self.follow(cluster);
+        let is_settled = cluster.check_settled().is_ok();
+        let silent_broker = cluster.serving().find(|broker| !reports.contains_key(&broker.id));
         let was_undisturbed = self.is_undisturbed;
-        self.is_undisturbed = is_settled && silent.is_none();
+        self.is_undisturbed = is_settled && silent_broker.is_none();
 
-        if let Some(broker) = silent {
+        if let Some(broker) = silent_broker {
             self.measured = Err(Unsettled::NoReport(broker.id));
         } else if self.measured.is_err() {
             self.measured = Err(Unsettled::Measuring);
@@ -132,10 +135,10 @@ impl Balancer {
         self.measured = Ok(());
         self.history.add(self.timing.window, interval, reports.values().flatten());
         let findings = plan::examine(cluster, &self.history);
-        let earlier = std::mem::take(&mut self.findings);
+        let earlier_findings = std::mem::take(&mut self.findings);
         for finding in findings.found {
-            let lasted = earlier.get(&finding).copied().unwrap_or_default();
-            self.findings.insert(finding, lasted + interval);
+            let age = earlier_findings.get(&finding).copied().unwrap_or_default();
+            self.findings.insert(finding, age + interval);
         }
 
         self.is_quiet = findings.is_quiet;
@@ -147,16 +150,17 @@ impl Balancer {
 
     /// What to do now. Without `is_automatic`, only the plan of a command is continued.
     pub fn decide(&mut self, cluster: &Cluster, is_automatic: bool) -> Decision {
-        if let Err(reason) = self.follow(cluster).and(self.measured) {
+        self.follow(cluster);
+        if let Err(reason) = self.check_ready(cluster) {
             return Decision::Wait(Wait::Unsettled(reason));
         }
 
-        let oldest = self.findings.iter().max_by_key(|(_, lasted)| **lasted);
+        let oldest_finding = self.findings.iter().max_by_key(|(_, age)| **age);
         if is_automatic
             && self.planned.is_empty()
-            && let Some((&finding, &lasted)) = oldest
+            && let Some((&finding, &age)) = oldest_finding
         {
-            let remaining = self.delay(cluster).saturating_sub(lasted);
+            let remaining = self.delay(cluster).saturating_sub(age);
             if !remaining.is_zero() {
                 return Decision::Wait(Wait::Finding { finding, remaining });
             }
@@ -173,13 +177,15 @@ impl Balancer {
             return Decision::Wait(Wait::NothingToMove);
         }
         self.is_undisturbed = false;
-        let moves = self.planned.drain(..self.planned.len().min(limits::MOVES_AT_ONCE)).collect();
+        let batch_size = self.planned.len().min(limits::MOVES_AT_ONCE);
+        let moves = self.planned.drain(..batch_size).collect();
         Decision::Move { moves, by_command: self.trigger == Trigger::Command }
     }
 
     /// The plan for `lockgate cluster rebalance`. Unless it is a dry run or needs more shards, [`Self::decide`] continues with it.
     pub fn rebalance(&mut self, cluster: &Cluster, dry_run: bool) -> Result<Plan, Unsettled> {
-        self.follow(cluster).and(self.measured)?;
+        self.follow(cluster);
+        self.check_ready(cluster)?;
         if !self.planned.is_empty() {
             return Err(Unsettled::PartitionsMove);
         }
@@ -196,14 +202,21 @@ impl Balancer {
         self.planned.len()
     }
 
+    /// Makes these moves the current plan, and forgets the findings that led to it.
     fn adopt(&mut self, moves: Vec<Move>, trigger: Trigger) {
         self.findings.clear();
         self.planned = moves.into();
         self.trigger = trigger;
     }
 
-    /// Drops what a change of brokers or owners has made obsolete, and checks that the cluster is settled.
-    fn follow(&mut self, cluster: &Cluster) -> Result<(), Unsettled> {
+    /// Checks that partitions may move: the cluster is settled, and the loads of all brokers are known.
+    fn check_ready(&self, cluster: &Cluster) -> Result<(), Unsettled> {
+        cluster.check_settled()?;
+        self.measured
+    }
+
+    /// Catches up with the cluster: drops the measurements, findings and moves that its changes have made obsolete.
+    fn follow(&mut self, cluster: &Cluster) {
         let has_other_brokers = self.brokers != cluster.brokers;
         if has_other_brokers {
             self.brokers.clone_from(&cluster.brokers);
@@ -219,11 +232,9 @@ impl Balancer {
             self.planned.clear();
         }
 
-        let settled = cluster.check_settled();
-        if settled.is_err() {
+        if cluster.check_settled().is_err() {
             self.is_undisturbed = false;
         }
-        settled
     }
 
     /// How long a finding has to last before partitions move.

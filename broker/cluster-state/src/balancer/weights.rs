@@ -3,6 +3,8 @@
 //!
 //! A partition moves to another zone only if that zone has fewer partitions of its topic. Partitions of different zones are
 //! never swapped: the load of clients that stay in their zone does not move with a partition, so swaps would not end.
+//!
+//! Partitions, brokers and zones are positions in the lists of the [`Layout`].
 
 use std::collections::BTreeSet;
 
@@ -111,7 +113,8 @@ impl Pass {
 
     /// The partitions that have a target now, the largest first.
     fn candidates(&self, layout: &Layout) -> Vec<usize> {
-        // The walk begins with the smallest partitions, and adds up the movable weight of each broker.
+        // The walk begins with the smallest partitions, and adds up the movable weight of each broker. Partitions are left
+        // out until that sum reaches `SMALL_SHARE` of the broker's weight.
         let mut movable_weight = vec![0; layout.brokers.len()];
         let mut candidates = Vec::new();
         for (partition, load) in layout.partitions.iter().enumerate().rev() {
@@ -149,13 +152,13 @@ impl Pass {
     /// Looks only at the zones that have fewer partitions of the topic than the partition's own.
     fn target_in_other_zone(&self, layout: &Layout, partition: usize) -> Option<Target> {
         let load = &layout.partitions[partition];
-        let own = layout.brokers[load.broker].zone;
+        let own_zone = layout.brokers[load.broker].zone;
         let in_zone = &layout.topics[load.topic].in_zone;
         let &(_, lightest) = layout
             .zones
             .iter()
             .zip(in_zone)
-            .filter(|(_, count)| **count < in_zone[own])
+            .filter(|(_, count)| **count < in_zone[own_zone])
             .filter_map(|(zone, _)| zone.brokers.first())
             .min()?;
         self.judge(layout, partition, lightest, self.mean)

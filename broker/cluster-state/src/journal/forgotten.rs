@@ -1,7 +1,8 @@
 //! The journal members that an operator has declared lost.
 //!
-//! The operator names an address, and means the incarnations that had it before and that shards wait for. Their names may
-//! be in rows that no broker has read yet, so they are known by exclusion.
+//! The operator names an address, and means the earlier processes at that address that shards still wait for. Those cannot
+//! be listed, because they may be named only in shards that no broker has opened yet. So every process at the address counts
+//! as lost for every shard, apart from the [`Exceptions`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! The writes that earlier processes of a broker kept as journal members, and left in its journal folder.
+//!
+//! A *tail* is the newest writes of one shard, which the bucket may lack.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +40,7 @@ impl<W: JournalWrite> InheritedTails<W> {
 
     /// The writes that `member` kept for the owner `epoch`, after the last one in the bucket.
     ///
-    /// Returns `None` if there is no such tail, as when its files were lost, or if the bucket has gone back behind it.
+    /// Returns `None` if there is no such tail, as when its files were lost, or if there is a gap between `after` and the tail.
     pub fn read(
         &self,
         shard: ShardId,
@@ -61,9 +63,14 @@ impl<W: JournalWrite> InheritedTails<W> {
         forgotten.map(|((_, member), _)| member).collect()
     }
 
-    /// Forgets the tails of a shard once the row `joined`, which names this process, is durable: this process then has
-    /// all that a new owner needs. Before that, the row may be from a fenced owner. Returns their members.
+    /// Forgets all tails of a shard once the bucket has the write number `joined`, which made this process a member. This
+    /// process then has all that a new owner needs. Before that, the write may be from a fenced owner. Returns the members
+    /// that had the tails.
     pub fn forget_replaced(&mut self, shard: ShardId, joined: Sequence, durable: Sequence) -> Vec<Incarnation> {
-        if durable < joined { Vec::new() } else { self.forget_before(shard, Epoch::MAX) }
+        if durable < joined {
+            return Vec::new();
+        }
+        let after_all_epochs = Epoch::MAX;
+        self.forget_before(shard, after_all_epochs)
     }
 }

@@ -31,7 +31,7 @@ pub fn choose_members(
 ) -> Vec<JournalMember> {
     let mut candidates: Vec<&BrokerView> =
         view.brokers.values().filter(|broker| !broker.draining && !excluded.contains(&broker.incarnation)).collect();
-    // Different shards prefer different brokers.
+    // Among equals the first candidate wins, so the rotation makes different shards prefer different brokers.
     let count = candidates.len().max(1);
     candidates.rotate_left(shard as usize % count);
 
@@ -68,7 +68,10 @@ pub fn describe_copies(view: &View, shard: ShardId, kept: u32) -> Option<Journal
     }
 
     let owner = view.shards.get(&shard)?.incarnation;
-    let wanted = 1 + choose_members(view, shard, &[], &[owner]).len() as u32;
+    let working_members = [];
+    let possible_members = choose_members(view, shard, &working_members, &[owner]);
+    // The owner has a copy too.
+    let wanted = 1 + possible_members.len() as u32;
     // A member that has begun to drain counts until it is replaced.
     Some(JournalCopies { kept, wanted: wanted.max(kept) })
 }
@@ -76,10 +79,10 @@ pub fn describe_copies(view: &View, shard: ShardId, kept: u32) -> Option<Journal
 /// Whether some journals have two copies on one machine.
 pub fn copies_share_machines(view: &View) -> bool {
     let machines = view.brokers.values().map(|broker| &broker.machine).filter(|machine| !machine.is_empty());
-    let shared = machines.clone().count() - machines.collect::<BTreeSet<_>>().len();
+    let repeated_machines = machines.clone().count() - machines.collect::<BTreeSet<_>>().len();
     // A broker that does not name its machine counts as having its own.
-    let distinct_machines = view.brokers.len() - shared;
-    shared > 0 && distinct_machines <= MEMBERS
+    let distinct_machines = view.brokers.len() - repeated_machines;
+    repeated_machines > 0 && distinct_machines <= MEMBERS
 }
 
 #[cfg(test)]

@@ -2,6 +2,10 @@
 //!
 //! The owner *names* the members by writing a *row* with their list to the shard. A row has a sequence number like any other
 //! write. The *current* row is the newest one that the bucket has, and the *next* row is written but not durable yet.
+//!
+//! A *follower* is a member of either row. A write is *acknowledged* when it is *durable*, which means in the bucket, or
+//! when all followers hold it. A broker can be a member several times, so its answers are matched by its incarnation and by
+//! `joined`, the number of the row that began its membership.
 
 use super::{JournalMember, Sequence, choose_members};
 use crate::{Incarnation, ShardId, View};
@@ -11,6 +15,7 @@ use crate::{Incarnation, ShardId, View};
 /// Without members, the bucket alone acknowledges.
 #[derive(Debug)]
 pub struct JournalOwner {
+    /// The bucket has all writes up to this one.
     durable: Sequence,
     /// Members in the current row, in the next one, or in both.
     followers: Vec<Follower>,
@@ -23,7 +28,7 @@ struct Follower {
     member: JournalMember,
     /// Number of the row that first named the member. The member gets all writes after that row.
     joined: Sequence,
-    /// The member has all writes up to this one that the bucket may lack.
+    /// The last write that the member holds. Each earlier write is with the member too, or comes before it joined, or is durable.
     held: Sequence,
     /// A failed member gets no more writes. What it has still counts.
     failed: bool,
@@ -124,6 +129,7 @@ impl JournalOwner {
         }
     }
 
+    /// Finds the follower with this membership, unless it has failed.
     fn follower(&mut self, member: Incarnation, joined: Sequence) -> Option<&mut Follower> {
         self.followers
             .iter_mut()
@@ -154,14 +160,14 @@ impl JournalOwner {
             return self.durable;
         }
 
-        let mut held = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
+        let mut held_by_all = self.followers.iter().map(|follower| follower.held).min().unwrap_or(0);
         // If the next row names no members, only the bucket can acknowledge the writes after that row.
         if let Some(next_row) = self.next_row
             && !self.followers.iter().any(|follower| follower.is_next)
         {
-            held = held.min(next_row);
+            held_by_all = held_by_all.min(next_row);
         }
-        held.max(self.durable)
+        held_by_all.max(self.durable)
     }
 
     /// Whether the members acknowledge the next writes, so that the bucket can have them later.

@@ -33,16 +33,17 @@ impl JournalRow {
 
     /// Returns `None` if the row is damaged, or has a later version.
     pub fn decode(row: &[u8]) -> Option<Self> {
-        let (version, row) = row.split_first()?;
-        let (epoch, mut rest) = row.split_first_chunk()?;
+        let (version, after_version) = row.split_first()?;
+        let (epoch, mut rest) = after_version.split_first_chunk()?;
 
         let mut members = Vec::new();
-        while let Some((incarnation, row)) = rest.split_first_chunk() {
-            let (len, row) = row.split_first_chunk()?;
-            let (address, row) = row.split_at_checked(usize::from(u16::from_be_bytes(*len)))?;
+        while let Some((incarnation, after_incarnation)) = rest.split_first_chunk() {
+            let (length_bytes, after_length) = after_incarnation.split_first_chunk()?;
+            let address_len = usize::from(u16::from_be_bytes(*length_bytes));
+            let (address, after_address) = after_length.split_at_checked(address_len)?;
             let incarnation = Incarnation(Uuid::from_bytes(*incarnation));
             members.push(JournalMember { incarnation, address: str::from_utf8(address).ok()?.into() });
-            rest = row;
+            rest = after_address;
         }
 
         if *version != VERSION || !rest.is_empty() {

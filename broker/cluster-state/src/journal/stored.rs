@@ -1,4 +1,5 @@
-//! The format of a membership in the journal folder: a header, and a stream of records.
+//! The format in which a journal member stores a shard's writes in its journal folder: a header, and a stream with one
+//! record for each write.
 //!
 //! The header says which part of the stream counts, and is written after the records. So a torn record lies behind the
 //! end, and a stream that has lost its end is not mistaken for a shorter journal. Numbers are big-endian.
@@ -10,6 +11,7 @@ use super::{InheritedTail, Sequence};
 use crate::{Epoch, Incarnation, ShardId};
 
 const VERSION: u8 = 1;
+const CHECKSUM_BYTES: usize = 4;
 
 /// Whose writes a stream has, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,14 +45,19 @@ impl TailHeader {
         header.put_u64(self.end);
         header.put_slice(&self.origin);
 
-        let checksum = crc32c::crc32c(&header[4..]);
-        header[..4].copy_from_slice(&checksum.to_be_bytes());
+        let checksum = crc32c::crc32c(&header[CHECKSUM_BYTES..]);
+        header[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_be_bytes());
         header
     }
 
     /// Returns `None` if the header is damaged, or has a later version.
     pub fn decode(mut header: Bytes) -> Option<Self> {
-        if header.try_get_u32().ok()? != crc32c::crc32c(&header) || header.try_get_u8().ok()? != VERSION {
+        let checksum = header.try_get_u32().ok()?;
+        if checksum != crc32c::crc32c(&header) {
+            return None;
+        }
+        let version = header.try_get_u8().ok()?;
+        if version != VERSION {
             return None;
         }
 

@@ -2,6 +2,10 @@
 //!
 //! A shard's *tail* is the writes that the bucket may still lack. An owner is identified by its epoch. It makes this broker
 //! a member by writing a *row* that names it, and `joined` is the sequence number of that write.
+//!
+//! A member first [joins](JournalTails::join) an owner. It then [appends](JournalTails::append) that owner's writes, and
+//! [trims](JournalTails::trim) them when they are *durable*, which means in the bucket. After a failover, the new owner
+//! [seals](JournalTails::seal) the tail, so that the old owner can add nothing, and then [reads](JournalTails::read) it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -58,6 +62,7 @@ struct ShardTail<W> {
 }
 
 impl<W: JournalWrite> ShardTail<W> {
+    /// The number of the last kept write, or of the last durable one if none is kept.
     fn end(&self) -> Sequence {
         self.durable + self.writes.len() as Sequence
     }
@@ -67,6 +72,11 @@ impl<W: JournalWrite> ShardTail<W> {
         let count = durable.saturating_sub(self.durable).min(self.writes.len() as Sequence);
         self.durable = self.durable.max(durable);
         self.writes.drain(..count as usize).map(|write| write.size()).sum()
+    }
+
+    /// Removes all writes, and returns their size.
+    fn clear(&mut self) -> usize {
+        self.writes.drain(..).map(|write| write.size()).sum()
     }
 }
 
@@ -101,8 +111,8 @@ impl<W: JournalWrite> JournalTails<W> {
         tail.epoch = epoch;
         tail.joined = joined;
         tail.durable = joined;
-        let freed: usize = tail.writes.drain(..).map(|write| write.size()).sum();
-        self.bytes -= freed;
+        let freed_bytes = tail.clear();
+        self.bytes -= freed_bytes;
         Ok(())
     }
 
@@ -119,15 +129,16 @@ impl<W: JournalWrite> JournalTails<W> {
         self.trim(shard, epoch, joined, durable)?;
 
         let size = write.size();
-        let full = self.bytes + size > self.max_bytes;
+        let exceeds_limit = self.bytes + size > self.max_bytes;
         let tail = self.known(shard, epoch)?;
         if sequence <= tail.end() {
+            // The write is kept or durable already.
             return Ok(tail.end());
         }
         if sequence != tail.end() + 1 {
             return Err(JournalRefusal::Gap);
         }
-        if full {
+        if exceeds_limit {
             return Err(JournalRefusal::Full);
         }
 
@@ -150,15 +161,17 @@ impl<W: JournalWrite> JournalTails<W> {
             return Err(JournalRefusal::NotJoined);
         }
 
-        let freed = tail.trim(durable);
+        let freed_bytes = tail.trim(durable);
         let end = tail.end();
-        self.bytes -= freed;
+        self.bytes -= freed_bytes;
         Ok(end)
     }
 
     /// Refuses all owners before `epoch` from now on.
     pub fn seal(&mut self, shard: ShardId, epoch: Epoch) -> Result<(), JournalRefusal> {
-        self.known(shard, epoch).map(drop)
+        // Recording the owner as the newest one is all that it takes.
+        self.known(shard, epoch)?;
+        Ok(())
     }
 
     /// The kept writes of the owner `epoch` after the write `after`, which is the last one in the bucket.
@@ -177,8 +190,8 @@ impl<W: JournalWrite> JournalTails<W> {
     pub fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         let Some(tail) = self.shards.get_mut(&shard).filter(|tail| tail.epoch < epoch) else { return };
         tail.newest = tail.newest.max(epoch);
-        let freed: usize = tail.writes.drain(..).map(|write| write.size()).sum();
-        self.bytes -= freed;
+        let freed_bytes = tail.clear();
+        self.bytes -= freed_bytes;
     }
 
     /// What a journal folder has of these tails.

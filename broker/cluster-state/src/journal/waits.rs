@@ -106,7 +106,7 @@ impl JournalWaits {
         self.observe(view);
 
         let key = WaitKey { shard: report.shard, owner: report.owner, member: report.member.incarnation };
-        let before = self.members.remove(&key);
+        let previous_entry = self.members.remove(&key);
         match report.state {
             MemberState::Settled => return None,
             MemberState::Silent if is_registered(view, &report.member) => report.state = MemberState::Running,
@@ -114,11 +114,11 @@ impl JournalWaits {
         }
 
         let mut awaited = AwaitedMember { report, waited_ms: 0, silent_ms: 0 };
-        if let Some((before, reported_ms)) = before {
-            let gap_ms = now_ms.saturating_sub(reported_ms);
-            awaited.waited_ms = before.waited_ms + gap_ms;
-            if before.report.state == MemberState::Silent && awaited.report.state == MemberState::Silent {
-                awaited.silent_ms = before.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
+        if let Some((previous_wait, reported_at_ms)) = previous_entry {
+            let gap_ms = now_ms.saturating_sub(reported_at_ms);
+            awaited.waited_ms = previous_wait.waited_ms + gap_ms;
+            if previous_wait.report.state == MemberState::Silent && awaited.report.state == MemberState::Silent {
+                awaited.silent_ms = previous_wait.silent_ms + gap_ms.min(MAX_REPORT_GAP_MS);
             }
         }
 
@@ -132,7 +132,10 @@ impl JournalWaits {
             self.controller = view.controller;
             self.members.clear();
         }
-        self.members.retain(|key, _| view.shards.get(&key.shard).is_none_or(|served| served.epoch <= key.owner));
+        self.members.retain(|key, _| {
+            let has_new_owner = view.shards.get(&key.shard).is_some_and(|owner| owner.epoch > key.owner);
+            !has_new_owner
+        });
 
         for (awaited, _) in self.members.values_mut() {
             if awaited.report.state == MemberState::Silent && is_registered(view, &awaited.report.member) {

@@ -1,5 +1,11 @@
 //! The brokers and shard owners that this broker knows. Request handlers use it for single brokers and for clusters
 //! alike.
+//!
+//! The *view* is the controller's list of brokers and shard owners. A broker that has left the view has *departed*. It is
+//! also *lost* if it did not hand its shards over first.
+//!
+//! Reads need a lease. On a slow bucket, leases are *late*: each arrives only after the previous one has expired. A request
+//! then waits for the next lease, which *confirms* that this broker still owned the shard when the request arrived.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -15,6 +21,8 @@ use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Epoch, Feature, ShardI
 
 /// The number of lost brokers that are remembered. An alert names at most this many.
 const REMEMBERED_LOST_BROKERS: usize = 32;
+/// This broker's id until the controller has assigned one.
+const NO_ID: BrokerId = -1;
 
 /// The shards for which a request has waited for a [late lease](crate::LateLease), and got one. That lease shows that no
 /// other broker had served the shard when the request arrived.
@@ -109,6 +117,7 @@ struct LostBroker {
 }
 
 impl Departures {
+    /// The departures after the view has changed from `before` to `view`.
     fn updated(&self, before: &View, view: &View) -> Self {
         let mut last = self.last;
         let mut listed = self.listed.clone();
@@ -153,14 +162,15 @@ impl Membership {
 
     /// A broker in a cluster, without a view yet.
     pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
-        Self::with_late_leases(may_read, None)
+        let late_leases = None;
+        Self::with_late_leases(may_read, late_leases)
     }
 
     pub fn with_late_leases(may_read: LeaseCheck, late: Option<Arc<dyn LateLeases>>) -> Arc<Self> {
         let departures =
             ArcSwap::from_pointee(Departures { last: Instant::now(), listed: BTreeMap::new(), lost: Vec::new() });
         let cluster = ClusterView { view: ArcSwap::default(), departures, zones: ArcSwap::default(), may_read, late };
-        Arc::new(Self { id: AtomicI32::new(-1), cluster: Some(cluster) })
+        Arc::new(Self { id: AtomicI32::new(NO_ID), cluster: Some(cluster) })
     }
 
     /// Takes a new view of the cluster, and returns the number of brokers that disappeared before they had handed
@@ -168,10 +178,11 @@ impl Membership {
     pub fn update(&self, id: Option<BrokerId>, view: Arc<View>) -> u64 {
         let Some(cluster) = &self.cluster else { return 0 };
         let before = cluster.view.load_full();
-        cluster.departures.store(Arc::new(cluster.departures.load().updated(&before, &view)));
+        let departures = cluster.departures.load().updated(&before, &view);
+        cluster.departures.store(Arc::new(departures));
         cluster.update_zones(&view);
         cluster.view.store(view.clone());
-        self.id.store(id.unwrap_or(-1), Ordering::Release);
+        self.id.store(id.unwrap_or(NO_ID), Ordering::Release);
 
         log_changes(&before, &view)
     }
@@ -227,9 +238,10 @@ impl Membership {
     /// Whether reads of a shard are answered, at once or after a wait for a late lease. A read itself still has to pass
     /// [`Self::may_read`] or [`Self::is_confirmed`].
     pub fn is_serving(&self, shard: ShardId) -> bool {
-        self.may_read(shard) || self.late_shards().iter().any(|(late, _)| *late == shard)
+        self.may_read(shard) || self.late_shards().iter().any(|(late_shard, _)| *late_shard == shard)
     }
 
+    /// The shards whose leases arrive late, with their epochs; usually none.
     pub fn late_shards(&self) -> Vec<(ShardId, Epoch)> {
         self.late().map(LateLeases::late_shards).unwrap_or_default()
     }
@@ -262,6 +274,7 @@ impl Membership {
         !confirmed.shards().is_empty()
     }
 
+    /// The source of late leases, if this broker has one.
     fn late(&self) -> Option<&dyn LateLeases> {
         self.cluster.as_ref()?.late.as_deref()
     }
@@ -298,8 +311,8 @@ impl Membership {
 
         let view = cluster.view.load();
         let departures = cluster.departures.load();
-        let lost = departures.listed.iter().map(|(id, departed)| (id, &departed.broker));
-        let brokers: BTreeMap<_, _> = lost.chain(&view.brokers).collect();
+        let departed_brokers = departures.listed.iter().map(|(id, departed)| (id, &departed.broker));
+        let brokers: BTreeMap<_, _> = departed_brokers.chain(&view.brokers).collect();
         let mut nodes: Vec<_> = brokers.into_iter().filter_map(|(id, broker)| node_at(*id, broker, listener)).collect();
 
         // The view may not show this broker yet, and clients need at least one broker.
@@ -337,17 +350,17 @@ impl Membership {
     /// The leader of a partition. In a cluster, `shard` is the partition's shard. `open_epoch` is the epoch in which this
     /// broker has the partition open.
     pub fn leader_of(&self, shard: Option<ShardId>, open_epoch: Option<i32>) -> Option<Leader> {
-        let own = open_epoch.map(|epoch| Leader { id: self.id(), epoch });
-        let Some(seen) = shard.and_then(|shard| self.leader(shard)) else { return own };
-        if seen.id == self.id() {
-            // This broker owns the shard, but may still be opening the partition.
-            return own;
+        let this_broker = open_epoch.map(|epoch| Leader { id: self.id(), epoch });
+        let Some(leader_in_view) = shard.and_then(|shard| self.leader(shard)) else { return this_broker };
+        if leader_in_view.id == self.id() {
+            // This broker owns the shard, but leads the partition only once it has opened it.
+            return this_broker;
         }
 
-        // The highest epoch belongs to the current owner, even if the view is older.
-        match own {
-            Some(own) if own.epoch > seen.epoch => Some(own),
-            _ => Some(seen),
+        // The view may be outdated, so the higher epoch decides.
+        match this_broker {
+            Some(this_broker) if this_broker.epoch > leader_in_view.epoch => Some(this_broker),
+            _ => Some(leader_in_view),
         }
     }
 
