@@ -3,6 +3,9 @@
 //!
 //! An *exchange* is one authentication, in which client and server send each other SASL *tokens*. During an exchange, only
 //! ApiVersions and SASL requests are allowed.
+//!
+//! An exchange begins with SaslHandshake, which selects the mechanism. The tokens follow in SaslAuthenticate requests, or,
+//! from old clients, as *bare* frames without a request header. The last token creates the *session*, which has the principal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,6 +160,7 @@ impl Authentication {
         self.handshake(request, info, services)
     }
 
+    /// Handles SaslHandshake.
     fn handshake(
         &mut self,
         request: &EncodedRequest,
@@ -191,6 +195,7 @@ impl Authentication {
         Ok(AuthenticationResponse { response, failed })
     }
 
+    /// Handles SaslAuthenticate, which carries one token.
     async fn token(
         &mut self,
         request: &EncodedRequest,
@@ -247,36 +252,56 @@ impl Authentication {
         let Some(exchange) = &mut self.exchange else { return TokenResult::Continue(Bytes::new()) };
         let mechanism = exchange.sasl.mechanism();
         let step = match self.mechanism {
-            Some(before) if mechanism.is_some_and(|now| now != before) => SaslStep::Failed(other_mechanism(before)),
+            Some(session_mechanism) if mechanism.is_some_and(|mechanism| mechanism != session_mechanism) => {
+                SaslStep::Failed(other_mechanism(session_mechanism))
+            }
             _ => exchange.sasl.authenticate(message).await,
         };
 
-        let failure = match step {
-            SaslStep::Continue(bytes) => return TokenResult::Continue(bytes),
+        match step {
+            SaslStep::Continue(bytes) => TokenResult::Continue(bytes),
             SaslStep::Rejected { challenge, failure } => {
                 audit_failure(&failure, info, services);
-                return TokenResult::Continue(challenge);
+                TokenResult::Continue(challenge)
             }
-            SaslStep::Done { principal, bytes, ends_ms } => match &self.session {
-                Some(session) if session.principal != principal => other_principal(&session.principal, &principal),
-                _ => {
-                    let lifetime = session_lifetime(ends_ms, services);
-                    // A reauthentication replaces the session too, because its principal has a newer proof.
-                    let session = self.session.insert(new_session(info, principal));
-                    services.clients.authorizer.audit().log_login(session, mechanism.map_or("", mechanism_name));
-                    self.mechanism = mechanism;
-                    self.expires = lifetime.map(|lifetime| Instant::now() + lifetime);
-                    self.exchange = None;
-                    return TokenResult::Authenticated(bytes, lifetime);
+            SaslStep::Done { principal, bytes, ends_ms } => {
+                if let Some(session) = &self.session
+                    && session.principal != principal
+                {
+                    let failure = other_principal(&session.principal, &principal);
+                    return fail_after_delay(failure, info, services).await;
                 }
-            },
-            SaslStep::Failed(failure) => failure,
-        };
 
-        audit_failure(&failure, info, services);
-        tokio::time::sleep(FAILURE_DELAY).await;
-        TokenResult::Failed(failure)
+                let lifetime = session_lifetime(ends_ms, services);
+                self.start_session(new_session(info, principal), mechanism, lifetime, services);
+                TokenResult::Authenticated(bytes, lifetime)
+            }
+            SaslStep::Failed(failure) => fail_after_delay(failure, info, services).await,
+        }
     }
+
+    /// Ends a successful exchange. A reauthentication replaces the session too, because the principal carries the proof of
+    /// its credential, which is newer now.
+    fn start_session(
+        &mut self,
+        session: Arc<Session>,
+        mechanism: Option<SaslMechanism>,
+        lifetime: Option<Duration>,
+        services: &Services,
+    ) {
+        let session = self.session.insert(session);
+        services.clients.authorizer.audit().log_login(session, mechanism.map_or("", mechanism_name));
+        self.mechanism = mechanism;
+        self.expires = lifetime.map(|lifetime| Instant::now() + lifetime);
+        self.exchange = None;
+    }
+}
+
+/// Writes a failure to the audit log, and returns it after [`FAILURE_DELAY`].
+async fn fail_after_delay(failure: SaslFailure, info: &ConnectionInfo, services: &Services) -> TokenResult {
+    audit_failure(&failure, info, services);
+    tokio::time::sleep(FAILURE_DELAY).await;
+    TokenResult::Failed(failure)
 }
 
 impl SaslExchange {
@@ -309,12 +334,14 @@ pub(super) fn respond_after_authentication(
     }
 }
 
-/// How long a session may last: until its credential expires, and at most `connections_max_reauth_ms`.
+/// How long a session may last: until its credential expires at `ends_ms`, and at most `connections_max_reauth_ms`. Returns
+/// `None` if neither limits it.
 fn session_lifetime(ends_ms: Option<i64>, services: &Services) -> Option<Duration> {
     let max_ms = services.config.connections_max_reauth_ms;
     let has_max = max_ms > 0;
     let lifetime_ms = match ends_ms {
         Some(ends_ms) => {
+            // At least 1 ms, because a lifetime of 0 tells the client that the session never expires.
             let left_ms = ends_ms.saturating_sub(services.clock.now_ms()).max(1) as u64;
             if has_max { left_ms.min(max_ms) } else { left_ms }
         }
@@ -324,6 +351,7 @@ fn session_lifetime(ends_ms: Option<i64>, services: &Services) -> Option<Duratio
     Some(Duration::from_millis(lifetime_ms).min(limits::SESSION))
 }
 
+/// The failure for a client that reauthenticates with another mechanism.
 fn other_mechanism(before: SaslMechanism) -> SaslFailure {
     SaslFailure {
         error: ResponseError::SaslAuthenticationFailed,
@@ -337,6 +365,7 @@ fn other_mechanism(before: SaslMechanism) -> SaslFailure {
     }
 }
 
+/// The failure for a client that reauthenticates as another principal.
 fn other_principal(before: &Principal, now: &Principal) -> SaslFailure {
     SaslFailure {
         error: ResponseError::SaslAuthenticationFailed,

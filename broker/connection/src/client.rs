@@ -18,7 +18,8 @@ impl<T> Connection<T> {
         }
 
         self.is_identified = true;
-        self.services.clients.registry.remove(&self.client, self.id, true);
+        let is_renamed = true;
+        self.services.clients.registry.remove(&self.client, self.id, is_renamed);
         self.client.client_id = printable(request.client_id.as_deref().unwrap_or_default(), NAME_CHARACTERS);
         self.client.software = printable(&software.unwrap_or_default(), NAME_CHARACTERS);
         self.register();
@@ -35,6 +36,7 @@ impl<T> Connection<T> {
 
 impl<T> Drop for Connection<T> {
     fn drop(&mut self) {
-        self.services.clients.registry.remove(&self.client, self.id, false);
+        let is_renamed = false;
+        self.services.clients.registry.remove(&self.client, self.id, is_renamed);
     }
 }

@@ -1,4 +1,6 @@
 //! Deadlines of a connection: authentication, slow and idle clients, the broker's stop, and the end of throttling.
+//!
+//! A client that exceeds a quota is throttled by *muting* its connection: no requests are read or started for a time.
 
 use std::time::Duration;
 
@@ -30,6 +32,7 @@ impl<T: Transport> Connection<T> {
         }
     }
 
+    /// Unmutes the connection if its time is over, and fails if a deadline has passed.
     pub(super) fn check_deadlines(&mut self, now: Instant) -> Result<(), CloseReason> {
         if self.muted_until.is_some_and(|muted_until| muted_until <= now) {
             self.unmute(now);
@@ -61,12 +64,16 @@ impl<T: Transport> Connection<T> {
             return Some((started + self.frame_timeout(), "timed out reading a request"));
         }
 
-        let idle = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
         // A connection that waits for a response is not idle.
-        if self.pending.is_empty() { Some((idle, IDLE_TIMEOUT)) } else { None }
+        if !self.pending.is_empty() {
+            return None;
+        }
+        let deadline = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
+        Some((deadline, IDLE_TIMEOUT))
     }
 
-    /// The longer a frame is, the longer it may take. A client does not lose time while the broker waits for memory.
+    /// The time allowed for the frame that is being received. It grows with the received bytes, so a client has to keep up a
+    /// minimum rate. While the broker itself waits for memory, only the maximum applies.
     fn frame_timeout(&self) -> Duration {
         let max = Duration::from_secs(limits::TRANSFER_SECONDS);
         if self.frames.waits_for_memory() {

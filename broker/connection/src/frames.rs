@@ -1,4 +1,7 @@
 //! Splits the received bytes into request frames without copying them. The buffer grows with what has arrived, up to the frame limit.
+//!
+//! A *frame* is a length followed by one request. A frame is *large* if a small read cannot complete it; its bytes then count
+//! towards the [memory budget](super::memory_budget). A frame above the limit can be discarded as it arrives.
 
 use std::io;
 
@@ -136,28 +139,33 @@ impl FrameReader {
 
     /// Reads more bytes and returns their number, which is 0 if the client has closed its side. Cancel safe.
     pub(super) async fn read(&mut self, source: &mut (impl AsyncRead + Unpin), limit: FrameLimit) -> io::Result<usize> {
-        let missing = self.missing_bytes(limit);
-        let received = self.buffer.len();
-        // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
-        let space = if missing > self.read_size { missing.min(self.read_size.max(received)) } else { self.read_size };
+        let missing_bytes = self.missing_bytes(limit);
+        let received_bytes = self.buffer.len();
+        let growth_bytes = if missing_bytes > self.read_size {
+            // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
+            let max_growth_bytes = self.read_size.max(received_bytes);
+            missing_bytes.min(max_growth_bytes)
+        } else {
+            self.read_size
+        };
 
         // Unauthenticated clients do not use the budget. Their frame limit is small enough.
-        let is_large_frame = missing > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some();
+        let is_large_frame = missing_bytes > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some();
         if limit.is_authenticated && is_large_frame {
             let share = self.memory.get_or_insert_default();
             self.waits_for_memory = true;
-            self.budget.increase(share, received + space.min(missing)).await;
+            self.budget.increase(share, received_bytes + growth_bytes.min(missing_bytes)).await;
             self.waits_for_memory = false;
         }
 
-        self.prepare_buffer(missing, space);
-        let free = self.buffer.capacity() - self.buffer.len();
+        self.prepare_buffer(missing_bytes, growth_bytes);
+        let free_bytes = self.buffer.capacity() - self.buffer.len();
         let count = source.read_buf(&mut self.buffer).await?;
 
         // Reads get larger when one fills the buffer, and smaller again after a small request.
-        if count == free && limit.is_authenticated {
+        if count == free_bytes && limit.is_authenticated {
             self.read_size = limits::RECEIVE_BUFFER_LARGE;
-        } else if count < limits::RECEIVE_BUFFER_SMALL / 2 && missing == 0 {
+        } else if count < limits::RECEIVE_BUFFER_SMALL / 2 && missing_bytes == 0 {
             self.read_size = limits::RECEIVE_BUFFER_SMALL;
         }
 
@@ -165,22 +173,22 @@ impl FrameReader {
         Ok(count)
     }
 
-    /// Reserves `space` bytes if the buffer has too little room for the next read of a frame that lacks `missing` bytes.
-    fn prepare_buffer(&mut self, missing: usize, space: usize) {
+    /// Reserves `growth_bytes` if the buffer has too little room for the next read of a frame that lacks `missing_bytes`.
+    fn prepare_buffer(&mut self, missing_bytes: usize, growth_bytes: usize) {
         let is_idle = self.buffer.is_empty() && self.read_size == limits::RECEIVE_BUFFER_SMALL;
-        if is_idle && self.buffer.capacity() > space * MAX_IDLE_BUFFER_FACTOR {
+        if is_idle && self.buffer.capacity() > growth_bytes * MAX_IDLE_BUFFER_FACTOR {
             self.buffer = BytesMut::new();
         }
 
         // If one read can complete the frame, the rest of the frame has to fit. Otherwise the room for a small read is enough.
-        let needed_bytes = if missing <= self.read_size {
-            missing.max(limits::RECEIVE_BUFFER_SMALL)
+        let needed_bytes = if missing_bytes <= self.read_size {
+            missing_bytes.max(limits::RECEIVE_BUFFER_SMALL)
         } else {
             limits::RECEIVE_BUFFER_SMALL
         };
         let free_bytes = self.buffer.capacity() - self.buffer.len();
         if free_bytes < needed_bytes {
-            self.buffer.reserve(space);
+            self.buffer.reserve(growth_bytes);
         }
     }
 

@@ -1,6 +1,7 @@
 //! One client's connection: reads request frames, and sends the responses in the order of the requests.
 //!
-//! One task owns the socket and both directions. `pipeline` processes requests at the same time if their [`Pipelining`] classes allow it.
+//! One task owns the socket and both directions. In a loop, it starts all requests that have arrived and may start, and then
+//! waits for a response, more bytes or a deadline. Several requests run at once if their [`Pipelining`] classes allow it.
 
 mod authentication;
 mod client;
@@ -72,6 +73,7 @@ pub struct ConnectionInfo {
 
 /// One connection's share of the broker's connection limit.
 pub struct ConnectionSlot {
+    /// Counts the connection, for its principal once that is known.
     pub holding: Holding,
     /// Set if the connection was accepted beyond a limit. It then stays only if its principal has at most this many connections.
     pub most_held: Option<u64>,
@@ -126,7 +128,9 @@ pub async fn serve(
             let is_idle = matches!(reason, CloseReason::Timeout(deadlines::IDLE_TIMEOUT));
             let is_counted = matches!(reason, CloseReason::Protocol(ProtocolError::Unacknowledged));
             if !is_idle && !is_counted {
-                connection.activity.count_error(format!("connection closed: {reason}"), "", "");
+                let no_topic = "";
+                let no_detail = "";
+                connection.activity.count_error(format!("connection closed: {reason}"), no_topic, no_detail);
             }
         }
     }
@@ -140,6 +144,7 @@ struct Connection<T> {
     id: ConnectionId,
     /// Who the client is. The principal is empty before the authentication, and for the console's connections.
     client: ClientName,
+    /// Whether `client` has the client id from a request.
     is_identified: bool,
     activity: Arc<ClientActivity>,
     /// Cancelled when the broker stops, or an administrator closes the connection.
@@ -149,12 +154,13 @@ struct Connection<T> {
     info: ConnectionInfo,
     services: Arc<Services>,
     authentication: Authentication,
-    /// Responses in the order of their requests, whose pipelining classes all overlap.
+    /// The responses to the running requests, in the order of the requests.
     pending: VecDeque<PendingResponse>,
     /// The class of the last request that was started.
     pipelining: Pipelining,
     /// Keeps changes of groups in the order of their requests.
     group_order: Arc<Mutex<()>>,
+    /// A request that has arrived, but may start only when all pending responses are sent.
     held: Option<HeldRequest>,
     /// A produce request that waits for its append. No requests are read or started meanwhile, so that batches keep their
     /// order and back pressure reaches the client.
@@ -214,7 +220,7 @@ impl<T: Transport> Connection<T> {
         self.count_for_principal()?;
 
         let stop = self.stop.clone();
-        let mut stopped = pin!(stop.cancelled());
+        let mut stop_signal = pin!(stop.cancelled());
         // Resetting a timer costs more than a read, and every request moves a deadline. So the timer is only reset to earlier
         // deadlines, and sometimes fires too early.
         let mut timer = pin!(sleep_until(Instant::now() + IDLE_TIMER_INTERVAL));
@@ -250,12 +256,15 @@ impl<T: Transport> Connection<T> {
                 response = next_response(&mut self.pending) => self.finish_request(response).await?,
                 () = appended(&mut self.appending), if self.appending.is_some() => {}
                 count = self.frames.read(&mut self.transport, frame_limit), if may_read => {
-                    match count? {
-                        0 => return Ok(()),
-                        count => self.traffic.received.inc_by(count as u64),
-                    };
+                    let received_bytes = count?;
+                    if received_bytes == 0 {
+                        // The client has closed the connection.
+                        return Ok(());
+                    }
+                    self.traffic.received.inc_by(received_bytes as u64);
                 }
-                () = &mut stopped, if self.stop_deadline.is_none() => {}
+                // The next turn of the loop sets the deadline for the stop.
+                () = &mut stop_signal, if self.stop_deadline.is_none() => {}
                 reason = self.stalled_transaction.detected(), if self.pending.is_empty() => return Err(reason),
                 () = &mut timer => {
                     let now = Instant::now();
@@ -291,7 +300,9 @@ impl<T: Transport> Connection<T> {
         let Some(slot) = self.info.slot.as_mut() else { return Ok(()) };
 
         let principal = session.principal.as_str();
-        self.frames.budget.principal = Some(self.services.clients.request_memory.take(Some(principal), 0));
+        let initial_bytes = 0;
+        let memory_holding = self.services.clients.request_memory.take(Some(principal), initial_bytes);
+        self.frames.budget.principal = Some(memory_holding);
         slot.holding.assign(principal);
 
         // A connection that was accepted beyond a limit is checked only once, and not again when it reauthenticates.

@@ -6,6 +6,8 @@
 //! 2. The *spare* memory is a tenth on top of the budget, for principals whose requests hold little memory.
 //! 3. The *reserve* is enough for the largest request, and serves one request at a time. So partly received requests never
 //!    block each other.
+//!
+//! Each source is a semaphore. Beside them, a [`Holding`] counts the bytes of each request for its principal.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -26,6 +28,7 @@ pub struct MemoryBudget {
     /// Its only permit stands for the whole reserve.
     reserve: Arc<Semaphore>,
     spare: Arc<Semaphore>,
+    /// Says how large the spare memory is, and how much a principal may hold to get some of it.
     limit: SharedLimit,
     /// The number of the pool's permits that one address may have.
     per_address: usize,
@@ -34,6 +37,7 @@ pub struct MemoryBudget {
 
 #[derive(Default)]
 struct AddressShares {
+    /// For each address, the semaphore that limits its part of the pool. The address's connections keep it alive.
     shares: HashMap<IpAddr, Weak<Semaphore>>,
     /// Number of addresses at which those without connections are removed.
     prune_at: usize,
@@ -62,11 +66,11 @@ impl MemoryBudget {
             addresses.prune_at = (addresses.shares.len() * 2).max(MIN_PRUNE_AT);
         }
 
-        let known = addresses.shares.get(&address).and_then(Weak::upgrade);
-        let address_share = known.unwrap_or_else(|| {
-            let new = Arc::new(Semaphore::new(self.per_address));
-            addresses.shares.insert(address, Arc::downgrade(&new));
-            new
+        let existing_share = addresses.shares.get(&address).and_then(Weak::upgrade);
+        let address_share = existing_share.unwrap_or_else(|| {
+            let new_share = Arc::new(Semaphore::new(self.per_address));
+            addresses.shares.insert(address, Arc::downgrade(&new_share));
+            new_share
         });
         drop(addresses);
 
@@ -74,6 +78,7 @@ impl MemoryBudget {
     }
 }
 
+/// One connection's access to the budget.
 pub(super) struct AddressBudget {
     budget: Arc<MemoryBudget>,
     address_share: Arc<Semaphore>,
@@ -85,6 +90,7 @@ pub(super) struct AddressBudget {
 /// The memory of one request, until it is dropped.
 #[derive(Default)]
 pub(super) struct MemoryShare {
+    /// The permits from the pool and from the spare memory together.
     units: usize,
     pool: Option<OwnedSemaphorePermit>,
     address: Option<OwnedSemaphorePermit>,
@@ -103,29 +109,22 @@ impl AddressBudget {
 
         let permits = u32::try_from(missing_units).unwrap_or(u32::MAX);
         let budget = &self.budget;
-        let pooled = async {
+        let wait_for_pool = async {
             let address = Arc::clone(&self.address_share).acquire_many_owned(permits).await;
             (address, Arc::clone(&budget.pool).acquire_many_owned(permits).await)
         };
-        // Only a principal that holds little may use the spare memory, and it does not wait for it.
-        let spare = async {
-            let principal_bytes = self.principal.as_ref()?.held()?;
-            let missing_bytes = (missing_units * UNIT) as u64;
-            if principal_bytes + missing_bytes > budget.limit.little() {
-                return None;
-            }
-            Arc::clone(&budget.spare).try_acquire_many_owned(permits).ok()
-        };
+        // As a future, this runs only if the pool has no room right now.
+        let try_spare = async { self.try_take_spare(missing_units, permits) };
 
         // The semaphores are never closed, so `ok()` always gives a permit.
         tokio::select! {
             biased;
-            (address, pool) = pooled => {
+            (address, pool) = wait_for_pool => {
                 merge(&mut share.address, address.ok());
                 merge(&mut share.pool, pool.ok());
                 share.units += missing_units;
             }
-            Some(spare) = spare => {
+            Some(spare) = try_spare => {
                 merge(&mut share.spare, Some(spare));
                 share.units += missing_units;
             }
@@ -133,16 +132,27 @@ impl AddressBudget {
         }
 
         if let Some(principal) = &self.principal {
-            share.holding.get_or_insert_with(|| principal.sibling()).set(bytes as u64);
+            let holding = share.holding.get_or_insert_with(|| principal.sibling());
+            holding.set(bytes as u64);
         }
+    }
+
+    /// Takes spare memory, if enough of it is free and the principal would still hold little.
+    fn try_take_spare(&self, missing_units: usize, permits: u32) -> Option<OwnedSemaphorePermit> {
+        let principal_bytes = self.principal.as_ref()?.held()?;
+        let missing_bytes = (missing_units * UNIT) as u64;
+        if principal_bytes + missing_bytes > self.budget.limit.little() {
+            return None;
+        }
+        Arc::clone(&self.budget.spare).try_acquire_many_owned(permits).ok()
     }
 }
 
-fn merge(held: &mut Option<OwnedSemaphorePermit>, more: Option<OwnedSemaphorePermit>) {
-    let Some(more) = more else { return };
-    match held {
-        Some(held) => held.merge(more),
-        None => *held = Some(more),
+fn merge(held_permits: &mut Option<OwnedSemaphorePermit>, new_permits: Option<OwnedSemaphorePermit>) {
+    let Some(new_permits) = new_permits else { return };
+    match held_permits {
+        Some(held_permits) => held_permits.merge(new_permits),
+        None => *held_permits = Some(new_permits),
     }
 }
 

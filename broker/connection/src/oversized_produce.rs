@@ -12,7 +12,7 @@ use lockgate_protocol::api::ApiKey;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 use uuid::Uuid;
 
-use super::frames::{FrameError, RequestFrame};
+use super::frames::{FrameError, FrameLimit, RequestFrame};
 use super::{CloseReason, Connection, Transport};
 
 /// First version with topic ids instead of names.
@@ -35,8 +35,8 @@ impl OversizedProduce {
     /// The bytes that are parsed. They are enough for a client id, a transactional id and a topic name of usual length.
     pub(super) const START_BYTES: usize = 2 << 10;
 
-    /// Parses the start of a frame. Returns `None` for other requests, for acks=0, and for several partitions, whose
-    /// indexes are between the records.
+    /// Parses the start of a frame. Returns `None` if no error response can be built: for other requests, for acks=0, and
+    /// for several partitions, because the start names only the first of them.
     pub(super) fn parse(start: Bytes) -> Option<Self> {
         let request = EncodedRequest::parse(start).ok()?;
         if request.api.key != ApiKey::Produce {
@@ -83,20 +83,28 @@ impl OversizedProduce {
 }
 
 impl<T: Transport> Connection<T> {
-    /// The next complete frame. Produce requests that are too large are discarded, and get an error response if possible.
+    /// Takes the next frame; `None` until a complete one has arrived. Produce requests that are too large are discarded.
     pub(super) fn next_frame(&mut self) -> Result<Option<RequestFrame>, CloseReason> {
         if self.frames.is_discarding() {
             return Ok(None);
         }
 
         let is_authenticated = self.authentication.session().is_some() && !self.authentication.is_in_progress();
-        let (size, limit) = match self.frames.next_frame(self.frame_limit()) {
-            Err(FrameError::TooLarge { size, limit }) if is_authenticated => (size, limit),
-            next => return Ok(next?),
-        };
+        match self.frames.next_frame(self.frame_limit()) {
+            Ok(frame) => Ok(frame),
+            Err(FrameError::TooLarge { size, limit }) if is_authenticated => {
+                self.refuse_oversized(size, limit)?;
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
 
+    /// Prepares the error response to a frame of `size` bytes, and starts to discard the frame. Does nothing until the start
+    /// of the frame has arrived. Fails, which closes the connection, if no response can be built.
+    fn refuse_oversized(&mut self, size: usize, limit: FrameLimit) -> Result<(), CloseReason> {
         let error = FrameError::TooLarge { size, limit };
-        let Some(start) = self.frames.first_bytes(OversizedProduce::START_BYTES) else { return Ok(None) };
+        let Some(start) = self.frames.first_bytes(OversizedProduce::START_BYTES) else { return Ok(()) };
         let Some(oversized) = OversizedProduce::parse(start) else { return Err(error.into()) };
         self.identify(&oversized.request);
         let Some(context) = self.request_context(&oversized.request) else { return Err(error.into()) };
@@ -109,7 +117,7 @@ impl<T: Transport> Connection<T> {
             self.services.clients.quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
         self.oversized = Some(ThrottledResponse { response: oversized.response(size, limit.bytes)?, throttle_ms });
         self.frames.discard_frame(size);
-        Ok(None)
+        Ok(())
     }
 }
 

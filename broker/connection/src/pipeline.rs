@@ -1,7 +1,10 @@
 //! Starts requests in the order in which they came, and sends their responses in the same order.
 //!
-//! A request overlaps with earlier ones as far as its [`Pipelining`] class allows. Otherwise it waits until all of them are
-//! answered, as in Kafka.
+//! A request runs beside earlier ones as far as its [`Pipelining`] class allows. Otherwise it is *held* until all of them are
+//! answered, as in Kafka. From the start of a request until it is answered, its response is *pending*.
+//!
+//! No request starts while one is held, while a produce request is still *appending* its records, or while the connection
+//! is *muted* because the client has exceeded a quota.
 
 use std::collections::VecDeque;
 use std::future::{poll_fn, ready};
@@ -76,32 +79,21 @@ impl<T: Transport> Connection<T> {
             return Ok(false);
         }
 
-        if self.pending.is_empty()
-            && let Some(HeldRequest { request, memory }) = self.held.take()
-        {
-            self.start_request(request, memory).await?;
-            return Ok(true);
+        if self.held.is_some() {
+            return self.start_held_request().await;
         }
-        if self.held.is_some() || self.pending.len() >= limits::PIPELINED_REQUESTS {
+        if self.pending.len() >= limits::PIPELINED_REQUESTS {
             return Ok(false);
         }
-
-        // A produce request that was too large is answered when all its bytes are discarded.
-        if !self.frames.is_discarding()
-            && let Some(response) = self.oversized.take()
-        {
-            self.push_ready(ApiKey::Produce, Ok(response));
+        if self.is_oversized_response_due() {
+            self.push_oversized_response();
             return Ok(true);
         }
 
         let Some(frame) = self.next_frame()? else {
-            if !self.frames.has_partial_frame() {
-                self.frame_started = None;
-            } else if self.frame_started.is_none() {
-                self.frame_started = Some(Instant::now());
-            }
+            self.update_frame_start();
             // If an oversized frame was discarded at once, the next call answers it.
-            return Ok(self.oversized.is_some() && !self.frames.is_discarding());
+            return Ok(self.is_oversized_response_due());
         };
 
         self.frame_started = None;
@@ -112,6 +104,36 @@ impl<T: Transport> Connection<T> {
             self.start_or_hold(frame).await?
         }
         Ok(true)
+    }
+
+    /// Starts the held request if all earlier ones are answered. Returns whether it did.
+    async fn start_held_request(&mut self) -> Result<bool, CloseReason> {
+        if !self.pending.is_empty() {
+            return Ok(false);
+        }
+
+        let Some(HeldRequest { request, memory }) = self.held.take() else { return Ok(false) };
+        self.start_request(request, memory).await?;
+        Ok(true)
+    }
+
+    /// Whether a produce request was too large, and all its bytes are discarded, so that it can be answered.
+    fn is_oversized_response_due(&self) -> bool {
+        self.oversized.is_some() && !self.frames.is_discarding()
+    }
+
+    fn push_oversized_response(&mut self) {
+        let Some(response) = self.oversized.take() else { return };
+        self.push_ready(ApiKey::Produce, Ok(response));
+    }
+
+    /// Notes when the first bytes of an incomplete frame came, which starts its timeout.
+    fn update_frame_start(&mut self) {
+        if !self.frames.has_partial_frame() {
+            self.frame_started = None;
+        } else if self.frame_started.is_none() {
+            self.frame_started = Some(Instant::now());
+        }
     }
 
     /// Adds the response to a request that needs no processing.
@@ -142,7 +164,7 @@ impl<T: Transport> Connection<T> {
         let deadline = deadline.unwrap_or(now + Duration::from_secs(limits::AUTHENTICATION_SECONDS));
 
         match timeout_at(deadline, self.send(response, now)).await {
-            Ok(sent) => sent?,
+            Ok(send_result) => send_result?,
             Err(_) => return Err(CloseReason::Timeout(AUTHENTICATION_TIMEOUT)),
         }
         if failed { Err(CloseReason::Authentication) } else { Ok(()) }
@@ -266,14 +288,12 @@ impl<T: Transport> Connection<T> {
         self.remove_first(outcome, now);
         let ThrottledResponse { mut response, mut throttle_ms } = response?;
 
-        // A response with a throttle time is the last of those that are joined.
-        while throttle_ms == 0
-            && response.len() < MAX_JOINED_BYTES
-            && let Some(ready) = self.pending.front_mut().and_then(PendingResponse::take_if_small)
-        {
+        // Joining ends at a response with a throttle time, because the connection has to be muted right after it.
+        while throttle_ms == 0 && response.len() < MAX_JOINED_BYTES {
+            let Some(next) = self.pending.front_mut().and_then(PendingResponse::take_if_small) else { break };
             self.remove_first(RequestOutcome::Answered, now);
-            response.parts.extend(ready.response.parts);
-            throttle_ms = ready.throttle_ms;
+            response.parts.extend(next.response.parts);
+            throttle_ms = next.throttle_ms;
         }
 
         // A produce request with acks=0 has an empty response.
@@ -285,6 +305,7 @@ impl<T: Transport> Connection<T> {
         Ok(())
     }
 
+    /// Removes the first pending response, and records its request in the metrics.
     fn remove_first(&mut self, outcome: RequestOutcome, now: Instant) {
         if let Some(finished) = self.pending.pop_front() {
             self.services.metrics.record_request(finished.api as i16, outcome, now - finished.started);
@@ -297,13 +318,13 @@ impl<T: Transport> Connection<T> {
         self.traffic.sent.inc_by(size as u64);
         self.activity.add(Count::Sent, size);
         match timeout_at(deadline, self.transport.send(response.parts)).await {
-            Ok(sent) => Ok(sent?),
+            Ok(send_result) => Ok(send_result?),
             Err(_) => Err(CloseReason::Timeout("timed out sending a response")),
         }
     }
 }
 
-/// Waits until the records of a waiting produce request are appended. Cancel safe.
+/// Waits until the records of a produce request are appended, and then clears `appending`. Cancel safe.
 pub(super) async fn appended(appending: &mut Option<Appending>) {
     if let Some(Appending { appended, .. }) = appending {
         // The sender signals by being dropped, so the result is always an error.
@@ -317,7 +338,7 @@ pub(super) async fn appended(appending: &mut Option<Appending>) {
 pub(super) async fn next_response(pending: &mut VecDeque<PendingResponse>) -> Result<ThrottledResponse, ProtocolError> {
     poll_fn(|context| {
         let mut is_earlier_pending = false;
-        // Later requests make progress only when they are polled, although their responses have to wait.
+        // Later requests are polled too, so that they make progress while their responses wait for their turn.
         for response in pending.iter_mut().filter(|response| response.ready.is_none()) {
             if response.is_read && is_earlier_pending {
                 continue;

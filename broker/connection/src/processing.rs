@@ -49,12 +49,12 @@ pub(super) fn process_in_order(
     memory: Option<MemoryShare>,
 ) -> ResponseFuture {
     Box::pin(async move {
-        let (turn, leases) = join(order.lock(), services.cluster.confirm_leases()).await;
+        let (order_guard, leases) = join(order.lock(), services.cluster.confirm_leases()).await;
         context.leases = leases;
         // Once the leases are confirmed, a handler reaches the coordinator without waiting, so the lock can be released. A
         // handler that runs in a task of its own could still be overtaken, so its request keeps the lock until it is answered.
         if request.api.on_disconnect == OnDisconnect::Cancel {
-            drop(turn);
+            drop(order_guard);
         }
         process_request(&services, context, request, memory).await
     })
@@ -119,41 +119,43 @@ pub(super) fn start_produce(
     let size = request.body.len();
     let quotas = &services.clients.quotas;
     // The time is measured only if there is a quota for it.
-    let started = quotas.is_set(QuotaKey::RequestPercentage).then(Instant::now);
+    let started_at = quotas.is_set(QuotaKey::RequestPercentage).then(Instant::now);
 
-    let decoded = match request.decode::<ProduceRequest>() {
-        Ok(decoded) => decoded,
+    let produce_request = match request.decode::<ProduceRequest>() {
+        Ok(produce_request) => produce_request,
         Err(error) => return ProduceTask::failed(error),
     };
     drop(request);
-    let progress = produce(services, context, decoded);
+    let progress = produce(services, context, produce_request);
     // With acks=0, closing the connection is the only way to tell the client of an error.
     if matches!(&progress, ProduceProgress::Appended(pending) if pending.failed_without_response()) {
         return ProduceTask::failed(ProtocolError::Unacknowledged);
     }
 
     let bytes_throttle_ms = quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
-    let time_throttle_ms = match started {
-        Some(started) => quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started.elapsed())),
+    let time_throttle_ms = match started_at {
+        Some(started_at) => {
+            quotas.charge(QuotaKey::RequestPercentage, context.client(), milliseconds(started_at.elapsed()))
+        }
         None => 0,
     };
     let throttle_ms = bytes_throttle_ms.max(time_throttle_ms);
 
-    let (notify, appended) = match &progress {
+    let (append_sender, append_receiver) = match &progress {
         ProduceProgress::Appended(_) => (None, None),
         ProduceProgress::Waiting(_) => {
-            let (notify, appended) = oneshot::channel();
-            (Some(notify), Some(appended))
+            let (sender, receiver) = oneshot::channel();
+            (Some(sender), Some(receiver))
         }
     };
-    let response = Box::pin(finish_produce(progress, notify, throttle_ms, version, correlation_id));
-    ProduceTask { response, throttle_ms, appended }
+    let response = Box::pin(finish_produce(progress, append_sender, throttle_ms, version, correlation_id));
+    ProduceTask { response, throttle_ms, appended: append_receiver }
 }
 
-/// Waits for the response to a started produce request. `notify` is dropped when the records are appended.
+/// Waits for the response to a started produce request. Dropping `append_sender` signals that the records are appended.
 async fn finish_produce(
     progress: ProduceProgress,
-    notify: Option<oneshot::Sender<()>>,
+    append_sender: Option<oneshot::Sender<()>>,
     throttle_ms: i32,
     version: i16,
     correlation_id: i32,
@@ -167,7 +169,7 @@ async fn finish_produce(
         return Err(ProtocolError::Unacknowledged);
     }
     // The records are appended, so the connection may start its next request.
-    drop(notify);
+    drop(append_sender);
 
     pending.set_throttle_time(throttle_ms);
     let response = match pending.response().await {

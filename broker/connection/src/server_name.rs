@@ -6,6 +6,7 @@ use lockgate_protocol::api::{Api, ApiKey, Relay};
 use super::Connection;
 
 impl<T> Connection<T> {
+    /// Warns, once per connection, if a request is meant for a certain broker although the server name selects none.
     pub(super) fn check_server_name(&mut self, api: &Api, context: &RequestContext) {
         let Some(slot) = &mut self.info.slot else { return };
         if !slot.names_no_broker {
@@ -24,7 +25,7 @@ impl<T> Connection<T> {
 
         slot.names_no_broker = false;
         self.services.metrics.wrong_server_names.inc();
-        // The line is limited like the client's logins.
+        // The warning has the same rate limit as the log entries for the client's logins.
         if self.services.audit().is_routine_change_due(&context.session, "server name") {
             tracing::warn!(
                 client_id = format!("{client_id:.100}"),

@@ -42,10 +42,15 @@ impl TcpSocket {
 
 impl Socket for TcpSocket {
     fn expect(&mut self, bytes: usize) {
-        let wanted = if bytes < MIN_LOW_WATER { 1 } else { bytes.min(MAX_LOW_WATER) };
-        // Setting it also wakes the reader if enough bytes are there (`tcp_set_rcvlowat`).
-        if wanted != self.low_water && set_low_water(&self.stream, wanted).is_ok() {
-            self.low_water = wanted;
+        let low_water = if bytes < MIN_LOW_WATER { 1 } else { bytes.min(MAX_LOW_WATER) };
+        if low_water == self.low_water {
+            return;
+        }
+
+        // No wakeup is lost: if enough bytes are there already, setting the option wakes the reader (`tcp_set_rcvlowat`).
+        let result = set_low_water(&self.stream, low_water);
+        if result.is_ok() {
+            self.low_water = low_water;
         }
     }
 }
@@ -54,7 +59,7 @@ impl Socket for TcpSocket {
 fn set_low_water(socket: &impl AsFd, bytes: usize) -> io::Result<()> {
     let value = libc::c_int::try_from(bytes).map_err(io::Error::other)?;
     // SAFETY: the descriptor is open as long as it is borrowed, and the option's value is an int that lives across the call.
-    let set = unsafe {
+    let status = unsafe {
         libc::setsockopt(
             socket.as_fd().as_raw_fd(),
             libc::SOL_SOCKET,
@@ -63,7 +68,7 @@ fn set_low_water(socket: &impl AsFd, bytes: usize) -> io::Result<()> {
             size_of_val(&value) as libc::socklen_t,
         )
     };
-    if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 impl AsyncRead for TcpSocket {

@@ -17,6 +17,7 @@ use super::CloseReason;
 pub(super) struct StalledTransaction(Option<BoxFuture<'static, ()>>);
 
 impl StalledTransaction {
+    /// Starts to watch at AddOffsetsToTxn, and stops at any request which shows that the client has moved on.
     pub(super) fn observe(&mut self, services: &Arc<Services>, request: &EncodedRequest) {
         match request.api.key {
             ApiKey::AddOffsetsToTxn if !services.cluster.membership.is_single_broker() => {

@@ -2,6 +2,10 @@
 //!
 //! With `tokio-rustls`, rustls copies received bytes into a buffer of its own, 4 KiB at a time, which costs more than decryption. Its
 //! unbuffered interface uses buffers of this module, which take up to 256 KiB per system call.
+//!
+//! That interface is a state machine without I/O, which [`TlsSocket::process_records`] advances by one step. A step decrypts
+//! from the receive buffer, or writes into the send buffer. The handshake, reads, writes and the shutdown each repeat that
+//! step, and move bytes between the buffers and the socket.
 
 use std::io;
 use std::pin::Pin;
@@ -32,7 +36,7 @@ pub struct TlsSocket<S> {
     /// Decrypted bytes that did not fit into the reader's buffer.
     decrypted: Vec<u8>,
     send_buffer: SendBuffer,
-    /// Plaintext bytes that are sure to come.
+    /// The number of plaintext bytes that the reader has announced with [`Socket::expect`].
     expected: usize,
 }
 
@@ -112,7 +116,7 @@ impl<S: Socket> TlsSocket<S> {
         let end = buffer.len();
         buffer.resize(end.max(BUFFER_SMALL), 0);
         let receive_buffer = ReceiveBuffer { buffer, start: 0, end, max_size: BUFFER_HANDSHAKE };
-        let mut accepted = Self {
+        let mut tls_socket = Self {
             socket,
             tls,
             receive_buffer,
@@ -121,12 +125,12 @@ impl<S: Socket> TlsSocket<S> {
             expected: 0,
         };
 
-        match accepted.handshake().await {
-            Ok(()) => Ok(accepted),
+        match tls_socket.handshake().await {
+            Ok(()) => Ok(tls_socket),
             Err(error) => {
                 // Sends the alert, if the error has one. The client may have disconnected.
-                _ = accepted.shutdown().await;
-                Err((error, accepted.socket))
+                _ = tls_socket.shutdown().await;
+                Err((error, tls_socket.socket))
             }
         }
     }
@@ -145,10 +149,10 @@ impl<S: Socket> TlsSocket<S> {
         }
 
         self.receive_buffer.max_size = BUFFER_LARGE;
-        // In TLS 1.2 the server sends the last message. Session tickets of TLS 1.3 are sent with the first read, because the client may not read
-        // yet.
+        // In TLS 1.2 the client waits for the server's last message, so it is sent now. In TLS 1.3 only session tickets are
+        // left. They are sent with the first read, because the client may not be reading yet.
         if self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2) {
-            while let TlsProgress::Continue = self.process_without_reader(&OutgoingData::Nothing)? {}
+            self.queue_pending_messages()?;
             self.flush().await?;
         }
         Ok(())
@@ -161,8 +165,43 @@ impl<S: Socket> TlsSocket<S> {
 
     /// Sends the alert for an error, as far as the socket accepts it without waiting.
     fn send_alert(&mut self, context: &mut Context<'_>) {
-        while let Ok(TlsProgress::Continue) = self.process_without_reader(&OutgoingData::Nothing) {}
+        let _ = self.queue_pending_messages();
         let _ = self.send_buffer.poll_send(&mut self.socket, context);
+    }
+
+    /// Lets rustls put the messages that it has to send, such as handshake messages and alerts, into the send buffer.
+    fn queue_pending_messages(&mut self) -> io::Result<()> {
+        loop {
+            let progress = self.process_without_reader(&OutgoingData::Nothing)?;
+            if !matches!(progress, TlsProgress::Continue) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Gives the reader the bytes that were decrypted earlier, as far as they fit.
+    fn read_decrypted(&mut self, out: &mut ReadBuf<'_>) {
+        let count = self.decrypted.len().min(out.remaining());
+        out.put_slice(&self.decrypted[..count]);
+        if count == self.decrypted.len() {
+            // Unlike draining, this frees the memory.
+            self.decrypted = Vec::new();
+        } else {
+            self.decrypted.drain(..count);
+        }
+    }
+
+    /// Receives more ciphertext for a read. Returns the number of bytes, which is 0 if the client has closed its side.
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        // Pending TLS messages, such as key updates, are sent without waiting. A failure is ignored, because the requests
+        // of a client that no longer reads still have to be received.
+        let _ = self.send_buffer.poll_send(&mut self.socket, context);
+
+        // Ciphertext is at least as long as its plaintext, so the socket can expect as many bytes as the reader does,
+        // minus those that are in the buffer already.
+        let buffered_bytes = self.receive_buffer.end - self.receive_buffer.start;
+        self.socket.expect(self.expected.saturating_sub(buffered_bytes));
+        self.receive_buffer.poll_fill(&mut self.socket, context)
     }
 
     /// Processes received records once, and keeps any decrypted bytes for the next read.
@@ -178,20 +217,15 @@ impl<S: Socket> TlsSocket<S> {
         outgoing: &OutgoingData<'_>,
     ) -> io::Result<TlsProgress> {
         let Self { tls, receive_buffer, decrypted, send_buffer, .. } = self;
-        let UnbufferedStatus { mut discard, state } =
+        let UnbufferedStatus { discard: mut processed_bytes, state } =
             tls.process_tls_records(&mut receive_buffer.buffer[receive_buffer.start..receive_buffer.end]);
 
         let step = match state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {
             ConnectionState::ReadTraffic(mut traffic) => {
                 while let Some(record) = traffic.next_record() {
                     let record = record.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-                    discard += record.discard;
-                    let room = out.as_ref().map_or(0, |out| out.remaining()).min(record.payload.len());
-                    let (fits, rest) = record.payload.split_at(room);
-                    if let Some(out) = out.as_mut() {
-                        out.put_slice(fits);
-                    }
-                    decrypted.extend_from_slice(rest);
+                    processed_bytes += record.discard;
+                    deliver_plaintext(record.payload, out.as_deref_mut(), decrypted);
                 }
                 TlsProgress::Continue
             }
@@ -222,9 +256,21 @@ impl<S: Socket> TlsSocket<S> {
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "a state that TLS cannot be in")),
         };
 
-        receive_buffer.start += discard;
+        receive_buffer.start += processed_bytes;
         Ok(step)
     }
+}
+
+/// Copies as much plaintext as fits into the reader's buffer, if there is a reader, and the rest into `overflow`.
+fn deliver_plaintext(plaintext: &[u8], out: Option<&mut ReadBuf<'_>>, overflow: &mut Vec<u8>) {
+    let Some(out) = out else {
+        overflow.extend_from_slice(plaintext);
+        return;
+    };
+
+    let (fitting_part, rest) = plaintext.split_at(out.remaining().min(plaintext.len()));
+    out.put_slice(fitting_part);
+    overflow.extend_from_slice(rest);
 }
 
 impl ReceiveBuffer {
@@ -247,10 +293,12 @@ impl ReceiveBuffer {
             self.buffer.resize(self.max_size, 0);
         }
 
-        let mut fresh = ReadBuf::new(&mut self.buffer[self.end..]);
-        ready!(Pin::new(socket).poll_read(context, &mut fresh))?;
-        let count = fresh.filled().len();
+        let mut free_space = ReadBuf::new(&mut self.buffer[self.end..]);
+        ready!(Pin::new(socket).poll_read(context, &mut free_space))?;
+        let count = free_space.filled().len();
         self.end += count;
+
+        // A read that fills the small buffer shows a busy client, whose next reads get the large one.
         if self.end == self.buffer.len() && self.end < self.max_size {
             self.buffer.resize(self.max_size, 0);
         }
@@ -259,7 +307,7 @@ impl ReceiveBuffer {
 }
 
 impl SendBuffer {
-    /// Adds the bytes that `write` puts into the buffer. It returns their number, or the size that it needs.
+    /// Adds the bytes that `write` puts into the buffer. If `write` needs more room, the buffer grows and it is called again.
     fn extend(&mut self, mut write: impl FnMut(&mut [u8]) -> Result<usize, WriteError>) -> io::Result<()> {
         let written = match write(&mut self.buffer[self.end..]) {
             Err(WriteError::NeedsRoom(required)) => {
@@ -296,13 +344,7 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if !this.decrypted.is_empty() {
-            let count = this.decrypted.len().min(out.remaining());
-            out.put_slice(&this.decrypted[..count]);
-            if count == this.decrypted.len() {
-                this.decrypted = Vec::new();
-            } else {
-                drop(this.decrypted.drain(..count))
-            }
+            this.read_decrypted(out);
             return Poll::Ready(Ok(()));
         }
 
@@ -318,18 +360,11 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
             match step {
                 TlsProgress::Continue | TlsProgress::Encrypted => {}
                 TlsProgress::PeerClosed | TlsProgress::Closed => break,
+                // The reader gets what is decrypted so far, instead of waiting for more.
                 TlsProgress::Receive if out.filled().len() > filled_at_start => break,
                 TlsProgress::Receive => {
-                    // Pending TLS messages, such as key updates, are sent without waiting. A failure is ignored, because the requests
-                    // of a client that no longer reads still have to be received.
-                    let _ = this.send_buffer.poll_send(&mut this.socket, context);
-
-                    // Ciphertext is at least as long as its plaintext, so the socket can expect as many bytes as the reader does,
-                    // minus those that are in the buffer already.
-                    let undecrypted = this.receive_buffer.end - this.receive_buffer.start;
-                    this.socket.expect(this.expected.saturating_sub(undecrypted));
-                    let received = ready!(this.receive_buffer.poll_fill(&mut this.socket, context))?;
-                    if received == 0 {
+                    let received_bytes = ready!(this.poll_receive(context))?;
+                    if received_bytes == 0 {
                         break;
                     }
                 }
@@ -356,8 +391,9 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
             }
         }
 
-        if let Poll::Ready(sent) = this.send_buffer.poll_send(&mut this.socket, context) {
-            sent?;
+        // The piece counts as written even if the socket is full. The next write or flush sends the rest.
+        if let Poll::Ready(Err(error)) = this.send_buffer.poll_send(&mut this.socket, context) {
+            return Poll::Ready(Err(error));
         }
         Poll::Ready(Ok(piece.len()))
     }

@@ -32,6 +32,7 @@ pub trait Transport: Socket {
 
 impl Transport for TcpSocket {
     async fn send(&mut self, parts: Vec<ByteSource>) -> io::Result<()> {
+        // Consecutive parts in memory are collected, so that one system call can write them together.
         let mut memory: Vec<Bytes> = Vec::with_capacity(parts.len());
         for part in parts {
             match part {
@@ -73,6 +74,7 @@ impl Transport for TlsSocket<TcpSocket> {
 
 /// Writes and clears all buffers, many per system call.
 async fn write_memory(stream: &mut TcpSocket, buffers: &mut Vec<Bytes>) -> io::Result<()> {
+    // The index of the first buffer that still has bytes to write.
     let mut first = 0;
     while first < buffers.len() {
         let mut slices = [IoSlice::new(&[]); MAX_SLICES];
