@@ -1,11 +1,12 @@
-//! Fixed limits of moves of partitions and of balancing, with their reasons.
+//! Fixed limits of partition moves, balancing and restore points, with their reasons.
 
 use std::time::Duration;
 
-/// Partitions that move together from one shard to another, with one write in each. Their producers wait for all of them.
+/// How many partitions move together from one shard to another, with one write in each shard. Producers of these
+/// partitions wait until the whole batch has moved.
 pub(crate) const MOVES_PER_BATCH: usize = 256;
 
-/// Batches of moves that the controller runs at the same time. The partitions of further ones are still served.
+/// How many batches of moves the controller runs at the same time. Partitions that wait for their turn are still served.
 pub(crate) const MOVE_BATCHES: usize = 64;
 
 /// Limit for a seal or an import, which wait for the bucket. Afterwards the controller repeats the step.
@@ -14,8 +15,8 @@ pub(crate) const MOVE_STEP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Limit for a request of one shard to another. The storage layer gives up earlier.
 pub(crate) const SHARD_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Partitions with traffic in a broker's report to the controller, with about 40 bytes each. Five times as many as a broker
-/// can create, because it takes over those of others.
+/// How many partitions a broker's traffic report may have, with about 40 bytes each. This is five times as many as a broker
+/// can create, because it may also take over the partitions of other brokers.
 pub(crate) const REPORTED_PARTITIONS: usize = 1_000_000;
 
 /// The maximum number of restore points. SlateDB reads a manifest for each of them whenever it collects garbage.

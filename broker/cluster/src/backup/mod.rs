@@ -1,4 +1,11 @@
-//! `lockgate backup copy` and `restore`, which run in the command line. The store copies the objects; this changes the catalog.
+//! `lockgate backup copy` and `lockgate backup restore`, which run in the command line and not in a broker.
+//!
+//! A *point* is a restore point. `lockgate_store_bucket` copies its objects. This module puts the steps of a restore in order:
+//!
+//! 1. Open the point, and change its catalog in memory: skip schema ids, pause mirrors, and disable retention if asked to.
+//! 2. Report what the restored cluster will have. A dry run ends here.
+//! 3. Write the objects to the target bucket, and repair the shards that were damaged in the point.
+//! 4. Store the outcome in the target, so that a repeated command only reports it again.
 
 mod topic;
 
@@ -86,30 +93,34 @@ pub fn restore<'a>(
 
         // The catalog is changed in memory, so that a dry run can report the changes.
         let logs = LogManager::new(restore.store.clone(), restore.clock.clone());
-        logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), false).await.map_err(unusable)?;
+        let create_if_missing = false;
+        logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), create_if_missing)
+            .await
+            .map_err(unusable)?;
         let log = Box::new(PartitionCatalogLog::new(logs.clone(), restore.clock.clone()));
         let catalog = Catalog::load(log).await.map_err(unusable)?;
-        let changed = catalog.change(|image| Ok::<_, Infallible>(changes(image, &point, options, now_ms))).await;
-        let mut report = changed.map_err(|ChangeError::Catalog(error)| unusable(error))?;
+        let change_result = catalog.change(|image| Ok::<_, Infallible>(changes(image, &point, options, now_ms))).await;
+        let mut report = change_result.map_err(|ChangeError::Catalog(error)| unusable(error))?;
 
-        let ends = restore.partition_ends().await?;
-        report.topic_ends = topic_ends(&catalog.image(), &ends);
+        let partition_ends = restore.partition_ends().await?;
+        report.topic_ends = topic_ends(&catalog.image(), &partition_ends);
         report.bytes_to_read = restore.load_checksums(transfers).await?;
         if options.dry_run {
             return Ok(RestoreReport { point: restore.status().await?, ..report });
         }
 
-        restore.write(&target, RESTORE_EPOCH_MARGIN + seconds_since(&point, now_ms), transfers).await?;
+        let epochs_to_skip = RESTORE_EPOCH_MARGIN + seconds_since(&point, now_ms);
+        restore.write(&target, epochs_to_skip, transfers).await?;
         let status = restore.status().await?;
 
-        // Each object was verified, so only the damaged prefixes are read again.
+        // The restore has verified each object, so the repair reads only the parts of shards in which it found damage.
         let mut check = DamageReport { shards: point.manifests.len(), ..DamageReport::default() };
         if !status.missing_shards.is_empty() {
             let task = DamageTask { repair: true, checksums: true };
             check = damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?;
         }
-        if let Some(found) = &restore.catalog_damage {
-            check.damaged.insert(0, damage::describe(to, found, &catalog.image()));
+        if let Some(catalog_damage) = &restore.catalog_damage {
+            check.damaged.insert(0, damage::describe(to, catalog_damage, &catalog.image()));
         }
 
         let outcome = RestoreOutcome { point: status, check, disable_retention: options.disable_retention };
@@ -126,6 +137,7 @@ fn skip_audit(_resource: String) -> BoxFuture<'static, std::io::Result<()>> {
     Box::pin(ready(Ok(())))
 }
 
+/// Returns the end offsets and the newest record's timestamp of each topic, except for the topics of coordinators.
 fn topic_ends(image: &CatalogImage, ends: &BTreeMap<PartitionId, PartitionEnd>) -> Vec<RestoredTopic> {
     let mut topics = Vec::new();
     for topic in image.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none()) {
@@ -140,8 +152,8 @@ fn topic_ends(image: &CatalogImage, ends: &BTreeMap<PartitionId, PartitionEnd>) 
     topics
 }
 
-/// The age of a point in seconds. A restore skips that many more epochs and schema ids: the original has used some
-/// since the point, and so may an earlier restore of it.
+/// The age of a point in seconds. A restore skips one more leader epoch and schema id for each second, so that it does not
+/// reuse those that the original cluster, or an earlier restore of the point, has used in the meantime.
 fn seconds_since(point: &RestorePoint, now_ms: i64) -> u64 {
     now_ms.saturating_sub(point.created_ms).max(0).unsigned_abs() / 1_000
 }
@@ -153,8 +165,8 @@ fn changes(
     options: RestoreOptions,
     now_ms: i64,
 ) -> (Vec<CatalogRecord>, RestoreReport) {
-    let skipped = i32::try_from(RESTORE_SCHEMA_ID_MARGIN + seconds_since(point, now_ms)).unwrap_or(i32::MAX);
-    let ids = SchemaIds { max_id: image.schema_ids.max_id.saturating_add(skipped), ..image.schema_ids };
+    let ids_to_skip = i32::try_from(RESTORE_SCHEMA_ID_MARGIN + seconds_since(point, now_ms)).unwrap_or(i32::MAX);
+    let ids = SchemaIds { max_id: image.schema_ids.max_id.saturating_add(ids_to_skip), ..image.schema_ids };
     let restored = Restored { point: point.id.clone(), at_ms: now_ms, producer_ids_below: image.next_producer_id };
     let mut records = vec![CatalogRecord::Restored(restored), ids.record()];
 
@@ -171,18 +183,21 @@ fn changes(
         report.paused_mirrors.push(mirror.name.clone());
     }
 
-    // Pausing can change topics. A topic's record replaces all of it, so the next ones have to start from that state.
-    let mut paused = image.clone();
+    // Pausing a mirror can change its topics. The records below replace whole topics, so they would undo these changes
+    // if they were built from the original image.
+    let mut updated_image = image.clone();
     for record in &records {
-        paused.apply(record);
+        updated_image.apply(record);
     }
 
-    for topic in paused.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none()) {
+    for topic in
+        updated_image.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none())
+    {
         report.topics += 1;
         if options.disable_retention && topic.name.as_str() != SCHEMAS_TOPIC {
             let mut topic = Topic::clone(topic);
-            let before = topic.configs.insert("retention.ms".to_owned(), "-1".to_owned());
-            if before.as_deref() != Some("-1") {
+            let previous_retention = topic.configs.insert("retention.ms".to_owned(), "-1".to_owned());
+            if previous_retention.as_deref() != Some("-1") {
                 report.retention_disabled.push(topic.name.to_string());
                 records.push(CatalogRecord::Topic(topic));
             }

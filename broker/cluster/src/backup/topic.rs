@@ -16,16 +16,21 @@ use tokio::sync::OnceCell;
 
 use super::BackupError;
 
+/// A topic as it was when a restore point was created.
 pub struct PointTopic {
     pub topic: Arc<Topic>,
     reader: PointReader,
     transaction_log: Option<Arc<Topic>>,
-    /// The producers whose commit was decided at the point. It may have been acknowledged without all its markers.
+    /// The ids of the producers whose transactions were committing when the point was created. Their records count as
+    /// committed, even in a partition that lacks the marker, because the commit may have been acknowledged already.
     committing: OnceCell<Vec<i64>>,
 }
 
+/// One partition of a [`PointTopic`].
 pub struct SourcePartition {
+    /// The partition as the restore point has it.
     pub stored: PointPartition,
+    /// Tells which of its batches belong to transactions that are not committed.
     pub uncommitted: Uncommitted,
 }
 
@@ -35,13 +40,13 @@ impl PointTopic {
         let reader = PointReader::open(from, point).await?;
         let catalog = read_catalog(&reader).await?;
 
-        let deleted = catalog
+        let deleted_topic = catalog
             .retained
             .values()
             .filter(|retained| retained.topic.name.as_str() == name)
             .max_by_key(|retained| retained.deletion.deleted_ms)
             .map(|retained| &retained.topic);
-        let Some(topic) = catalog.topic(name).or(deleted).cloned() else { return Ok(None) };
+        let Some(topic) = catalog.topic(name).or(deleted_topic).cloned() else { return Ok(None) };
 
         let transaction_log = catalog.topic(CoordinatorKind::Transaction.topic().name).cloned();
         Ok(Some(Self { topic, reader, transaction_log, committing: OnceCell::new() }))
@@ -67,6 +72,7 @@ impl PointTopic {
         self.reader.read(&partition.stored)
     }
 
+    /// Looks a partition of any topic up in the restore point.
     fn stored(&self, topic: &Topic, index: i32) -> Result<PointPartition, StoreError> {
         let shard = topic.shard(index).ok_or(StoreError::NotFound)?;
         self.reader.partition(topic.partition_id(index), shard)
@@ -82,6 +88,7 @@ impl PointTopic {
             let mut reader = self.reader.read(&partition);
             while let Some(batches) = reader.next_batches().await? {
                 for Record { key, value, .. } in decode(batches, &partition)? {
+                    // Each record, including a tombstone, replaces the earlier state of its transactional id.
                     by_transactional_id.remove(&key);
                     let Some(value) = value else { continue };
                     let transaction = decode_transaction(value).map_err(corrupt)?;
@@ -101,11 +108,11 @@ async fn read_catalog(point: &PointReader) -> Result<CatalogImage, BackupError> 
     let mut catalog = CatalogImage::default();
     while let Some(batches) = reader.next_batches().await? {
         for record in decode(batches, &partition)? {
-            // The parser's message could quote a secret.
+            // The parser's error is left out of the message, because it could quote a secret.
             let Ok(record) = serde_json::from_slice::<CatalogRecord>(&record.value.unwrap_or_default()) else {
                 return Err(BackupError::Catalog("it has a later format; use the release that wrote it".to_owned()));
             };
-            // A snapshot repeats what came before it, and may be incomplete.
+            // `SnapshotStart` is skipped to keep the earlier records: the snapshot only repeats them, and may be incomplete.
             if record != CatalogRecord::SnapshotStart {
                 catalog.apply(&record);
             }
@@ -114,6 +121,7 @@ async fn read_catalog(point: &PointReader) -> Result<CatalogImage, BackupError> 
     Ok(catalog)
 }
 
+/// Returns the records of the batches, without those below the log start offset.
 fn decode(batches: Vec<Bytes>, partition: &PointPartition) -> Result<Vec<Record>, StoreError> {
     let mut records = Vec::new();
     for batch in batches {

@@ -1,4 +1,7 @@
-//! `lockgate cluster check` and `repair`, in a broker or in the command line. The store does the work; this adds the catalog.
+//! `lockgate cluster check` and `lockgate cluster repair`, which run in a broker or in the command line.
+//!
+//! `lockgate_store_bucket` finds and repairs the damage of each shard. This module reads the catalog to name the affected
+//! topics, writes an audit entry before each repair, and puts the results together in one report.
 
 mod report;
 
@@ -37,17 +40,19 @@ pub(crate) fn reason(error: &StoreError) -> String {
     }
 }
 
-/// Writes the audit entry for a repair of this resource. Without it, the repair does not begin.
+/// Writes the audit entry for the repair of the resource that its argument names. If it fails, the repair does not begin.
 pub type Audit<'a> = &'a (dyn Fn(String) -> BoxFuture<'static, std::io::Result<()>> + Sync);
 
 /// Returns a text that differs between a bucket and its copies. It needs only the right to read `public/`.
 pub async fn bucket_fingerprint(bucket: &Bucket) -> object_store::Result<String> {
     let meta = bucket.store.head(&bucket.path("public/ca.pem")).await?;
-    // A folder has many names, but its tags contain the inode.
+    // The URL of a local folder is left out, because many paths lead to one folder. Its ETags contain the inode, which
+    // is enough to tell it from a copy.
     let url = if bucket.local { String::new() } else { bucket.object_url("") };
     Ok(format!("{url} {} {}", meta.e_tag.unwrap_or_default(), meta.last_modified.timestamp()))
 }
 
+/// Checks or repairs all shards. A check also covers the key of the certificate authority and the restore points.
 pub fn run<'a>(
     bucket: &'a Bucket,
     task: DamageTask,
@@ -60,13 +65,17 @@ pub fn run<'a>(
             if !points.trust_files().await?.contains_key(CA_KEY) {
                 report.other_objects.push(DamagedObject::missing(CA_KEY));
             }
-            report.damaged_points = points.verify(None, None).await?;
+
+            let only_point = None;
+            let checksum_transfers = None;
+            report.damaged_points = points.verify(only_point, checksum_transfers).await?;
             report.damaged_points.retain(|point| point.is_damaged());
         }
         Ok(report)
     })
 }
 
+/// Checks the shards within `scope`, and repairs the damaged ones if the task says so.
 pub(crate) fn run_on_shards<'a>(
     bucket: &'a Bucket,
     task: DamageTask,
@@ -79,20 +88,21 @@ pub(crate) fn run_on_shards<'a>(
         let mut damaged = Vec::new();
         // Shard 0, which has the catalog, is repaired last, because brokers accept no logins while it is offline.
         for report in reports.iter().rev() {
-            let described = describe(bucket, report, &catalog);
+            let description = describe(bucket, report, &catalog);
             if !task.repair {
-                damaged.push(described);
+                damaged.push(description);
                 continue;
             }
 
-            let repaired = match audit(audit_resource(&described)).await {
+            let repair_result = match audit(audit_resource(&description)).await {
                 Ok(()) => repair_shard(bucket, report, task.checksums, &catalog).await,
                 Err(error) => Err(StoreError::Rejected(format!("the audit entry was not written: {error}").into())),
             };
-            match repaired {
-                Ok(Some(shard)) => damaged.push(shard),
+            match repair_result {
+                Ok(Some(repaired_shard)) => damaged.push(repaired_shard),
+                // The shard is no longer damaged.
                 Ok(None) => {}
-                Err(error) => damaged.push(DamagedShard { error: Some(reason(&error)), ..described }),
+                Err(error) => damaged.push(DamagedShard { error: Some(reason(&error)), ..description }),
             }
         }
         damaged.reverse();
@@ -147,7 +157,7 @@ async fn read_catalog(bucket: &Bucket) -> Result<CatalogImage, DamageError> {
     for record in read_catalog_batches(bucket).await?.into_iter().flat_map(read_records).flatten() {
         let Some(value) = record.value else { continue };
         let Ok(record) = serde_json::from_slice::<CatalogRecord>(&value) else { continue };
-        // A snapshot repeats what came before it, and may be incomplete.
+        // `SnapshotStart` is skipped to keep the earlier records: the snapshot only repeats them, and may be incomplete.
         if record != CatalogRecord::SnapshotStart {
             catalog.apply(&record);
         }
@@ -155,13 +165,15 @@ async fn read_catalog(bucket: &Bucket) -> Result<CatalogImage, DamageError> {
     Ok(catalog)
 }
 
+/// Repairs one shard, and stores the report next to the objects that the repair has set aside. Returns that report, or
+/// `None` if the shard is no longer damaged.
 async fn repair_shard(
     bucket: &Bucket,
-    found: &ShardReport,
+    damage: &ShardReport,
     checksums: bool,
     catalog: &CatalogImage,
 ) -> Result<Option<DamagedShard>, StoreError> {
-    let Some(repaired) = repair(bucket, found, checksums).await? else { return Ok(None) };
+    let Some(repaired) = repair(bucket, damage, checksums).await? else { return Ok(None) };
     let path = bucket.path(&format!("{}/report.json", repaired.set_aside));
     let mut shard = DamagedShard { set_aside: Some(repaired.set_aside), ..describe(bucket, &repaired.report, catalog) };
     shard.error = (!repaired.is_complete).then(|| "a check after the repair still finds damage".to_owned());

@@ -50,7 +50,8 @@ pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogI
 }
 
 fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<String> {
-    if report.shard == CATALOG_SHARD && report.lacks_writes && report.ends.is_empty() {
+    let is_catalog_gone = report.shard == CATALOG_SHARD && report.lacks_writes && report.ends.is_empty();
+    if is_catalog_gone {
         return vec![LOST_CATALOG.to_owned()];
     }
 
@@ -65,7 +66,7 @@ fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<Stri
     }
 
     if !report.unnamed.is_empty() {
-        let offsets: i64 = report.unnamed.iter().map(|one| one.offsets.end - one.offsets.start).sum();
+        let offsets: i64 = report.unnamed.iter().map(|partition| partition.offsets.end - partition.offsets.start).sum();
         let partitions = report.unnamed.len();
         consequences.push(format!(
             "The topics of {partitions} partitions with {offsets} offsets are no longer known. Their records are kept, but not served."
@@ -74,21 +75,18 @@ fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<Stri
     consequences
 }
 
+/// Lists the ranges of offsets that are lost, possibly lost or offline.
 fn unreadable_records(report: &ShardReport, catalog: &CatalogImage) -> Vec<UnreadableRecords> {
     let mut records = Vec::new();
-    let mut add = |id: PartitionId, first_offset, last_offset, state: &str| {
-        let topic = topic_name(catalog, id);
-        let state = state.to_owned();
-        records.push(UnreadableRecords { topic, partition: id.index, first_offset, last_offset, state });
-    };
-
     for (ranges, state) in [(&report.lost, "lost"), (&report.offline, "offline")] {
-        for PartitionOffsets { id, offsets } in ranges.iter().filter(|one| !one.id.topic.is_nil()) {
+        // A partition whose topic is no longer known has the nil id, and cannot be listed by name.
+        for PartitionOffsets { id, offsets } in ranges.iter().filter(|range| !range.id.topic.is_nil()) {
             let last_offset = if offsets.is_empty() { None } else { Some(offsets.end - 1) };
-            add(*id, offsets.start, last_offset, state);
+            records.push(UnreadableRecords { last_offset, ..records_from(catalog, *id, offsets.start, state) });
         }
     }
 
+    // It is unknown which partitions the missing writes belonged to, so any of them may have lost its newest records.
     if report.lacks_writes {
         let mut ids: Vec<_> = catalog.partitions_of_shard(report.shard).into_iter().map(|(id, _)| id).collect();
         if report.shard == CATALOG_SHARD {
@@ -96,8 +94,8 @@ fn unreadable_records(report: &ShardReport, catalog: &CatalogImage) -> Vec<Unrea
         }
         for id in ids {
             match report.ends.get(&id) {
-                Some(end) => add(id, *end, None, "possibly lost"),
-                None => add(id, 0, None, "lost"),
+                Some(end_offset) => records.push(records_from(catalog, id, *end_offset, "possibly lost")),
+                None => records.push(records_from(catalog, id, 0, "lost")),
             }
         }
     }
@@ -106,17 +104,26 @@ fn unreadable_records(report: &ShardReport, catalog: &CatalogImage) -> Vec<Unrea
     records
 }
 
+/// Describes a partition's records from `first_offset` on, without a last offset.
+fn records_from(catalog: &CatalogImage, id: PartitionId, first_offset: i64, state: &str) -> UnreadableRecords {
+    let topic = topic_name(catalog, id);
+    UnreadableRecords { topic, partition: id.index, first_offset, last_offset: None, state: state.to_owned() }
+}
+
 /// Sorts the ranges, and joins those of one partition and state that follow each other without a gap.
 fn merge_adjacent(records: &mut Vec<UnreadableRecords>) {
     records.sort();
-    records.dedup_by(|next, kept| {
-        let follows = next.topic == kept.topic
-            && next.partition == kept.partition
-            && next.state == kept.state
-            && kept.last_offset == Some(next.first_offset - 1);
-        if follows {
-            kept.last_offset = next.last_offset;
+    for next in std::mem::take(records) {
+        match records.last_mut() {
+            Some(previous) if are_adjacent(previous, &next) => previous.last_offset = next.last_offset,
+            _ => records.push(next),
         }
-        follows
-    });
+    }
+}
+
+fn are_adjacent(previous: &UnreadableRecords, next: &UnreadableRecords) -> bool {
+    next.topic == previous.topic
+        && next.partition == previous.partition
+        && next.state == previous.state
+        && previous.last_offset == Some(next.first_offset - 1)
 }

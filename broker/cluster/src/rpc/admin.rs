@@ -28,6 +28,8 @@ impl PeerMesh {
     }
 
     /// Asks a broker for the damage that it has noticed. The list is empty if its release lacks this request.
+    ///
+    /// With `saves_memory`, its shards first write what they have in memory to new files, in preparation for a repair.
     pub async fn describe_damage(&self, to: &Address, saves_memory: bool) -> Result<Vec<NoticedDamage>, PeerError> {
         let request = proto::DescribeDamageRequest { version: PROTOCOL, saves_memory };
         let response =
@@ -57,36 +59,40 @@ impl PeerMesh {
         Ok(if response.refusal.is_empty() { Ok(()) } else { Err(response.refusal) })
     }
 
-    /// Tells another broker that the processes at `lost` are lost, except the `running` one.
+    /// Tells another broker that the processes at `lost_address` are lost, except for `live_incarnation`, which runs there now.
     pub async fn forget_broker(
         &self,
         to: &Address,
-        lost: &Address,
-        running: Option<Incarnation>,
+        lost_address: &Address,
+        live_incarnation: Option<Incarnation>,
     ) -> Result<(), PeerError> {
         let request = proto::ForgetMembersRequest {
             version: JOURNAL_PROTOCOL,
-            address: lost.to_string(),
-            running: running.map(|running| Bytes::copy_from_slice(running.0.as_bytes())),
+            address: lost_address.to_string(),
+            running: live_incarnation.map(|incarnation| Bytes::copy_from_slice(incarnation.0.as_bytes())),
         };
         let response = self
             .ask(to, request, |mut client, request| async move { if_implemented(client.forget_members(request).await) })
             .await?;
-        if response.is_some() {
+        let knows_request = response.is_some();
+        if knows_request {
             return Ok(());
         }
 
-        // An earlier release has only the older request, which would count the running process as lost, too.
-        if running.is_some() {
+        // An earlier release knows only `ForgetBroker`, which declares all processes at the address lost. So that request
+        // is not sent while one of them is alive.
+        if live_incarnation.is_some() {
             return Ok(());
         }
-        let request = proto::ForgetBrokerRequest { version: JOURNAL_PROTOCOL, address: lost.to_string() };
+        let request = proto::ForgetBrokerRequest { version: JOURNAL_PROTOCOL, address: lost_address.to_string() };
         self.ask(to, request, |mut client, request| async move { client.forget_broker(request).await }).await?;
         Ok(())
     }
 
-    /// Reports on a journal member, and returns for how long it is awaited. Without a report, it returns all awaited
-    /// members. The result is `None` if the broker's release lacks this request.
+    /// Asks the controller about the journal members that new owners of shards are waiting for.
+    ///
+    /// With a report, the controller records that member's state and returns only that member, with the time waited so far.
+    /// Without one, it returns all members. The result is `None` if the controller's release lacks this request.
     pub async fn await_members(
         &self,
         to: &Address,
@@ -102,14 +108,14 @@ impl PeerMesh {
         members.map(Some).map_err(|error| PeerError::broken(to, error))
     }
 
-    /// Reports this broker's usage of quotas to the controller, and returns its parts.
+    /// Reports this broker's usage of quotas to the controller, and returns the share of each quota that this broker may use.
     pub async fn share_quotas(
         &self,
         to: &Address,
-        itself: Incarnation,
+        own_incarnation: Incarnation,
         usages: &[QuotaUsage],
     ) -> Result<Vec<QuotaShare>, PeerError> {
-        let request = wire::usages_request(itself, usages);
+        let request = wire::usages_request(own_incarnation, usages);
         let response =
             self.ask(to, request, |mut client, request| async move { client.share_quotas(request).await }).await?;
         Ok(wire::quota_parts(response))
@@ -127,7 +133,7 @@ impl PeerMesh {
         Ok(if response.refusal.is_empty() { Ok(response.body) } else { Err(response.refusal) })
     }
 
-    /// Sends a request to the leader of the schema registry's topic.
+    /// Sends a request to the leader of the schema registry's topic. The inner error is the leader's reason for a refusal.
     pub async fn exchange_schemas(
         &self,
         to: &Address,

@@ -41,12 +41,15 @@ pub(super) enum BucketCheckError {
 /// This process's probe, and the results of its checks of other brokers.
 pub struct BucketCheck {
     bucket: Bucket,
+    /// This process, after which its probe is named.
     pub(super) own: Incarnation,
     /// Brokers whose probes were found, so that reconnecting works while the bucket is unavailable.
     found: Mutex<HashSet<Incarnation>>,
     /// Brokers on other buckets about which a warning was logged already.
     reported: Mutex<HashSet<Incarnation>>,
+    /// Whether [`Self::require`] was called.
     is_required: AtomicBool,
+    /// Whether a check has shown that this broker's bucket is a copy of a peer's bucket.
     is_on_copy: AtomicBool,
 }
 
@@ -107,7 +110,8 @@ impl BucketCheck {
         self.is_required.load(Ordering::Acquire)
     }
 
-    /// Whether this bucket is a copy of one that running brokers use. Brokers without the check may be among them.
+    /// Whether this bucket is a copy of one that running brokers use. If so, peers whose release lacks the check are refused,
+    /// because they may be using the original.
     pub(super) fn is_on_copy(&self) -> bool {
         self.is_on_copy.load(Ordering::Acquire)
     }
@@ -124,8 +128,8 @@ impl BucketCheck {
             return Ok(());
         }
 
-        // The bucket may be the same, and a probe deleted. A journal member on another bucket counts as lost, so a wrong
-        // result could lose writes. Each end therefore restores its probe if necessary, and both look again.
+        // The first round also fails on the same bucket if a probe was deleted. Such a false result could lose writes, because
+        // a journal member on another bucket counts as lost. Each end therefore restores its probe, and both look again.
         if !first_round.is_seen_by_peer && !self.has_probe(self.own).await? {
             self.write_probe().await?;
         }
@@ -188,9 +192,9 @@ impl BucketCheck {
 
     async fn write_probe(&self) -> io::Result<()> {
         let path = self.path(self.own);
-        let written =
-            timeout(REQUEST_TIMEOUT, self.bucket.store.put(&path, PutPayload::from_static(b"broker"))).await?;
-        written.map(drop).map_err(io::Error::other)
+        let put = self.bucket.store.put(&path, PutPayload::from_static(b"broker"));
+        timeout(REQUEST_TIMEOUT, put).await?.map_err(io::Error::other)?;
+        Ok(())
     }
 
     fn path(&self, broker: Incarnation) -> Path {

@@ -16,6 +16,9 @@ use super::wire::{self, PROTOCOL, UpdateAssembler, proto};
 
 impl PeerMesh {
     /// Proposes a catalog change to the controller, and returns the new version.
+    ///
+    /// [`ProposeError::NoController`] stands for any failure after which the catalog is certainly unchanged. If the
+    /// controller may have received the request but has not answered, the error is [`ProposeError::Unknown`].
     pub async fn propose(&self, to: &Address, proposal: CatalogProposal) -> Result<u64, ProposeError> {
         let deadline = Instant::now() + self.timeouts().propose;
         let Some(peer) = self.peer(to) else {
@@ -24,23 +27,26 @@ impl PeerMesh {
 
         let request = proto::ProposeRequest::from(proposal);
         let bytes = request.encoded_len();
-        let most = limits::PEER_REQUEST_BYTES;
-        if bytes > most {
-            let reason = format!("the change is too large: {bytes} bytes, the limit is {most}; split it");
+        let max_bytes = limits::PEER_REQUEST_BYTES;
+        if bytes > max_bytes {
+            let reason = format!("the change is too large: {bytes} bytes, the limit is {max_bytes}; split it");
             return Err(ProposeError::NoController(reason));
         }
 
         let mut has_retried = false;
         loop {
-            let connected = timeout_at(deadline, peer.proposals.connection()).await;
-            let connected = connected.map_err(|_| ProposeError::NoController(late(to)))?;
-            let connection = connected.map_err(|error| ProposeError::NoController(error.to_string()))?;
+            let connection = match timeout_at(deadline, peer.proposals.connection()).await {
+                Ok(Ok(connection)) => connection,
+                Ok(Err(error)) => return Err(ProposeError::NoController(error.to_string())),
+                Err(_elapsed) => return Err(ProposeError::NoController(late(to))),
+            };
+
             let mut client = connection.client();
-            let Ok(answered) = timeout_at(deadline, client.propose(request.clone())).await else {
+            let Ok(call_result) = timeout_at(deadline, client.propose(request.clone())).await else {
                 return Err(unknown(late(to)));
             };
 
-            match answered {
+            match call_result {
                 Ok(response) => return wire::outcome(response.into_inner()),
                 // The reused connection may have been closed before the request. A new one is tried once.
                 Err(status) if was_not_sent(&status) => {
@@ -67,20 +73,21 @@ impl PeerMesh {
         let address = to.clone();
         let stop = connector.stop.clone().cancelled_owned();
 
-        let opened = async move {
+        let open_stream = async move {
             let connection = connector.connect(&address).await?;
             let request = proto::WatchCatalogRequest { version: PROTOCOL, catalog_version: from };
             let mut client = connection.client();
             let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
-                Ok(answered) => answered.map_err(|status| failed(&address, &status))?.into_inner(),
-                Err(_) => return Err(PeerError::Broken { reason: late(&address), address }),
+                Ok(call_result) => call_result.map_err(|status| failed(&address, &status))?.into_inner(),
+                Err(_elapsed) => return Err(PeerError::Broken { reason: late(&address), address }),
             };
             Ok(joined(address, connection, parts))
         };
-        stream::once(opened).try_flatten().take_until(stop).boxed()
+        stream::once(open_stream).try_flatten().take_until(stop).boxed()
     }
 }
 
+/// The error for a proposal that the controller may or may not have applied.
 fn unknown(reason: String) -> ProposeError {
     ProposeError::Unknown(CatalogError::Log(reason.into()))
 }
@@ -91,11 +98,28 @@ fn joined(
     connection: PeerConnection,
     parts: tonic::Streaming<proto::CatalogPart>,
 ) -> impl Stream<Item = Result<CatalogUpdate, PeerError>> {
-    stream::try_unfold((address, connection, parts, UpdateAssembler::default()), |mut state| async move {
-        let (address, _, parts, assembler) = &mut state;
+    let reader = UpdateReader { address, _connection: connection, parts, assembler: UpdateAssembler::default() };
+    stream::try_unfold(reader, |mut reader| async move {
+        let update = reader.next_update().await?;
+        Ok(update.map(|update| (update, reader)))
+    })
+}
+
+/// Reads the response to a `WatchCatalog` request.
+struct UpdateReader {
+    address: Address,
+    _connection: PeerConnection,
+    parts: tonic::Streaming<proto::CatalogPart>,
+    assembler: UpdateAssembler,
+}
+
+impl UpdateReader {
+    /// Reads parts until an update is complete. Returns `None` when the controller has ended the stream.
+    async fn next_update(&mut self) -> Result<Option<CatalogUpdate>, PeerError> {
+        let Self { address, parts, assembler, .. } = self;
         while let Some(part) = parts.message().await.map_err(|status| failed(address, &status))? {
             if let Some(update) = assembler.add(part).map_err(|status| failed(address, &status))? {
-                return Ok(Some((update, state)));
+                return Ok(Some(update));
             }
         }
 
@@ -103,5 +127,5 @@ fn joined(
             return Err(PeerError::broken(address, "the stream ended in the middle of an update"));
         }
         Ok(None)
-    })
+    }
 }

@@ -1,4 +1,7 @@
 //! Connections to other brokers, and their reuse.
+//!
+//! A [`PeerConnector`] opens a connection in four steps: TCP, TLS, the [bucket check](super::bucket_check) and HTTP/2. The
+//! first three yield a [`PeerSocket`], and the last one a [`PeerConnection`]. A [`PeerLink`] keeps one connection for reuse.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -47,10 +50,11 @@ pub(super) struct PeerConnector {
 
 impl PeerConnector {
     pub(super) async fn connect(&self, address: &Address) -> Result<PeerConnection, PeerError> {
-        self.connect_watched(address, Arc::default()).await
+        let unobserved_close = Arc::new(Notify::new());
+        self.connect_watched(address, unobserved_close).await
     }
 
-    /// Notifies `closed` when the connection has ended.
+    /// Opens an HTTP/2 connection, and spawns the task that drives it. That task notifies `closed` when the connection ends.
     async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
         let extra_protocol = None;
         let PeerSocket { stream, trusted: trust_ended } = self.open(address, extra_protocol).await?;
@@ -140,7 +144,7 @@ impl PeerConnector {
 
 pub(super) struct PeerSocket {
     pub(super) stream: TlsStream<TcpStream>,
-    /// See [`ConnectionTls::trusted`].
+    /// This token is cancelled when a certificate authority is no longer trusted. The connection then has to close.
     pub(super) trusted: CancellationToken,
 }
 
@@ -209,10 +213,10 @@ impl Service<Request<Body>> for PeerConnection {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let sent = self.sender.try_send_request(request);
+        let response = self.sender.try_send_request(request);
         async move {
-            sent.await.map_err(|error| match error.message() {
-                Some(_) => SendError::NotSent(error.into_error()),
+            response.await.map_err(|error| match error.message() {
+                Some(_unsent_request) => SendError::NotSent(error.into_error()),
                 None => SendError::Broken(error.into_error()),
             })
         }
@@ -225,6 +229,7 @@ pub(super) struct PeerLink {
     pub(super) address: Address,
     pub(super) connector: Arc<PeerConnector>,
     current: Mutex<Option<PeerConnection>>,
+    /// Gets a notification whenever one of this link's connections ends.
     closed: Arc<Notify>,
 }
 
@@ -238,6 +243,7 @@ impl PeerLink {
         self.closed.notified().await;
     }
 
+    /// Returns the current connection, or opens a new one if there is none or it has closed.
     pub(super) async fn connection(&self) -> Result<PeerConnection, PeerError> {
         let mut current = self.current.lock().await;
         if let Some(connection) = current.as_ref()

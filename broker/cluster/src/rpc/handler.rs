@@ -29,7 +29,7 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Receives a message from the broker with the address `from`. Must not block.
     fn receive(&self, from: Address, message: Message);
 
-    /// Decides on a catalog change. The future is dropped if it takes too long.
+    /// Commits a catalog change as the controller, and returns the new version. The future is dropped if it takes too long.
     fn propose(&self, proposal: CatalogProposal) -> BoxFuture<'_, Result<u64, ProposeError>>;
 
     /// Streams the catalog after version `from`. Ends when this broker is not the controller.
@@ -51,7 +51,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Returns the cluster's status as JSON, or `None` if this broker is not the controller.
     fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>>;
 
-    /// Returns the damage that this broker has noticed, as JSON.
+    /// Returns the damage that this broker has noticed, as JSON. With `saves_memory`, its shards first write what they have
+    /// in memory to new files, in preparation for a repair.
     fn describe_damage(&self, saves_memory: bool) -> BoxFuture<'_, Bytes>;
 
     /// Does a step of a restore point. Both messages are JSON.
@@ -90,7 +91,7 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Must not block.
     fn forget_broker(&self, address: Address, running: Option<Incarnation>);
 
-    /// Records a report and returns its journal member. Without a report, it returns all members that shards wait for.
-    /// Must not block.
+    /// Returns the journal members that new owners of shards are waiting for. With a report, it records that member's state,
+    /// and returns only that member. Must not block.
     fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember>;
 }

@@ -1,4 +1,10 @@
 //! Messages and requests to the other brokers of the cluster.
+//!
+//! A *message* comes from the cluster's state machine, has no response, and may be lost; a heartbeat is one. Each peer has
+//! a queue of messages, and a task that delivers them in order. A *request* has a response, for which its caller waits.
+//! The neighbouring modules add the requests to [`PeerMesh`].
+//!
+//! A peer's queue, task and connections are created at their first use, and removed after a long time without use.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,8 +30,8 @@ use super::refusals::report_refusals;
 use super::tls::PeerTls;
 use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError, wire};
 
-/// For this time after a slow delivery, messages get a longer time limit. Each timeout leads to a new connection, and the
-/// handshakes would starve a broker with little CPU.
+/// For this time after a slow delivery, messages get a longer time limit. Otherwise each timeout would lead to a new
+/// connection, and the handshakes would starve a broker that is already short of CPU.
 const SLOW_DELIVERY_TIME: Duration = Duration::from_secs(30);
 /// A delivery is slow if it takes the usual time limit divided by this number, or longer.
 const SLOW_DELIVERY_DIVISOR: u32 = 3;
@@ -75,6 +81,7 @@ struct Shared {
     timeouts: PeerTimeouts,
     runtime: Handle,
     peers: Mutex<HashMap<Address, Arc<RemoteBroker>>>,
+    /// Publishes the addresses of brokers that refuse connections.
     refusals: broadcast::Sender<Address>,
 }
 
@@ -84,6 +91,7 @@ pub(super) struct RemoteBroker {
     queue: MessageQueue,
     /// A message was taken from the queue and is not delivered yet.
     is_sending: AtomicBool,
+    /// Whether the last message has arrived, or why not. It is `None` before the first result.
     last_delivery: Mutex<Option<Result<(), Arc<str>>>>,
     messages: PeerLink,
     pub(super) proposals: PeerLink,
@@ -93,7 +101,26 @@ pub(super) struct RemoteBroker {
     pub(super) journals: PeerLink,
     /// The connection for requests of one shard to another, whose responses are large.
     pub(super) shards: PeerLink,
+    /// When this entry was last looked up for a message or a request.
     used: Mutex<Instant>,
+}
+
+impl RemoteBroker {
+    fn new(address: &Address, connector: &Arc<PeerConnector>) -> Self {
+        let link = || PeerLink::new(address.clone(), connector.clone());
+        Self {
+            queue: MessageQueue::default(),
+            is_sending: AtomicBool::new(false),
+            last_delivery: Mutex::default(),
+            messages: link(),
+            proposals: link(),
+            requests: link(),
+            journal_frames: None.into(),
+            journals: link(),
+            shards: link(),
+            used: Mutex::new(Instant::now()),
+        }
+    }
 }
 
 impl PeerMesh {
@@ -142,7 +169,8 @@ impl PeerMesh {
 
     /// Tests whether a broker accepts a connection.
     pub async fn reach(&self, address: &Address) -> Result<(), PeerError> {
-        self.connect(address).await.map(drop)
+        self.connect(address).await?;
+        Ok(())
     }
 
     pub(super) fn connector(&self) -> &Arc<PeerConnector> {
@@ -165,13 +193,13 @@ impl PeerMesh {
 
     /// Returns when all messages are delivered, or after the time limit.
     pub async fn flush(&self, time_limit: Duration) {
-        let delivered = async {
+        let wait_for_delivery = async {
             while !self.shared.is_quiet() {
                 tokio::time::sleep(FLUSH_POLL_INTERVAL).await;
             }
         };
         // A timeout does no harm: without the last messages, the other brokers still notice that this broker has left.
-        let _ = timeout(time_limit, delivered).await;
+        let _ = timeout(time_limit, wait_for_delivery).await;
     }
 
     #[cfg(test)]
@@ -201,22 +229,15 @@ impl Shared {
             return None;
         }
 
-        let link = || PeerLink::new(address.clone(), self.connector.clone());
-        let peer = Arc::new(RemoteBroker {
-            queue: MessageQueue::default(),
-            is_sending: AtomicBool::new(false),
-            last_delivery: Mutex::default(),
-            messages: link(),
-            proposals: link(),
-            requests: link(),
-            journal_frames: None.into(),
-            journals: link(),
-            shards: link(),
-            used: Mutex::new(Instant::now()),
-        });
+        let peer = Arc::new(RemoteBroker::new(address, &self.connector));
         peers.insert(address.clone(), peer.clone());
-        let acted = act(&peer);
+        let result = act(&peer);
+        self.spawn_peer_task(peer);
+        Some(result)
+    }
 
+    /// Starts the task that delivers a peer's messages, and that notices when the peer refuses connections.
+    fn spawn_peer_task(self: &Arc<Self>, peer: Arc<RemoteBroker>) {
         let shared = self.clone();
         let stop = self.connector.stop.clone();
         let work = async move {
@@ -228,22 +249,22 @@ impl Shared {
             }
         };
         self.connector.tasks.spawn_on(essential("peer", work), &self.runtime);
-        Some(acted)
     }
 
+    /// Whether no message is queued or being sent.
     fn is_quiet(&self) -> bool {
-        // `is_sending` is set before the message leaves the queue, so no message is missed in this order.
+        // The queue is read first: `is_sending` is set before a message leaves the queue, so one of the two shows it.
         self.peers.lock().values().all(|peer| peer.queue.is_empty() && !peer.is_sending.load(Ordering::Acquire))
     }
 
     /// Removes the connections unless they were used again. Returns whether they were removed.
     fn forget_if_unused(&self, peer: &RemoteBroker) -> bool {
         let mut peers = self.peers.lock();
-        let unused = peer.queue.is_empty() && peer.used.lock().elapsed() >= self.timeouts.unused;
-        if unused {
+        let is_unused = peer.queue.is_empty() && peer.used.lock().elapsed() >= self.timeouts.unused;
+        if is_unused {
             peers.remove(&peer.messages.address);
         }
-        unused
+        is_unused
     }
 
     /// Delivers queued messages in order, until the connections are removed.
@@ -251,7 +272,8 @@ impl Shared {
         let mut slow_until = Instant::now();
         let mut outage = PeerOutage::default();
         loop {
-            if timeout(self.timeouts.unused, peer.queue.filled()).await.is_err() {
+            let stayed_empty = timeout(self.timeouts.unused, peer.queue.filled()).await.is_err();
+            if stayed_empty {
                 let is_removed = self.forget_if_unused(peer);
                 if is_removed {
                     return;
@@ -260,15 +282,17 @@ impl Shared {
             }
 
             peer.is_sending.store(true, Ordering::Release);
-            let began = Instant::now();
-            let limit = if began < slow_until { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell };
-            let delivered = self.deliver_next(peer, limit).await;
-            if began.elapsed() >= self.timeouts.tell / SLOW_DELIVERY_DIVISOR {
+            let started_at = Instant::now();
+            let was_slow_recently = started_at < slow_until;
+            let time_limit =
+                if was_slow_recently { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell };
+            let delivery_result = self.deliver_next(peer, time_limit).await;
+            if started_at.elapsed() >= self.timeouts.tell / SLOW_DELIVERY_DIVISOR {
                 slow_until = Instant::now() + SLOW_DELIVERY_TIME;
             }
             peer.is_sending.store(false, Ordering::Release);
 
-            match delivered {
+            match delivery_result {
                 Ok(()) => {
                     *peer.last_delivery.lock() = Some(Ok(()));
                     outage.ended(&peer.messages.address);
@@ -324,12 +348,14 @@ pub(super) fn refused(status: &Status) -> bool {
     is_from_peer && refusals.contains(&status.code())
 }
 
+/// Converts the status of a failed gRPC call to an error.
 pub(super) fn failed(address: &Address, status: &Status) -> PeerError {
     let address = address.clone();
     let reason = status.message().to_owned();
     if refused(status) { PeerError::Refused { address, reason } } else { PeerError::Broken { address, reason } }
 }
 
+/// The text for a request that has timed out.
 pub(super) fn late(to: &Address) -> String {
     format!("broker {to} did not answer in time")
 }

@@ -1,4 +1,7 @@
 //! Requests between brokers about moves of partitions and their loans, as defined in `proto/moves.proto`.
+//!
+//! The controller moves a batch of partitions in two [steps](MoveStep). Their old records stay in the source shard, as a
+//! *loan*, and the target shard reads them with [`PeerMesh::call_shard`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,9 +115,11 @@ impl MoveService {
     async fn step(&self, step: MoveStep, request: proto::MoveStepRequest) -> Result<proto::MoveStepResponse, Status> {
         wire::check_version(request.version)?;
         let batch = MoveBatch::decode(request).map_err(wire::refusal)?;
-        Ok(self.within(limits::MOVE_STEP_TIMEOUT, self.handler.clone().step(step, batch)).await?.encode())
+        let results = self.within(limits::MOVE_STEP_TIMEOUT, self.handler.clone().step(step, batch)).await?;
+        Ok(results.encode())
     }
 
+    /// Waits for the handler's answer, until the time limit or until the broker stops.
     async fn within<T>(&self, limit: Duration, answer: BoxFuture<'_, Result<T, StoreError>>) -> Result<T, Status> {
         match self.stop.run_until_cancelled(timeout(limit, answer)).await {
             Some(Ok(answer)) => answer.map_err(|error| Status::failed_precondition(error.to_string())),

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 /// that returns is reached in time.
 type Backoff = lockgate_common::Backoff<50, 500>;
 
-/// An outage of this length gets a warning. Messages to a failed broker end sooner, so the cause is a closed port or a
-/// wrong address.
+/// An outage of this length gets a warning. A failed broker is not sent messages for so long, so the cause must be a closed
+/// port or a wrong address.
 const LASTING_OUTAGE: Duration = Duration::from_secs(20);
 const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// After this time without an attempt, the next failure begins a new outage.
@@ -21,6 +21,7 @@ const OUTAGE_GAP: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct PeerOutage {
     backoff: Backoff,
+    /// The current outage, or `None` while the broker is reachable.
     failing: Option<Failing>,
 }
 
@@ -51,9 +52,12 @@ impl PeerOutage {
         rand::rng().random_range(pause / 2..=pause)
     }
 
+    /// Records a successful attempt, which ends the outage if there was one.
     pub(super) fn ended(&mut self, to: &Address) {
         self.failing = None;
-        if std::mem::take(&mut self.backoff).failures > 0 {
+        let had_failures = self.backoff.failures > 0;
+        self.backoff = Backoff::default();
+        if had_failures {
             tracing::info!(%to, "broker reachable again");
         }
     }

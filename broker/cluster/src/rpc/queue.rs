@@ -15,19 +15,25 @@ const MAX_MESSAGE_AGE: Duration = Duration::from_secs(3);
 /// Keeps the newest messages for the task that delivers them.
 #[derive(Default)]
 pub(super) struct MessageQueue {
-    waiting: Mutex<VecDeque<(Instant, Message)>>,
+    waiting: Mutex<VecDeque<QueuedMessage>>,
+    /// Gets a notification for each new message.
     filled: Notify,
+}
+
+struct QueuedMessage {
+    queued_at: Instant,
+    message: Message,
 }
 
 impl MessageQueue {
     /// Adds a message. A full queue drops the oldest one.
     pub(super) fn push(&self, message: Message) {
         let mut waiting = self.waiting.lock();
-        waiting.retain(|(_, older)| !supersedes(&message, older));
+        waiting.retain(|older| !supersedes(&message, &older.message));
         if waiting.len() >= limits::PEER_QUEUE {
             waiting.pop_front();
         }
-        waiting.push_back((Instant::now(), message));
+        waiting.push_back(QueuedMessage { queued_at: Instant::now(), message });
         drop(waiting);
         self.filled.notify_one();
     }
@@ -47,7 +53,7 @@ impl MessageQueue {
     pub(super) fn take(&self) -> Option<Message> {
         let mut waiting = self.waiting.lock();
         drop_expired(&mut waiting);
-        waiting.pop_front().map(|(_, message)| message)
+        waiting.pop_front().map(|oldest| oldest.message)
     }
 
     pub(super) fn drop_expired(&self) {
@@ -65,8 +71,8 @@ fn supersedes(newer: &Message, older: &Message) -> bool {
     }
 }
 
-fn drop_expired(waiting: &mut VecDeque<(Instant, Message)>) {
-    while waiting.front().is_some_and(|(since, _)| since.elapsed() > MAX_MESSAGE_AGE) {
+fn drop_expired(waiting: &mut VecDeque<QueuedMessage>) {
+    while waiting.front().is_some_and(|oldest| oldest.queued_at.elapsed() > MAX_MESSAGE_AGE) {
         waiting.pop_front();
     }
 }

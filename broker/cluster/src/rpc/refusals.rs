@@ -1,6 +1,7 @@
-//! Notices that a broker refuses connections, which makes the state machine suspect it.
+//! Detects that a broker refuses connections. The state machine then suspects that it has failed, and starts a takeover early.
 //!
-//! The controller only answers heartbeats, so no message would show it that a broker has ended.
+//! This needs connection attempts of its own: the controller sends messages only in answer to heartbeats, so it would not
+//! learn from a failed delivery that a broker has ended.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -15,8 +16,8 @@ use super::connection::PeerLink;
 
 /// Time between the two attempts before the first report.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
-/// The number of reports. They are repeated, because a late message of the ended process cancels a suspicion. After 3
-/// s, silence has the same effect.
+/// How often a refusal is reported. One report is not enough, because a delayed message of the ended process cancels the
+/// suspicion. The reports cover 3 s, after which the broker is suspected for its silence alone.
 const REPORTS: usize = 12;
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// Limit for one attempt. It is below the time for which a broker waits for a TLS handshake.

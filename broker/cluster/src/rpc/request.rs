@@ -36,21 +36,25 @@ impl PeerMesh {
     }
 
     /// Sends a request over the existing connection, and once more over a new one if that was closed before.
+    ///
+    /// `choose_link` selects one of the connections to the broker, and `call` sends the request over it.
     pub(super) async fn ask_over<T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
-        link: fn(&RemoteBroker) -> &PeerLink,
+        choose_link: fn(&RemoteBroker) -> &PeerLink,
         time_limit: Duration,
         to: &Address,
         call: impl Fn(PeerConnection) -> F,
     ) -> Result<T, PeerError> {
         let deadline = Instant::now() + time_limit;
         let peer = self.peer(to).ok_or_else(|| PeerError::broken(to, "broker limit reached"))?;
-        let link = link(&peer);
+        let link = choose_link(&peer);
 
         let mut has_retried = false;
         loop {
-            let connected = timeout_at(deadline, link.connection()).await;
-            let connection = connected.map_err(|_| PeerError::broken(to, late(to)))??;
+            let connection = match timeout_at(deadline, link.connection()).await {
+                Ok(connect_result) => connect_result?,
+                Err(_elapsed) => return Err(PeerError::broken(to, late(to))),
+            };
 
             match timeout_at(deadline, call(connection.clone())).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
@@ -59,7 +63,9 @@ impl PeerMesh {
                     if matches!(error, PeerError::Broken { .. }) {
                         link.forget(&connection).await;
                     }
-                    if has_retried || !was_not_sent(&status) {
+
+                    let may_retry = !has_retried && was_not_sent(&status);
+                    if !may_retry {
                         return Err(error);
                     }
                     has_retried = true;

@@ -1,4 +1,7 @@
 //! The internal listener, which receives messages and requests from other brokers.
+//!
+//! A new connection has to pass the TLS handshake, the connection limit and the [bucket check](super::bucket_check). It then
+//! carries either journal frames or gRPC, whichever was agreed in the handshake.
 
 use std::collections::VecDeque;
 use std::io;
@@ -34,7 +37,7 @@ use super::{PING_TIMEOUT, PeerRequestHandler};
 
 /// Limit for a TLS handshake. Brokers are close to each other.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Callers ping more often. These pings only close the connections of callers that have disappeared.
+/// Interval of this side's pings. It is long, because they only close the connections of callers that have disappeared.
 const CALLER_PING_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for the last responses when the broker stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -111,9 +114,13 @@ async fn admit_and_serve(
         tracing::warn!("peer connection refused: too many connections");
         return;
     };
-    let checking = timeout(HANDSHAKE_TIMEOUT, check_bucket(&mut stream, &tls.bucket_check));
-    let Some(checked_in_time) = stop.run_until_cancelled(checking).await else { return };
-    let Ok(verdict) = checked_in_time else { return };
+
+    let bucket_check = timeout(HANDSHAKE_TIMEOUT, check_bucket(&mut stream, &tls.bucket_check));
+    let verdict = match stop.run_until_cancelled(bucket_check).await {
+        Some(Ok(verdict)) => verdict,
+        // The check has timed out, or the broker is stopping.
+        Some(Err(_)) | None => return,
+    };
     let Some(admission) = verdict else { return };
 
     service.heartbeats_only = admission == Admission::Heartbeats;
@@ -131,7 +138,7 @@ async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<P
     };
 
     handshake_result.inspect_err(|error| match error.kind() {
-        // Tests of the port end like this, such as those of `lockgate fleet`.
+        // Clients that only test whether the port is open, such as `lockgate fleet`, cause these errors.
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
             tracing::debug!(%peer, %error, "peer connection closed");
         }
@@ -152,11 +159,14 @@ async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Opti
     let address = socket.get_ref().peer_addr().ok()?.to_string();
     match checked_peer(connection) {
         Some(peer) => {
-            let checked = check.exchange(stream, peer, &address).await;
-            checked.inspect_err(|error| tracing::debug!(address, %error, "peer connection closed")).ok()?;
+            if let Err(error) = check.exchange(stream, peer, &address).await {
+                tracing::debug!(address, %error, "peer connection closed");
+                return None;
+            }
             Some(Admission::Everything)
         }
-        // The caller's release has no bucket check.
+        // In the remaining cases, the caller's release has no bucket check. If this bucket is a copy, the caller may be using
+        // the original.
         None if check.is_on_copy() => None,
         None if check.is_required() => Some(Admission::Heartbeats),
         None => Some(Admission::Everything),
@@ -172,13 +182,21 @@ async fn serve_connection(
     let (_, tls_session) = stream.get_ref();
     let is_for_journals = tls_session.alpn_protocol() == Some(JOURNAL_FRAMES);
     if is_for_journals && !service.heartbeats_only {
-        let serving = run_member(stream, service.handler.journal_keeper());
-        if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
-            tracing::debug!(%error, "peer connection closed");
-        }
-        return;
+        serve_journal_frames(stream, &service, &stop).await;
+    } else {
+        serve_grpc(stream, service, &stop).await;
     }
+}
 
+async fn serve_journal_frames(stream: PeerStream, service: &PeerService, stop: &CancellationToken) {
+    let serving = run_member(stream, service.handler.journal_keeper());
+    if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
+        tracing::debug!(%error, "peer connection closed");
+    }
+}
+
+/// Runs HTTP/2 on the connection, and passes each request to the gRPC service that its path names.
+async fn serve_grpc(stream: PeerStream, service: PeerService, stop: &CancellationToken) {
     let heartbeats_only = service.heartbeats_only;
     let moves = TowerToHyperService::new(MoveService::server(service.handler.moves(), stop.clone()));
     let balancer = TowerToHyperService::new(BalancerService::server(service.handler.balancer()));
@@ -210,14 +228,14 @@ async fn serve_connection(
         .serve_connection(TokioIo::new(stream), router);
 
     let mut connection = std::pin::pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             timeout(SHUTDOWN_TIMEOUT, connection).await.unwrap_or(Ok(()))
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(%error, "peer connection closed");
     }
 }

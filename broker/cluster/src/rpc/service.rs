@@ -38,7 +38,7 @@ pub(super) struct PeerService {
     proposals: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
-    /// See [`super::BucketCheck::require`].
+    /// Whether the caller may send only heartbeats, because its release lacks the bucket check that the cluster requires.
     pub(super) heartbeats_only: bool,
 }
 
@@ -64,10 +64,10 @@ impl Cluster for PeerService {
         let handler = self.handler.clone();
         let stop = self.stop.clone();
         let task = self.tasks.spawn(async move {
-            let deciding = timeout(PROPOSAL_TIMEOUT, handler.propose(request.into()));
-            let decided = stop.run_until_cancelled(deciding).await;
+            let commit = timeout(PROPOSAL_TIMEOUT, handler.propose(request.into()));
+            let commit_result = stop.run_until_cancelled(commit).await;
             drop(permit);
-            match decided {
+            match commit_result {
                 Some(Ok(outcome)) => outcome,
                 Some(Err(_)) => Err(unknown("the request timed out")),
                 None => Err(unknown("the broker is stopping")),
@@ -92,8 +92,8 @@ impl Cluster for PeerService {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let marker_request = MarkerRequest::decode(request).map_err(wire::refusal)?;
-        let marked = self.within(MARKER_TIMEOUT, self.handler.write_marker(marker_request)).await?;
-        Ok(Response::new(marked.into()))
+        let outcome = self.within(MARKER_TIMEOUT, self.handler.write_marker(marker_request)).await?;
+        Ok(Response::new(outcome.into()))
     }
 
     async fn add_or_verify(&self, request: Request<proto::AddOrVerifyRequest>) -> Reply<proto::AddOrVerifyResponse> {
@@ -144,9 +144,9 @@ impl Cluster for PeerService {
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Reply<proto::DrainResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
-        let drained = self.answer_in_time(self.handler.drain(request.drain)).await?;
+        let drain_result = self.answer_in_time(self.handler.drain(request.drain)).await?;
         // An empty refusal means success.
-        let refusal = drained.err().unwrap_or_default();
+        let refusal = drain_result.err().unwrap_or_default();
         Ok(Response::new(proto::DrainResponse { refusal }))
     }
 
@@ -163,9 +163,9 @@ impl Cluster for PeerService {
     ) -> Reply<proto::HighWatermarksResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
-        let wanted = wire::watermarks_wanted(request).map_err(wire::refusal)?;
-        let readable = wanted.into_iter().map(|partition| self.handler.readable(partition));
-        Ok(Response::new(wire::watermarks_response(readable)))
+        let partitions = wire::watermarks_wanted(request).map_err(wire::refusal)?;
+        let offset_ranges = partitions.into_iter().map(|partition| self.handler.readable(partition));
+        Ok(Response::new(wire::watermarks_response(offset_ranges)))
     }
 
     async fn answer_client(&self, request: Request<proto::AnswerClientRequest>) -> Reply<proto::AnswerClientResponse> {
@@ -186,7 +186,8 @@ impl Cluster for PeerService {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let request = SchemaLogRequest::decode(request).map_err(wire::refusal)?;
-        Ok(Response::new(self.answer_in_time(self.handler.exchange_schemas(request)).await?.into()))
+        let answer = self.answer_in_time(self.handler.exchange_schemas(request)).await?;
+        Ok(Response::new(answer.into()))
     }
 
     async fn exchange_share(
@@ -196,7 +197,9 @@ impl Cluster for PeerService {
         let request = request.into_inner();
         wire::check_version(request.version)?;
         let request = SharePeerRequest::decode(request).map_err(wire::refusal)?;
-        Ok(Response::new(self.within(MARKER_TIMEOUT, self.handler.exchange_share(request)).await?.encode()))
+        // Like a transaction marker, the request waits for an append to become durable.
+        let answer = self.within(MARKER_TIMEOUT, self.handler.exchange_share(request)).await?;
+        Ok(Response::new(answer.encode()))
     }
 
     type KeepWritesStream = BoxStream<'static, Result<proto::KeepWritesResponse, Status>>;
@@ -266,6 +269,7 @@ impl PeerService {
     }
 }
 
+/// The error for a proposal that may or may not have been committed.
 fn unknown(reason: &'static str) -> ProposeError {
     ProposeError::Unknown(CatalogError::Log(reason.into()))
 }

@@ -1,4 +1,7 @@
 //! TLS between brokers: both sides authenticate with certificates, which are renewed without closing connections.
+//!
+//! Each process issues its own certificate with the cluster's certificate authority. [`PeerTls::watch`] replaces it when it
+//! gets old or the authorities change. Open connections are closed only when an authority is no longer trusted.
 
 use std::fmt;
 use std::ops::Range;
@@ -59,7 +62,7 @@ struct PeerTlsState {
     signer: CertificateDer<'static>,
     /// This token is cancelled when an authority is removed.
     trusted: CancellationToken,
-    /// The period in which the current certificate needs no renewal (ms since 1970).
+    /// The certificate's period of use, in which it needs no renewal (ms since 1970).
     use_ms: Range<i64>,
     expires_at_ms: i64,
 }
@@ -67,8 +70,8 @@ struct PeerTlsState {
 /// TLS configuration for one connection.
 pub(super) struct ConnectionTls<C> {
     pub(super) config: Arc<C>,
-    /// This token is cancelled when any authority is removed from the bundle, and the connection then has to close. It is
-    /// unknown which authority the other broker's certificate depends on, and reconnecting is fast.
+    /// This token is cancelled when any authority is removed from the bundle, and the connection then has to close. All
+    /// connections close, because it is unknown which of them depend on that authority, and reconnecting is fast.
     pub(super) trusted: CancellationToken,
 }
 
@@ -136,11 +139,13 @@ impl PeerTls {
         }
 
         let mut next = build(&self.trust, self.bucket_check.own, &self.clock, authorities)?;
-        let none_was_removed = current.authorities.iter().all(|authority| next.authorities.contains(authority));
-        if none_was_removed {
+        let keeps_all_authorities = current.authorities.iter().all(|authority| next.authorities.contains(authority));
+        if keeps_all_authorities {
+            // Open connections stay. Their token is carried over, so that a later removal still closes them.
             next.trusted = current.trusted.clone();
             self.current.store(Arc::new(next));
         } else {
+            // Open connections are closed after the switch, so that they reconnect with the new authorities.
             self.current.store(Arc::new(next));
             current.trusted.cancel();
         }
@@ -168,15 +173,15 @@ impl PeerTls {
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
         let mut last_authority_check = Instant::now();
         while stop.run_until_cancelled(sleep_about(RENEWAL_CHECK_INTERVAL)).await.is_some() {
-            let was_renewed = if last_authority_check.elapsed() >= ClusterTrust::authority_check_interval() {
+            let renewal_result = if last_authority_check.elapsed() >= ClusterTrust::authority_check_interval() {
                 last_authority_check = Instant::now();
-                let Some(reloaded) = stop.run_until_cancelled(self.reload_if_stale()).await else { return };
-                reloaded
+                let Some(reload_result) = stop.run_until_cancelled(self.reload_if_stale()).await else { return };
+                reload_result
             } else {
                 self.renew_if_due()
             };
 
-            match was_renewed {
+            match renewal_result {
                 Ok(false) => {}
                 Ok(true) => tracing::info!("peer certificate renewed"),
                 Err(error) => {
@@ -195,13 +200,14 @@ pub(super) fn checked_peer(connection: &CommonState) -> Option<Incarnation> {
     incarnation_of(connection.peer_certificates()?.first()?)
 }
 
+/// Issues a new certificate for this process, and builds the server's and the client's configuration with it.
 fn build(
     trust: &ClusterTrust,
     incarnation: Incarnation,
     clock: &Arc<dyn Clock>,
     authorities: Vec<CertificateDer<'static>>,
 ) -> Result<PeerTlsState, PeerTlsError> {
-    // Brokers trust the authority itself, so they need none of its issuers.
+    // The certificate is sent without a chain, because brokers trust its signer directly.
     let IssuedCertificate { certificate, key, use_ms, signer, .. } = trust.issue_broker_certificate(incarnation.0)?;
     let expires_at_ms = certificate_expiry_ms(&certificate);
 
@@ -219,6 +225,7 @@ fn build(
         .with_client_cert_verifier(verifier.clone())
         .with_single_cert(vec![certificate.clone()], key.clone_key())?;
     server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
+    // The server's order decides, so a caller that offers journal frames gets them.
     server.alpn_protocols.insert(0, JOURNAL_FRAMES.to_vec());
     server.send_tls13_tickets = 0;
     server.session_storage = Arc::new(NoServerSessionStorage {});

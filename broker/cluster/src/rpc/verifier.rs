@@ -41,16 +41,18 @@ impl BrokerVerifier {
         Ok(Self { authorities, clients, algorithms: provider.signature_verification_algorithms, prefix })
     }
 
+    /// Checks that the certificate's only name is a URI that consists of this cluster's prefix and an incarnation.
     fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let incarnation = only_uri(certificate)?.and_then(|uri| uri.strip_prefix(self.prefix.as_str()));
-        if incarnation.is_none_or(|text| Uuid::try_parse(text).is_err()) {
+        let names_broker = incarnation.is_some_and(|text| Uuid::try_parse(text).is_ok());
+        if !names_broker {
             return Err(CertificateError::Other(OtherError(Arc::new(NotABroker))).into());
         }
         Ok(())
     }
 }
 
-/// The process that has a verified certificate. Its URI ends with the incarnation.
+/// Reads the incarnation from the end of the URI in a certificate that has been verified already.
 pub(super) fn incarnation_of(certificate: &CertificateDer<'_>) -> Option<Incarnation> {
     let uri = only_uri(certificate).ok()??;
     let start = uri.len().checked_sub(uuid::fmt::Hyphenated::LENGTH)?;

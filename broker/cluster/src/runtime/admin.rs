@@ -48,27 +48,28 @@ impl ClusterAdmin {
     /// The cluster's status; `None` unless this broker is the controller.
     pub(super) async fn status_as_controller(&self) -> Option<Result<Bytes, ControlError>> {
         let image = self.cluster.catalog.image();
-        let mut described = self.handle.describe(image.shard_loads.clone()).await?;
+        let mut description = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.view();
 
         // Without a new report, this only lists the journal members that shards wait for.
         let new_report = None;
         let awaited_members = self.journal_reader.waits.keep_time(new_report);
-        for shard in &mut described.shards {
+        for shard in &mut description.shards {
             let members = awaited_members.iter().filter(|awaited| awaited.report.shard == shard.shard);
             shard.waits_for = members.map(AwaitedMember::describe).collect();
         }
 
-        // Shards save their memory only before a repair.
+        // Before a repair, `ask_all` also makes shards write their memory to the bucket. The status needs only
+        // the list of damage.
         let saves_memory = false;
         let status = ClusterStatus {
             cluster_id: self.trust.cluster_id().to_owned(),
             controller: view.controller_id,
-            balanced: described.balanced,
+            balanced: description.balanced,
             catalog_version: image.version,
             active_versions: Some(view.features.versions()),
-            brokers: described.brokers,
-            shards: described.shards,
+            brokers: description.brokers,
+            shards: description.shards,
             balancer: Some(self.balancing.status(&view)),
             damage: self.damage.ask_all(saves_memory).await,
             differing_settings: settings::differences(&image, &view),
@@ -78,6 +79,7 @@ impl ClusterAdmin {
         Some(encode_status(&status))
     }
 
+    /// Fetches the cluster's status from the controller.
     async fn ask_controller(&self) -> Result<Bytes, ControlError> {
         let controller = self.handle.status().borrow().controller.clone();
         let Some(controller) = controller else { return Err(no_controller("none is known".to_owned())) };
@@ -135,8 +137,7 @@ impl ClusterAdmin {
                 continue;
             }
 
-            let notified = self.mesh.forget_broker(&broker.address, &address, live_incarnation).await;
-            if let Err(error) = notified {
+            if let Err(error) = self.mesh.forget_broker(&broker.address, &address, live_incarnation).await {
                 let reason = format!("not all brokers were notified, repeat the command: {error}");
                 return Err(ControlError { code: ResponseError::RequestTimedOut, reason });
             }
@@ -175,7 +176,7 @@ impl ClusterAdmin {
             return Err(ControlError { code: ResponseError::BrokerIdNotRegistered, reason });
         };
         match self.mesh.drain(&address, drain).await {
-            Ok(done) => done.map_err(refused),
+            Ok(answer) => answer.map_err(refused),
             Err(error @ PeerError::Refused { .. }) => Err(refused(error.to_string())),
             Err(error) => Err(ControlError { code: ResponseError::RequestTimedOut, reason: error.to_string() }),
         }

@@ -1,4 +1,8 @@
-//! The start of a broker in a cluster: opens the bucket and the internal listener, then starts the driver.
+//! The start of a broker in a cluster, in two steps.
+//!
+//! 1. [`ClusterBootstrap::open`] binds the internal listener, and opens the bucket and the journal folder.
+//! 2. [`ClusterBootstrap::join`] starts the [`driver`], which runs the cluster's state machine and so registers the broker.
+//!    It also creates the catalog, the store and the services for operators.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,17 +92,11 @@ impl ClusterBootstrap {
         let incarnation = Incarnation(Uuid::new_v4());
         let held_files = &HeldFiles::find(config);
         let opener = BucketOpener { bucket, config, certificate_names, held_files, incarnation, clock: clock.clone() };
-        let opening = async {
-            let access =
-                if held_files.is_empty() { opener.open().await? } else { opener.open_with_retries(obstacle).await };
-            check_address_is_free(&listener, &address, access.tls.clone()).await?;
-            request_restore_point(config, &address, &access).await;
-            anyhow::Ok(access)
-        };
+        let opening = open_bucket(&opener, &listener, &address, obstacle);
 
         // Until the bucket is open, the listener only tells new owners of shards that this broker has journal files.
         let BucketAccess { bucket, requests, uncounted_bucket, trust, tls } = tokio::select! {
-            opened = opening => opened?,
+            result = opening => result?,
             never = held_files.serve(&listener), if !held_files.is_empty() => match never {},
         };
 
@@ -184,7 +182,8 @@ impl ClusterBootstrap {
             environment: environment.clone(),
             jobs: Default::default(),
         });
-        tokio::spawn(essential("damage", disconnect.clone().run_until_cancelled_owned(damage.clone().follow_view())));
+        let damage_watch = damage.clone().follow_view();
+        tokio::spawn(essential("damage", disconnect.clone().run_until_cancelled_owned(damage_watch)));
 
         let admin = Arc::new(ClusterAdmin {
             damage,
@@ -248,11 +247,26 @@ impl ClusterBootstrap {
     }
 }
 
+/// Opens the bucket, and then does the steps before the join that need the certificates from it.
+async fn open_bucket(
+    opener: &BucketOpener<'_>,
+    listener: &TcpListener,
+    address: &Address,
+    obstacle: &StartObstacle,
+) -> anyhow::Result<BucketAccess> {
+    // A broker with journal files must not give up, because they may have records that the bucket lacks.
+    let access =
+        if opener.held_files.is_empty() { opener.open().await? } else { opener.open_with_retries(obstacle).await };
+    check_address_is_free(listener, address, access.tls.clone()).await?;
+    request_restore_point(opener.config, address, &access).await;
+    Ok(access)
+}
+
 /// `host:port` of the internal listener for other brokers.
-fn advertised_address(configured: Option<&str>, bound: SocketAddr) -> Address {
-    match configured {
+fn advertised_address(configured_address: Option<&str>, bound_address: SocketAddr) -> Address {
+    match configured_address {
         Some(address) => address.into(),
-        None => bound.to_string().into(),
+        None => bound_address.to_string().into(),
     }
 }
 
@@ -263,7 +277,8 @@ async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: A
     let _disconnect_on_return = disconnect.clone().drop_guard();
     let mesh = PeerMesh::new(address.clone(), tls, disconnect);
 
-    // With a correct address the connection arrives here, and is closed so that it need not time out.
+    // If the address is correct, the test connection arrives at this broker's own listener. Closing it there makes the test
+    // fail at once, and not only after its timeout.
     let close_connections = async { while listener.accept().await.is_ok() {} };
     let is_taken = tokio::select! {
         reached = mesh.reach(address) => matches!(reached, Ok(()) | Err(PeerError::OtherBucket { .. })),
@@ -313,6 +328,7 @@ fn is_needed(feature: Feature, config: &Config, image: &CatalogImage) -> bool {
     }
 }
 
+/// Whether the setting `hold_features` keeps this feature off until an operator finalizes the upgrade.
 fn is_held(feature: Feature, config: &Config, image: &CatalogImage) -> bool {
     config.hold_features && image.broker_settings.awaits_finalization(feature)
 }
@@ -347,6 +363,7 @@ fn bucket_store(catalog: Arc<Catalog>) -> Arc<BucketStore> {
     }))
 }
 
+/// Creates the request handlers' view of the cluster, which asks the driver for leases.
 fn membership(handle: DriverHandle) -> Arc<Membership> {
     let late_leases = Arc::new(handle.clone());
     Membership::with_late_leases(Arc::new(move |shard| handle.has_lease(shard)), Some(late_leases))

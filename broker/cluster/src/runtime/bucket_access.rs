@@ -1,7 +1,7 @@
 //! The first requests of a starting broker to its bucket.
 //!
 //! If they fail, a broker without journal files exits. A broker with such files keeps retrying: if it exited, the other
-//! brokers would count it as silent, and give up records that it still has.
+//! brokers would count its journal as lost, and give up records that it still has.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use lockgate_catalog::Catalog;
 use lockgate_catalog::replication::{CatalogProposal, ControllerClient, ProposeError};
 use lockgate_cluster_state::{Address, Event};
 use lockgate_config::Config;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::bootstrap::wanted_features;
@@ -28,10 +29,22 @@ pub(super) struct CatalogFollower {
 
 /// Address of the controller, if it is known and another broker.
 pub(super) fn other_controller(status: &DriverStatus) -> Option<Address> {
-    match status.controller_epoch {
-        Some(_) => None,
-        None => status.controller.as_ref().map(|controller| controller.address.clone()),
+    let is_controller = status.controller_epoch.is_some();
+    if is_controller {
+        return None;
     }
+    status.controller.as_ref().map(|controller| controller.address.clone())
+}
+
+/// Waits until another broker is the controller, and returns its address. Returns `None` if the status channel is closed.
+async fn wait_for_other_controller(status: &mut watch::Receiver<DriverStatus>) -> Option<Address> {
+    let current_status = status.wait_for(|status| other_controller(status).is_some()).await.ok()?;
+    other_controller(&current_status)
+}
+
+/// Waits until the broker at `address` is no longer the controller.
+async fn wait_for_controller_change(mut status: watch::Receiver<DriverStatus>, address: &Address) {
+    let _ = status.wait_for(|status| other_controller(status).as_ref() != Some(address)).await;
 }
 
 impl CatalogFollower {
@@ -64,25 +77,13 @@ impl CatalogFollower {
         }
     }
 
+    /// Streams the updates of whichever other broker is the controller, and reconnects after a change or a failure.
     async fn follow(&self) {
         let mut status = self.handle.status();
-        loop {
-            let found = status
-                .wait_for(|status| other_controller(status).is_some())
-                .await
-                .map(|status| other_controller(&status));
-            let Ok(Some(address)) = found else { return };
-
-            let controller_changed = {
-                let mut status = status.clone();
-                let address = address.clone();
-                async move {
-                    let _ = status.wait_for(|status| other_controller(status).as_ref() != Some(&address)).await;
-                }
-            };
+        while let Some(address) = wait_for_other_controller(&mut status).await {
             tokio::select! {
                 () = self.apply_updates(&address) => {}
-                () = controller_changed => {}
+                () = wait_for_controller_change(status.clone(), &address) => {}
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -91,17 +92,17 @@ impl CatalogFollower {
     /// Applies updates until the stream ends or fails.
     async fn apply_updates(&self, address: &Address) {
         // Version 0 requests the whole catalog.
-        let from = if self.catalog.is_usable() { *self.catalog.watch().borrow() } else { 0 };
-        let mut updates = self.mesh.watch_catalog(address, from);
-        while let Some(update) = updates.next().await {
-            let applied = match update {
-                Ok(update) => self.catalog.apply(update),
+        let known_version = if self.catalog.is_usable() { *self.catalog.watch().borrow() } else { 0 };
+        let mut updates = self.mesh.watch_catalog(address, known_version);
+        while let Some(result) = updates.next().await {
+            let update = match result {
+                Ok(update) => update,
                 Err(error) => {
                     tracing::debug!(%error, "catalog stream ended");
                     return;
                 }
             };
-            if let Err(error) = applied {
+            if let Err(error) = self.catalog.apply(update) {
                 tracing::warn!(%error, "catalog update not applied: the whole catalog is read again");
                 return;
             }

@@ -1,4 +1,10 @@
 //! What this broker has noticed of damage in the bucket, and the checks and repairs that it runs for clients.
+//!
+//! *Noticed* damage is what a broker comes across in its normal work: a shard that cannot be opened and so stays *offline*,
+//! missing or unreadable objects, or a bucket that somebody has *emptied*.
+//!
+//! A check or a repair takes longer than a request may, so it runs as a *job*. The client chooses the job's id, and polls
+//! with it until there is a result. A job whose client has stopped polling is *abandoned*, and is removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,6 +56,7 @@ pub(super) struct DamageService {
     pub(super) jobs: Mutex<BTreeMap<u64, PolledJob>>,
 }
 
+/// The future result of a check or repair. Each poll of the client awaits a clone of it.
 type Job = Shared<BoxFuture<'static, Result<DamageReport, ControlError>>>;
 
 pub(super) struct PolledJob {
@@ -65,18 +72,23 @@ impl PolledJob {
 }
 
 impl DamageService {
-    /// Forgets why shards were offline as soon as any broker serves them, and watches the bucket. Ends with the driver.
+    /// Runs the background work: keeps the list of offline shards up to date with the cluster's view, and watches the bucket.
     pub(super) async fn follow_view(self: Arc<Self>) {
         let mut status = self.handle.status();
         let following = async {
             while status.changed().await.is_ok() {
-                self.offline_shards();
+                self.forget_recovered_shards();
             }
         };
         tokio::select! {
             () = following => {}
             () = self.watch_bucket() => {}
         }
+    }
+
+    /// Removes the shards that any broker serves again from the list of offline shards.
+    fn forget_recovered_shards(&self) {
+        let _still_offline = self.offline_shards();
     }
 
     /// Notices when the bucket is emptied, which no request of an idle broker would. Never returns.
@@ -99,14 +111,7 @@ impl DamageService {
             // An error of the bucket says nothing about its objects, and is reported as an outage.
             let Ok(is_emptied) = is_emptied(&self.bucket).await else { continue };
             if is_emptied {
-                let was_emptied = offline.is_emptied.swap(true, Ordering::Relaxed);
-                if !was_emptied {
-                    tracing::error!(url = self.bucket.url, "bucket emptied: {EMPTIED}");
-                }
-                // Further writes would be acknowledged and lost, and would damage what is restored here.
-                for shard in self.store.shards() {
-                    shard.abort();
-                }
+                self.raise_emptied_alarm();
                 continue;
             }
 
@@ -118,6 +123,19 @@ impl DamageService {
             if are_own_objects_back {
                 offline.is_emptied.store(false, Ordering::Relaxed);
             }
+        }
+    }
+
+    /// Records that the bucket is emptied, logs that once, and stops all shards of this broker.
+    fn raise_emptied_alarm(&self) {
+        let was_emptied = self.environment.offline.is_emptied.swap(true, Ordering::Relaxed);
+        if !was_emptied {
+            tracing::error!(url = self.bucket.url, "bucket emptied: {EMPTIED}");
+        }
+
+        // Further writes would be acknowledged and lost, and would damage a cluster that is restored into this bucket.
+        for shard in self.store.shards() {
+            shard.abort();
         }
     }
 
@@ -138,68 +156,68 @@ impl DamageService {
         })
     }
 
+    /// Lists the damage that this broker has noticed.
     pub(super) fn noticed(&self) -> Vec<NoticedDamage> {
-        let mut noticed = Vec::new();
-        let mut add = |shard, kind: &str, count, detail| {
-            noticed.push(NoticedDamage { shard, kind: kind.to_owned(), count, detail })
-        };
-
-        let loss = self.loss();
-        if let Some(loss) = loss {
-            add(CATALOG_SHARD, NoticedDamage::MISSING_OBJECTS, 1, loss.to_owned());
+        let mut damage = Vec::new();
+        let cluster_loss = self.loss();
+        if let Some(message) = cluster_loss {
+            damage.push(damage_entry(CATALOG_SHARD, NoticedDamage::MISSING_OBJECTS, 1, message));
         }
         for (shard, reason) in self.offline_shards() {
-            add(shard, NoticedDamage::OFFLINE, 1, reason.to_string());
+            damage.push(damage_entry(shard, NoticedDamage::OFFLINE, 1, reason));
         }
 
         for shard in self.store.shards() {
-            let missing = shard.missing_objects();
-            let unreadable = shard.unreadable();
-            let merges = shard.failing_merges();
-            if let Some(first) = missing.first()
-                && loss.is_none()
+            let number = shard.number();
+            let missing_objects = shard.missing_objects();
+            let read_errors = shard.unreadable();
+            let failing_merges = shard.failing_merges();
+
+            // If the whole cluster is lost, its entry above stands for the missing objects of all shards.
+            if let Some(first_name) = missing_objects.first()
+                && cluster_loss.is_none()
             {
-                add(shard.number(), NoticedDamage::MISSING_OBJECTS, missing.len(), first.clone());
+                damage.push(damage_entry(number, NoticedDamage::MISSING_OBJECTS, missing_objects.len(), first_name));
             }
-            if let Some(reason) = unreadable.first() {
-                add(shard.number(), NoticedDamage::UNREADABLE, unreadable.len(), reason.to_string());
+            if let Some(first_error) = read_errors.first() {
+                damage.push(damage_entry(number, NoticedDamage::UNREADABLE, read_errors.len(), first_error));
             }
-            if merges > 0 {
-                add(shard.number(), NoticedDamage::FAILING_MERGES, merges, "see the owner's log".to_owned());
+            if failing_merges > 0 {
+                damage.push(damage_entry(number, NoticedDamage::FAILING_MERGES, failing_merges, "see the owner's log"));
             }
         }
-        noticed
+        damage
     }
 
-    /// Returns the damage that this broker has noticed. With `saves_memory`, as before a repair, its shards save their
-    /// memory first.
+    /// Returns the damage that this broker has noticed. With `saves_memory`, its shards first write what they have in memory
+    /// to new files, in preparation for a repair.
     pub(super) async fn answer(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         if saves_memory {
-            // What a shard fails to save is found as damage.
+            // Failures are ignored, because the repair finds whatever was not saved as damage.
             join_all(self.store.shards().iter().map(|shard| timeout(SAVE_TIMEOUT, shard.save_memory()))).await;
         }
         self.noticed()
     }
 
-    /// Collects the noticed damage from all brokers that answer in time.
+    /// Calls [`Self::answer`] on all brokers, and combines the answers that arrive in time: one entry for each shard and kind.
     pub(super) async fn ask_all(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         let status = self.handle.status().borrow().clone();
         let limit = if saves_memory { SAVE_TIMEOUT } else { STATUS_TIMEOUT };
         let others = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);
-        let asked =
-            join_all(others.map(|(_, other)| timeout(limit, self.mesh.describe_damage(&other.address, saves_memory))));
-        let (mut noticed, answers) = tokio::join!(self.answer(saves_memory), asked);
+        let requests = others.map(|(_, other)| timeout(limit, self.mesh.describe_damage(&other.address, saves_memory)));
+        let (mut all_damage, answers) = tokio::join!(self.answer(saves_memory), join_all(requests));
 
         for answer in answers {
             if let Ok(Ok(damage)) = answer {
-                noticed.extend(damage);
+                all_damage.extend(damage);
             }
         }
-        noticed.sort();
-        noticed.dedup_by(|next, kept| next.shard == kept.shard && next.kind == kept.kind);
-        noticed
+        all_damage.sort();
+        all_damage.dedup_by(|next, previous| next.shard == previous.shard && next.kind == previous.kind);
+        all_damage
     }
 
+    /// Answers a client that starts or polls a job.
     pub(super) async fn respond(
         self: &Arc<Self>,
         request: DamageRequest,
@@ -213,8 +231,8 @@ impl DamageService {
 
         let job = self.find_or_start(request.id, request.start, audit)?;
         match timeout(POLL_TIME, job).await {
-            Ok(done) => done.map(DamageProgress::Done),
-            Err(_) => Ok(DamageProgress::Running),
+            Ok(job_result) => job_result.map(DamageProgress::Done),
+            Err(_elapsed) => Ok(DamageProgress::Running),
         }
     }
 
@@ -226,10 +244,10 @@ impl DamageService {
         audit: RepairAudit,
     ) -> Result<Job, ControlError> {
         let mut jobs = self.jobs.lock();
-        let running_jobs = jobs.values().filter(|polled| polled.is_running()).count();
-        if let Some(polled) = jobs.get_mut(&id) {
-            polled.polled_at = Instant::now();
-            return Ok(polled.job.clone());
+        let running_jobs = jobs.values().filter(|entry| entry.is_running()).count();
+        if let Some(entry) = jobs.get_mut(&id) {
+            entry.polled_at = Instant::now();
+            return Ok(entry.job.clone());
         }
 
         let Some(task) = task else {
@@ -253,13 +271,18 @@ impl DamageService {
     fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> Job {
         let work = tokio::spawn(self.clone().run_job(task, audit));
         tokio::spawn(self.clone().remove_when_abandoned(id, task, work.abort_handle()));
-        work.map(|ended| ended.map_err(failed)?).boxed().shared()
+        work.map(|join_result| join_result.map_err(failed)?).boxed().shared()
+    }
+
+    /// Has the shards of all brokers write what they have in memory to new files.
+    async fn save_memory_of_all_shards(&self) {
+        let saves_memory = true;
+        let _noticed_damage = self.ask_all(saves_memory).await;
     }
 
     async fn run_job(self: Arc<Self>, task: DamageTask, audit: RepairAudit) -> Result<DamageReport, ControlError> {
         if task.repair {
-            let saves_memory = true;
-            self.ask_all(saves_memory).await;
+            self.save_memory_of_all_shards().await;
         }
 
         let audit = move |resource: String| {
@@ -285,6 +308,10 @@ impl DamageService {
         work.abort();
         self.jobs.lock().remove(&id);
     }
+}
+
+fn damage_entry(shard: ShardId, kind: &str, count: usize, detail: impl ToString) -> NoticedDamage {
+    NoticedDamage { shard, kind: kind.to_owned(), count, detail: detail.to_string() }
 }
 
 fn failed(reason: impl std::fmt::Display) -> ControlError {

@@ -1,5 +1,8 @@
 //! Ends the transactions that a lost journal or a repair has left open, by asking their coordinators.
 //!
+//! A transaction that is open in a partition, and unchanged from one round to the next, is looked up at all coordinators.
+//! Their state decides whether it is left alone or gets its marker. If no coordinator knows it, it is aborted.
+//!
 //! Every broker checks its partitions regularly. It would not be enough for the broker that noticed a loss to do so: the
 //! lost writes may have been a coordinator's, and that broker may fail too.
 
@@ -52,7 +55,7 @@ impl HangingTransactionCheck {
     }
 
     async fn check_regularly(&self) {
-        let mut earlier = OpenTransactions::new();
+        let mut previous_round = OpenTransactions::new();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let membership = &self.services.cluster.membership;
@@ -63,34 +66,38 @@ impl HangingTransactionCheck {
                 continue;
             }
 
-            let current = self.open_transactions();
-            // Only transactions that have not changed since the last round are checked.
-            earlier.retain(|key, open| current.get(key).is_some_and(|now| now.producer == open.producer));
-            let unchanged: Vec<_> = earlier.into_values().collect();
-            earlier = current;
+            let this_round = self.open_transactions();
+            let unchanged_transactions: Vec<_> = previous_round
+                .into_iter()
+                .filter(|(key, before)| this_round.get(key).is_some_and(|now| now.producer == before.producer))
+                .map(|(_, transaction)| transaction)
+                .collect();
+            previous_round = this_round;
 
-            for transactions in unchanged.chunks(TRANSACTIONS_PER_REQUEST) {
+            for transactions in unchanged_transactions.chunks(TRANSACTIONS_PER_REQUEST) {
                 self.check(transactions).await;
             }
         }
     }
 
     fn open_transactions(&self) -> OpenTransactions {
-        let mut found = OpenTransactions::new();
+        let mut transactions = OpenTransactions::new();
         for topic in self.services.cluster.catalog.image().topics.values() {
             for index in 0..topic.partitions {
                 for producer in self.open_producers(topic, index) {
-                    let open = OpenTransaction { topic: topic.clone(), index, producer };
-                    found.insert(TransactionKey { topic: topic.id, index, producer_id: producer.producer_id }, open);
+                    let key = TransactionKey { topic: topic.id, index, producer_id: producer.producer_id };
+                    transactions.insert(key, OpenTransaction { topic: topic.clone(), index, producer });
                 }
             }
         }
-        found
+        transactions
     }
 
+    /// The producers with an open transaction in a partition. The list is empty if this broker does not lead the partition.
     fn open_producers(&self, topic: &Topic, index: i32) -> Vec<ActiveProducer> {
         let Ok(partition) = self.services.cluster.partition(topic, index) else { return Vec::new() };
         let bounds = partition.bounds();
+        // An open transaction would hold the last stable offset below the high watermark.
         if bounds.last_stable == bounds.high_watermark {
             return Vec::new();
         }
@@ -98,15 +105,18 @@ impl HangingTransactionCheck {
         producers.into_iter().filter(|producer| producer.transaction_start >= 0).collect()
     }
 
+    /// Asks the coordinators about these transactions, and writes the markers of those that hang.
     async fn check(&self, transactions: &[OpenTransaction]) {
-        let producer_ids = transactions.iter().map(|open| open.producer.producer_id).collect();
-        let Some(known) = self.ask_coordinators(producer_ids).await else { return };
+        let producer_ids = transactions.iter().map(|transaction| transaction.producer.producer_id).collect();
+        let Some(coordinator_states) = self.ask_coordinators(producer_ids).await else { return };
 
         let mut marker_writes = Vec::new();
-        for open in transactions {
-            let state = known.iter().find(|state| state.producer_ids().any(|id| id == open.producer.producer_id));
+        for transaction in transactions {
+            let OpenTransaction { topic, index, producer } = transaction;
+            let state =
+                coordinator_states.iter().find(|state| state.producer_ids().any(|id| id == producer.producer_id));
             let action = match state {
-                Some(state) => state.action_for(open.topic.name.as_str(), open.index, &open.producer),
+                Some(state) => state.action_for(topic.name.as_str(), *index, producer),
                 None => OpenTransactionAction::Abort,
             };
             let commit = match action {
@@ -114,7 +124,7 @@ impl HangingTransactionCheck {
                 OpenTransactionAction::Commit => true,
                 OpenTransactionAction::Abort => false,
             };
-            marker_writes.push(self.end(open, commit));
+            marker_writes.push(self.end(transaction, commit));
         }
         join_all(marker_writes).await;
     }
@@ -130,27 +140,29 @@ impl HangingTransactionCheck {
             join_all(peers.map(|(_, peer)| self.mesh.find_transactions(&peer.address, producer_ids.clone()))).await;
         answers.push(self.services.find_transactions(producer_ids).await);
 
-        let searched: BTreeSet<i32> = answers.iter().flat_map(|answer| answer.searched.iter().copied()).collect();
-        // A transaction that nobody knows is aborted, so no partition of the coordinators may be left out.
-        if !(0..partitions).all(|index| searched.contains(&index)) {
+        // The caller aborts a transaction that is not found. That is safe only if the whole transaction log was searched.
+        let searched_partitions: BTreeSet<i32> =
+            answers.iter().flat_map(|answer| answer.searched.iter().copied()).collect();
+        if !(0..partitions).all(|index| searched_partitions.contains(&index)) {
             return None;
         }
         Some(answers.into_iter().flat_map(|answer| answer.transactions).collect())
     }
 
     /// Writes the commit or abort marker of a hanging transaction.
-    async fn end(&self, open: &OpenTransaction, commit: bool) {
-        let leased = self.services.cluster.confirm_lease(&open.topic, open.index).await;
+    async fn end(&self, transaction: &OpenTransaction, commit: bool) {
+        let lease_result = self.services.cluster.confirm_lease(&transaction.topic, transaction.index).await;
         // The transaction may have ended in the usual way while the coordinators were asked.
-        let is_unchanged = self.open_producers(&open.topic, open.index).contains(&open.producer);
-        if !is_unchanged || leased.is_err() {
+        let has_changed = !self.open_producers(&transaction.topic, transaction.index).contains(&transaction.producer);
+        if has_changed || lease_result.is_err() {
             return;
         }
 
-        let ActiveProducer { producer_id, producer_epoch, coordinator_epoch, transaction_start, .. } = open.producer;
+        let ActiveProducer { producer_id, producer_epoch, coordinator_epoch, transaction_start, .. } =
+            transaction.producer;
         let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt: 0, decided_ms: None };
-        let topic = open.topic.name.as_str();
-        let partition = open.index;
+        let topic = transaction.topic.name.as_str();
+        let partition = transaction.index;
         match self.services.local_marker_writer().try_write(topic, partition, marker).await {
             Ok(()) => {
                 tracing::warn!(topic, partition, producer_id, transaction_start, commit, "hanging transaction ended")

@@ -91,8 +91,8 @@ impl JoinedCluster {
         relay: Box<dyn RelayHandler>,
         stop: CancellationToken,
     ) -> ClusterRuntime {
-        let (replicated, replicated_version) = watch::channel(0);
-        let (refused, refusal) = watch::channel(None);
+        let (replicated_version_sender, replicated_version) = watch::channel(0);
+        let (refusal_sender, refusal) = watch::channel(None);
         let startup_check = self.startup_check(services);
         let observer = self.observer();
         let bucket_check = self.tls.bucket_check.clone();
@@ -128,8 +128,8 @@ impl JoinedCluster {
             metrics: services.metrics.clone(),
             journal_keeper: self.journal_keeper.clone(),
             bucket_check: bucket_check.clone(),
-            replicated,
-            refused,
+            replicated: replicated_version_sender,
+            refused: refusal_sender,
         };
 
         let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
@@ -137,8 +137,8 @@ impl JoinedCluster {
         let peer_listener = rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone());
         let tasks = vec![
             tokio::spawn(essential("hanging transactions", hanging_transactions.run(stop.clone()))),
-            tokio::spawn(essential("restore points", stop.clone().run_until_cancelled_owned(restore_points).map(drop))),
-            tokio::spawn(essential("settings", stop.clone().run_until_cancelled_owned(settings.run()).map(drop))),
+            tokio::spawn(essential("restore points", run_until(stop.clone(), restore_points))),
+            tokio::spawn(essential("settings", run_until(stop.clone(), settings.run()))),
             tokio::spawn(essential("shared quotas", quotas.run(stop.clone()))),
             tokio::spawn(essential("balancer", self.admin.balancing.clone().run(stop.clone()))),
             tokio::spawn(essential("shards", shards.run(self.notices, stop.clone()))),
@@ -165,8 +165,8 @@ impl JoinedCluster {
     }
 
     fn startup_check(&self, services: &Services) -> StartupCheck {
-        let configured = &services.config.cluster.bootstrap_servers;
-        let addresses = if configured.is_empty() { &self.bootstrap_addresses } else { configured };
+        let configured_addresses = &services.config.cluster.bootstrap_servers;
+        let addresses = if configured_addresses.is_empty() { &self.bootstrap_addresses } else { configured_addresses };
         StartupCheck {
             handle: self.handle.clone(),
             catalog: self.catalog.clone(),
@@ -245,11 +245,10 @@ impl JoinedCluster {
     }
 
     fn shard_server(&self, services: &Services, file_defaults: watch::Receiver<FileDefaults>) -> ShardServer {
-        let handle = self.handle.clone();
-        let mesh = self.mesh.clone();
-        let own = self.incarnation;
+        let journal_settings =
+            JournalSettings { handle: self.handle.clone(), mesh: self.mesh.clone(), own: self.incarnation };
         ShardServer {
-            journal: allows_journals(&services.config).then_some(JournalSettings { handle, mesh, own }),
+            journal: allows_journals(&services.config).then_some(journal_settings),
             stopping: services.stopping.clone(),
             handle: self.handle.clone(),
             config: services.config.clone(),
@@ -262,4 +261,9 @@ impl JoinedCluster {
             file_defaults,
         }
     }
+}
+
+/// Runs a task that has no cancellation of its own, and drops it at `stop`.
+fn run_until(stop: CancellationToken, task: impl Future<Output = ()>) -> impl Future<Output = ()> {
+    stop.run_until_cancelled_owned(task).map(|_outcome| ())
 }

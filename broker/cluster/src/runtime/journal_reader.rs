@@ -1,5 +1,8 @@
 //! The recovery of journals: a new owner reads the writes that the bucket lacks from a member.
 //!
+//! The shard's database has a *row* that lists the members of its previous owner's journal. All of them are asked at once,
+//! and again after each failure. Each failure is reported to the controller, which measures how long the shard has waited.
+//!
 //! The shard stays offline until a member returns the writes, or all members count as *lost*. A member that cannot be
 //! reached is *silent*. It counts as lost when an operator says so, or after a configured time.
 
@@ -39,8 +42,17 @@ pub(super) struct PeerJournalReader {
     /// Silent members count as lost after this time (ms).
     limit_ms: Option<u64>,
     pub(super) waits: Arc<MemberWaits>,
-    /// Shards whose owner and journal members had all failed.
+    /// How often a shard was opened without its journal, because its owner and all members had failed.
     pub(super) lost: AtomicU64,
+}
+
+/// What follows from a failed read of a member's writes.
+enum AfterFailure {
+    /// Another broker has opened the shard, so this opening fails.
+    GiveUpShard,
+    CountAsLost,
+    /// The member is reported in this state, and is asked again.
+    KeepWaiting(MemberState),
 }
 
 impl JournalReader for PeerJournalReader {
@@ -80,7 +92,8 @@ impl PeerJournalReader {
         Arc::new(Self { mesh, keeper, own, accepts_loss, limit_ms, waits, lost: AtomicU64::new(0) })
     }
 
-    /// Asks all members at once, for as long as the caller waits.
+    /// Returns the writes after the sequence number `after`, from the first member that has them. The list is empty if all
+    /// members are lost. There is no time limit other than the caller's.
     async fn search(
         &self,
         shard: ShardId,
@@ -127,26 +140,20 @@ impl PeerJournalReader {
                 Ok(writes) => break Ok(TailAnswer::Writes(writes)),
                 Err(error) => error,
             };
-            let state = match error {
-                TailError::NewerOwner => {
+            let state = match self.after_failure(&error, shard, member) {
+                AfterFailure::GiveUpShard => {
                     break Err(StoreError::NotOwner(format!("shard {shard} was opened by another broker").into()));
                 }
-                _ if self.waits.is_forgotten(shard, member) => break Ok(TailAnswer::Lost),
-                TailError::Lost if self.accepts_loss || member.incarnation == self.own => break Ok(TailAnswer::Lost),
-                TailError::Lost => MemberState::Restarted,
-                TailError::Interrupted(_) => MemberState::Running,
-                TailError::Unreachable(_) => MemberState::Silent,
+                AfterFailure::CountAsLost => break Ok(TailAnswer::Lost),
+                AfterFailure::KeepWaiting(state) => state,
             };
 
             // If the controller cannot say how long the member has been silent, the wait goes on.
-            let awaited = match self.waits.ask(Some(report(state))).await {
-                Ok(mut reported_members) => reported_members.pop(),
-                Err(_) => None,
-            };
-            if let Some(awaited) = &awaited
-                && awaited.is_overdue()
+            let wait = self.report_to_controller(report(state)).await;
+            if let Some(wait) = &wait
+                && wait.is_overdue()
             {
-                let silent_ms = awaited.silent_ms;
+                let silent_ms = wait.silent_ms;
                 let member = &*member.address;
                 tracing::warn!(
                     shard,
@@ -155,12 +162,13 @@ impl PeerJournalReader {
                     silent_ms,
                     "journal member counts as lost: `cluster.journal_wait_ms` has passed"
                 );
+                // The wait is not reported as over, so another attempt to open the shard need not wait again.
                 return Ok(TailAnswer::Lost);
             }
 
             if Instant::now() >= next_reminder {
                 next_reminder = Instant::now() + REMINDER_INTERVAL;
-                self.remind(request, member, awaited.as_ref(), &error);
+                self.remind(request, member, wait.as_ref(), &error);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
@@ -168,30 +176,48 @@ impl PeerJournalReader {
         // The controller is told that the wait is over, so that it does not add this silence to that of a later opening of
         // the shard. The report runs in a task, so that it does not delay this opening.
         let waits = self.waits.clone();
-        let settled = report(MemberState::Settled);
-        tokio::spawn(async move { waits.ask(Some(settled)).await });
+        let final_report = report(MemberState::Settled);
+        tokio::spawn(async move { waits.ask(Some(final_report)).await });
         answer
+    }
+
+    fn after_failure(&self, error: &TailError, shard: ShardId, member: &JournalMember) -> AfterFailure {
+        match error {
+            TailError::NewerOwner => AfterFailure::GiveUpShard,
+            // An operator has declared the member lost.
+            _ if self.waits.is_forgotten(shard, member) => AfterFailure::CountAsLost,
+            TailError::Lost if self.accepts_loss || member.incarnation == self.own => AfterFailure::CountAsLost,
+            TailError::Lost => AfterFailure::KeepWaiting(MemberState::Restarted),
+            TailError::Interrupted(_) => AfterFailure::KeepWaiting(MemberState::Running),
+            TailError::Unreachable(_) => AfterFailure::KeepWaiting(MemberState::Silent),
+        }
+    }
+
+    /// Reports a member's state, and returns how long the shard has waited for it. Returns `None` if the request fails.
+    async fn report_to_controller(&self, report: MemberReport) -> Option<AwaitedMember> {
+        let mut reported_members = self.waits.ask(Some(report)).await.ok()?;
+        reported_members.pop()
     }
 
     /// Asks this broker, and then the member's address. A restarted container keeps its journal folder but may get another
     /// address, so the other brokers are asked last.
     async fn ask(&self, member: &JournalMember, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
-        let local = self.keeper.read(member.incarnation, request);
-        if local.is_ok() || member.incarnation == self.own {
-            return local;
+        let local_result = self.keeper.read(member.incarnation, request);
+        if local_result.is_ok() || member.incarnation == self.own {
+            return local_result;
         }
 
-        let read = self.mesh.read_writes(member, request).await;
+        let remote_result = self.mesh.read_writes(member, request).await;
         if self.keeper.has_folder()
-            && matches!(read, Err(TailError::Lost | TailError::Unreachable(_)))
+            && matches!(remote_result, Err(TailError::Lost | TailError::Unreachable(_)))
             && let Some(writes) = self.ask_other_brokers(member, request).await
         {
             return Ok(writes);
         }
 
-        match read {
+        match remote_result {
             Err(TailError::Unreachable(error)) => Err(self.explain_unreachable(member, request.shard, error).await),
-            read => read,
+            result => result,
         }
     }
 
@@ -201,8 +227,8 @@ impl PeerJournalReader {
         let mut answers = FuturesUnordered::new();
         for broker in view.brokers.values() {
             if broker.incarnation != self.own && broker.address != member.address {
-                let moved = JournalMember { incarnation: member.incarnation, address: broker.address.clone() };
-                answers.push(async move { self.mesh.read_writes(&moved, request).await });
+                let candidate = JournalMember { incarnation: member.incarnation, address: broker.address.clone() };
+                answers.push(async move { self.mesh.read_writes(&candidate, request).await });
             }
         }
 
@@ -217,7 +243,8 @@ impl PeerJournalReader {
     /// Returns `Unreachable` for a silent member, and `Interrupted` for a restarted member that cannot use the bucket. The
     /// latter may have the writes in its journal folder, so the time limit for silent members must not apply to it.
     async fn explain_unreachable(&self, member: &JournalMember, shard: ShardId, error: PeerError) -> TailError {
-        // A broker that completes TLS has lost the bucket after its start, and cannot be asked for its files.
+        // A broker that completes TLS has lost the bucket only after its start, and no longer answers the question of
+        // `HeldFiles`. It is assumed to have a journal folder if this broker has one.
         if matches!(error, PeerError::Unreachable { running: Some(_), .. }) {
             return if self.keeper.has_folder() {
                 TailError::Interrupted(error)

@@ -1,4 +1,8 @@
-//! What ends the wait of a shard for its journal members: the time that the controller keeps, or an operator.
+//! Decides when a shard's new owner stops waiting for a journal member that does not return its writes.
+//!
+//! The wait ends when the member has been unreachable for too long, or when an operator *forgets* it with
+//! `lockgate broker forget`. Attempts to open the shard may run on different brokers, so each attempt sends *reports* on
+//! the member to the controller, which adds up the time.
 
 use std::sync::Arc;
 
@@ -16,6 +20,7 @@ use crate::rpc::{PeerError, PeerMesh};
 pub(super) struct MemberWaits {
     mesh: Arc<PeerMesh>,
     own: Incarnation,
+    /// The zero point of the times that are passed to [`JournalWaits`].
     started: Instant,
     state: Mutex<WaitState>,
 }
@@ -51,11 +56,11 @@ impl MemberWaits {
         state.view = view;
     }
 
-    /// Counts the earlier incarnations at this address as lost, for the shards that have no owner.
-    pub(super) fn forget(&self, address: Address, running: Option<Incarnation>) {
+    /// Counts the processes at this address as lost, except for `live_incarnation`. This affects the shards without an owner.
+    pub(super) fn forget(&self, address: Address, live_incarnation: Option<Incarnation>) {
         tracing::warn!(%address, "broker declared lost by an administrator");
         let state = &mut *self.state.lock();
-        state.forgotten.forget(&state.view, address, running);
+        state.forgotten.forget(&state.view, address, live_incarnation);
     }
 
     pub(super) fn view(&self) -> Arc<View> {
@@ -66,7 +71,8 @@ impl MemberWaits {
         self.state.lock().forgotten.contains(shard, member)
     }
 
-    /// Takes a report and returns its member, as the broker that measures the waits. Without a report, returns all members.
+    /// Answers as the broker that measures the waits. With a report, it records the member's state, and returns that member
+    /// unless its wait is over. Without a report, it returns all members that shards wait for.
     pub(super) fn keep_time(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
         let state = &mut *self.state.lock();
         let now_ms = self.started.elapsed().as_millis() as u64;

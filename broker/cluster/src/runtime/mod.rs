@@ -73,6 +73,7 @@ pub struct ClusterRuntime {
     tasks: Vec<JoinHandle<()>>,
     stop: CancellationToken,
     admin: Arc<ClusterAdmin>,
+    /// Gets the reason when the cluster refuses this broker permanently.
     refusal: watch::Receiver<Option<Arc<str>>>,
     pub observer: ClusterObserver,
     pub startup_check: StartupCheck,
@@ -81,30 +82,31 @@ pub struct ClusterRuntime {
 impl ClusterRuntime {
     /// Waits until this broker has an id and a complete catalog. Fails if the cluster refuses the broker.
     pub async fn ready(&self) -> anyhow::Result<()> {
-        let mut status = self.handle.status();
-        let ready = async {
-            let _ = status.wait_for(|status| status.id.is_some()).await;
-            self.check_buckets().await?;
-            self.catalog.wait_until_usable().await;
-            // Creating topics needs the number of shards.
-            let _ = self.catalog.watch().wait_for(|_| self.catalog.image().data_shards > 0).await;
-            Ok(())
-        };
-
-        let remind = async {
-            loop {
-                tokio::time::sleep(REMINDER_INTERVAL).await;
-                let status = self.handle.status();
-                let status = status.borrow();
-                let controller = status.controller.as_ref().map(|controller| &*controller.address);
-                tracing::info!(id = status.id, controller, "waiting for registration in the cluster");
-            }
-        };
-
         tokio::select! {
-            ready = ready => ready,
-            () = remind => Ok(()),
+            result = self.wait_for_id_and_catalog() => result,
+            () = self.log_reminders() => Ok(()),
             reason = self.refused() => anyhow::bail!("{reason}"),
+        }
+    }
+
+    async fn wait_for_id_and_catalog(&self) -> anyhow::Result<()> {
+        let mut status = self.handle.status();
+        let _ = status.wait_for(|status| status.id.is_some()).await;
+        self.check_buckets().await?;
+        self.catalog.wait_until_usable().await;
+        // Creating topics needs the number of shards.
+        let _ = self.catalog.watch().wait_for(|_| self.catalog.image().data_shards > 0).await;
+        Ok(())
+    }
+
+    /// Logs at intervals that the broker is still waiting. Never returns.
+    async fn log_reminders(&self) {
+        loop {
+            tokio::time::sleep(REMINDER_INTERVAL).await;
+            let status = self.handle.status();
+            let status = status.borrow();
+            let controller = status.controller.as_ref().map(|controller| &*controller.address);
+            tracing::info!(id = status.id, controller, "waiting for registration in the cluster");
         }
     }
 
@@ -120,8 +122,8 @@ impl ClusterRuntime {
 
         let others = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);
         let mut checks: FuturesUnordered<_> = others.map(|(_, broker)| self.mesh.reach(&broker.address)).collect();
-        while let Some(checked) = checks.next().await {
-            if let Err(PeerError::OtherBucket { address }) = checked {
+        while let Some(result) = checks.next().await {
+            if let Err(PeerError::OtherBucket { address }) = result {
                 self.handle.stop().await;
                 self.mesh.flush(FINAL_MESSAGES_TIMEOUT).await;
                 anyhow::bail!(
@@ -148,9 +150,8 @@ impl ClusterRuntime {
     pub async fn drain(&self, time_limit: Duration) {
         let began = Instant::now();
         self.admin.stopping.store(true, Ordering::Release);
-        // This call is made for its side effect: it forgets the memberships whose writes are flushed. That can be recognized
-        // only while their owners run, and these may be about to stop too.
-        self.shards_that_need_this_member();
+        // Flushed writes can be recognized only while their owners run. This comes first, because they may be stopping too.
+        self.forget_flushed_memberships();
 
         self.handle.send_event(Event::Drain);
         let mut status = self.handle.status();
@@ -175,7 +176,12 @@ impl ClusterRuntime {
         }
     }
 
-    /// The shards of which this broker keeps journal writes that the bucket may lack.
+    /// Has the journal keeper forget the memberships whose writes the bucket must have by now.
+    fn forget_flushed_memberships(&self) {
+        let _remaining_shards = self.shards_that_need_this_member();
+    }
+
+    /// Forgets the flushed memberships, and returns the shards of which this broker still keeps unflushed journal writes.
     fn shards_that_need_this_member(&self) -> Vec<ShardId> {
         let view = self.handle.view();
         let current_view = if self.handle.has_catalog_lease() { Some(&*view) } else { None };

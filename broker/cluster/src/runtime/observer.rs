@@ -92,17 +92,17 @@ impl ClusterObserver {
         }
     }
 
-    /// Why the cluster has no catalog, if that is damage.
+    /// Describes the damage that keeps the catalog from being used. Returns `None` if this broker has noticed none.
     pub fn catalog_damage(&self) -> Option<String> {
         if let Some(loss) = self.damage.loss() {
             return Some(loss.to_owned());
         }
 
-        let found = self.damage.noticed().into_iter().find(|damage| {
+        let catalog_damage = self.damage.noticed().into_iter().find(|damage| {
             damage.shard == CATALOG_SHARD
                 && matches!(damage.kind.as_str(), NoticedDamage::OFFLINE | NoticedDamage::UNREADABLE)
         })?;
-        Some(format!("the catalog's shard is damaged: {}", found.detail))
+        Some(format!("the catalog's shard is damaged: {}", catalog_damage.detail))
     }
 
     /// Whether the wall clock agrees with the cluster's time. Otherwise this broker has no shards.

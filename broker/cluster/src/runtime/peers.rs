@@ -132,7 +132,11 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn describe_damage(&self, saves_memory: bool) -> BoxFuture<'_, Bytes> {
-        async move { serde_json::json!(self.admin.damage.answer(saves_memory).await).to_string().into() }.boxed()
+        async move {
+            let damage = self.admin.damage.answer(saves_memory).await;
+            serde_json::json!(damage).to_string().into()
+        }
+        .boxed()
     }
 
     fn exchange_restore_point(&self, request: Bytes) -> BoxFuture<'_, Bytes> {
@@ -179,8 +183,8 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.moves.clone()
     }
 
-    fn forget_broker(&self, address: Address, running: Option<Incarnation>) {
-        self.journal_reader.waits.forget(address, running);
+    fn forget_broker(&self, address: Address, live_incarnation: Option<Incarnation>) {
+        self.journal_reader.waits.forget(address, live_incarnation);
     }
 
     fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {

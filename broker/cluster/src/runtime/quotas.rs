@@ -53,7 +53,7 @@ impl SharedQuotas {
         self.quotas.apply_shares(&parts);
     }
 
-    /// Assigns the parts as the controller; other brokers return none.
+    /// As the controller, returns the part of each quota that `broker` may use. On other brokers the list is empty.
     pub(super) fn deal(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
         match self.handle.status().borrow().controller_epoch {
             Some(_) => self.divider.divide(broker.0, usages, self.clock.now_ms()),

@@ -2,6 +2,10 @@
 //! broker's retention would keep.
 //!
 //! Each broker stores its settings as a *report* in the catalog, so they also outlast a restart of all brokers.
+//! A broker that has a report but is not registered is *absent*, and its report is removed after some time.
+//!
+//! The *file defaults* are the section `[topic_defaults]` of a broker's config file. [`agreed_log_config`] combines those of
+//! all brokers. A default that disappears from the files can stay in force, because the catalog has *remembered* it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -44,17 +48,19 @@ pub(super) struct SettingsExchange {
 }
 
 impl SettingsExchange {
+    /// Keeps this broker's report in the catalog, and follows the reports of the others. Never returns.
     pub(super) async fn run(self) {
         let mut versions = self.catalog.watch();
         let mut absent_since = HashMap::new();
-        let mut first_reported = None;
+        let mut own_report_seen_at = None;
         let mut defaults_log = DefaultsLog::default();
 
         loop {
             let image = self.catalog.image();
             let view = self.handle.status().borrow().view.clone();
             let settings = &image.broker_settings;
-            // In a new cluster, the controller has to write the catalog's first records. It adds the data shards last.
+            // In a new cluster, nothing is reported until the controller has written the catalog's first records. The data
+            // shards are the last of these.
             if image.data_shards > 0 && is_registered(&view, self.report.incarnation) {
                 defaults_log.observe(&image, &self.own_defaults);
 
@@ -63,24 +69,26 @@ impl SettingsExchange {
                     let own_report = Some(&self.report);
                     self.store(|_| vec![CatalogRecord::settings_of(&self.address, own_report)]).await;
                 } else {
-                    let waited = first_reported.get_or_insert_with(Instant::now).elapsed();
-                    self.publish_defaults(settings, &view, waited);
+                    let time_since_own_report = own_report_seen_at.get_or_insert_with(Instant::now).elapsed();
+                    self.publish_defaults(settings, &view, time_since_own_report);
                     self.remove_absent(settings, &view, &mut absent_since).await;
                 }
             }
 
             drop(image);
-            _ = timeout_at(sleep_about(CHECK_INTERVAL).deadline(), versions.changed()).await;
+            let next_check = sleep_about(CHECK_INTERVAL).deadline();
+            _ = timeout_at(next_check, versions.changed()).await;
         }
     }
 
     /// Passes the topic defaults of all brokers on to the shards. The first time, it waits until all brokers have reported, or
-    /// until the time since this broker's own report (`waited`) reaches [`REPORT_TIMEOUT`].
-    fn publish_defaults(&self, settings: &BrokerSettings, view: &View, waited: Duration) {
+    /// for [`REPORT_TIMEOUT`] after this broker's own report.
+    fn publish_defaults(&self, settings: &BrokerSettings, view: &View, time_since_own_report: Duration) {
         let all_have_reported =
             view.brokers.values().all(|broker| settings.report_of(&broker.address, broker.incarnation.0).is_some());
-        let is_complete = all_have_reported || waited >= REPORT_TIMEOUT;
-        if !is_complete && self.file_defaults.borrow().is_none() {
+        let expects_more_reports = !all_have_reported && time_since_own_report < REPORT_TIMEOUT;
+        let is_first_time = self.file_defaults.borrow().is_none();
+        if is_first_time && expects_more_reports {
             return;
         }
 
@@ -89,8 +97,9 @@ impl SettingsExchange {
             return;
         }
 
-        let changes: BTreeSet<_> = settings.reports.values().map(SettingsReport::changed_topic_defaults).collect();
-        if changes.len() > 1 {
+        let distinct_defaults: BTreeSet<_> =
+            settings.reports.values().map(SettingsReport::changed_topic_defaults).collect();
+        if distinct_defaults.len() > 1 {
             tracing::warn!(
                 "topic defaults differ between brokers, so the longest apply: see `lockgate cluster status`"
             );
@@ -98,27 +107,27 @@ impl SettingsExchange {
         self.file_defaults.send_replace(Some(sections));
     }
 
-    /// Removes the reports of brokers that have been absent for too long.
+    /// Updates `absent_since`, which says since when each incarnation is absent, and removes the reports that have expired.
     async fn remove_absent(&self, settings: &BrokerSettings, view: &View, absent_since: &mut HashMap<Uuid, Instant>) {
-        let mut absent = HashMap::new();
+        let previously_absent = std::mem::take(absent_since);
         for report in settings.reports.values().filter(|report| !is_registered(view, report.incarnation)) {
-            let since = absent_since.get(&report.incarnation).copied();
-            absent.insert(report.incarnation, since.unwrap_or_else(Instant::now));
+            let since = previously_absent.get(&report.incarnation).copied();
+            absent_since.insert(report.incarnation, since.unwrap_or_else(Instant::now));
         }
-        *absent_since = absent;
 
         let has_expired = |since: &Instant| since.elapsed() >= self.max_absence;
         if !absent_since.values().any(has_expired) {
             return;
         }
 
+        let no_report = None;
         self.store(|image| {
             image
                 .broker_settings
                 .reports
                 .iter()
                 .filter(|(_, report)| absent_since.get(&report.incarnation).is_some_and(has_expired))
-                .map(|(address, _)| CatalogRecord::settings_of(address, None))
+                .map(|(address, _)| CatalogRecord::settings_of(address, no_report))
                 .collect()
         })
         .await;
@@ -126,9 +135,11 @@ impl SettingsExchange {
 
     /// Writes the records that `reports` returns to the catalog, and updates the [`remembered`] defaults in the same change.
     async fn store(&self, reports: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync) {
-        let changed =
-            self.catalog.change(|image| Ok::<_, Infallible>((with_remembered_defaults(image, reports(image)), ())));
-        if let Err(error) = changed.await {
+        let change = self.catalog.change(|image| {
+            let records = with_remembered_defaults(image, reports(image));
+            Ok::<_, Infallible>((records, ()))
+        });
+        if let Err(error) = change.await {
             tracing::debug!(%error, "settings of brokers not updated, retrying");
         }
     }
@@ -139,8 +150,10 @@ fn is_registered(view: &View, incarnation: Uuid) -> bool {
 }
 
 pub(super) fn settings_report(config: &Config, incarnation: Uuid) -> SettingsReport {
+    // These are the topic defaults that the config file sets explicitly to their built-in values.
     let mut written_out_defaults = config.topic_defaults.clone();
-    written_out_defaults.retain(|name, value| topic_config::find(name).is_some_and(|known| known.default == value));
+    written_out_defaults
+        .retain(|name, value| topic_config::find(name).is_some_and(|definition| definition.default == value));
 
     let values = cluster_wide_settings(config);
     SettingsReport { incarnation, features: Feature::ALL.len(), values, written_out_defaults }
@@ -152,11 +165,11 @@ fn with_remembered_defaults(image: &CatalogImage, reports: Vec<CatalogRecord>) -
     let mut records = remembered::records(image, &image.broker_settings.topic_defaults());
     records.extend(reports);
 
-    let mut after = image.clone();
+    let mut updated_image = image.clone();
     for record in &records {
-        after.apply(record);
+        updated_image.apply(record);
     }
-    records.extend(remembered::records(&after, &after.broker_settings.topic_defaults()));
+    records.extend(remembered::records(&updated_image, &updated_image.broker_settings.topic_defaults()));
     records
 }
 

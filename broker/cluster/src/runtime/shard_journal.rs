@@ -2,6 +2,14 @@
 //!
 //! The owner *names* members by writing a *row* with their list to the shard, where the next owner finds it. A *follower*
 //! is a member to which writes are being streamed. A write is *durable* when the bucket has it.
+//!
+//! 1. The shard passes each write, with its sequence number, to [`ShardJournal::written`], which queues it for all followers.
+//! 2. Each follower answers with the number up to which it *holds* the writes. [`JournalOwner`] works out from these answers
+//!    which writes are acknowledged.
+//! 3. After a flush, the shard calls [`ShardJournal::durable`], and the followers are told which writes they may forget.
+//!
+//! A write that is too large for the journal is *skipped*, and only the bucket can acknowledge it. The writes after it are
+//! *deferred* until it is durable. A member that is too slow, or whose stream ends, has *failed*, and a new row replaces it.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -41,6 +49,7 @@ pub(super) struct JournalSettings {
 
 /// The journal of one shard, until it is handed over or fails.
 pub(super) struct OwnedJournal {
+    /// Lets methods with `&self` pass the journal to the tasks that they spawn.
     itself: Weak<Self>,
     settings: JournalSettings,
     shard: Weak<Shard>,
@@ -55,7 +64,7 @@ pub(super) struct OwnedJournal {
 
 struct JournalState {
     owner: JournalOwner,
-    /// Members that the next row names.
+    /// The members of a row that the shard was asked to write, and has not written yet.
     proposed: Option<Vec<JournalMember>>,
     followers: Vec<Follower>,
     failed: Vec<FailedFollower>,
@@ -65,11 +74,13 @@ struct JournalState {
     skipped: Sequence,
     /// The writes after `skipped`. They are sent when `skipped` is durable, so that the members' writes have no gap.
     deferred: Vec<(Sequence, Bytes)>,
+    /// The write whose wait is being timed. It is `None` while no write waits for the members.
     unacknowledged: Option<WaitingWrite>,
-    /// Members that have failed a short time ago.
+    /// Members that have failed a short time ago, with the time of the failure. They are not named again yet.
     backing_off: Vec<(Incarnation, Instant)>,
     /// The shard has a partition that the journal acknowledges.
     is_needed: bool,
+    /// The shard is being handed over or has ended, so only the bucket acknowledges.
     closed: bool,
 }
 
@@ -94,6 +105,7 @@ struct Follower {
     joined: Sequence,
     /// A member that is tried again may refuse at once, so it counts as a copy only after its first answer.
     has_answered: bool,
+    /// The queue of the task that streams to the member. Dropping it ends the stream.
     parts: mpsc::UnboundedSender<JournalPart>,
 }
 
@@ -170,7 +182,7 @@ impl OwnedJournal {
         let row = JournalRow { epoch: self.epoch, members: members.clone() };
         let row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
         state.proposed = Some(members);
-        // A failed shard has no use for members.
+        // This fails only if the shard has failed, which then needs no members.
         let _ = shard.name_journal_members(row);
     }
 
@@ -197,15 +209,16 @@ impl OwnedJournal {
         }
     }
 
-    /// Gives up the members that lack a write. Returns whether there are any.
+    /// Marks the members that lack the write `sequence` as failed, and returns whether there were any.
     fn fail_lagging(&self, sequence: Sequence) -> bool {
         let mut state = self.state.lock();
+        // While writes are deferred, the members have not been sent them, and so are not to blame.
         if state.is_deferring() {
             return false;
         }
 
-        let lagging = state.owner.lagging(sequence);
-        for (member, joined) in &lagging {
+        let lagging_members = state.owner.lagging(sequence);
+        for (member, joined) in &lagging_members {
             if let Some(follower) = state.followers.iter().find(|follower| follower.member == *member) {
                 let shard = self.number;
                 let epoch = self.epoch;
@@ -214,7 +227,25 @@ impl OwnedJournal {
             }
             state.fail(*member, *joined);
         }
-        !lagging.is_empty()
+        !lagging_members.is_empty()
+    }
+
+    /// Starts to stream to those of `members` that are new. They get all writes after their row, the write `row_sequence`.
+    fn add_followers(&self, state: &mut JournalState, row_sequence: Sequence, members: &[JournalMember]) {
+        let Some(journal) = self.itself.upgrade() else { return };
+
+        let new_members = state.owner.named(row_sequence, members);
+        for member in new_members {
+            let (parts, receiver) = mpsc::unbounded_channel();
+            state.followers.push(Follower {
+                member: member.incarnation,
+                address: member.address.clone(),
+                joined: row_sequence,
+                has_answered: false,
+                parts,
+            });
+            tokio::spawn(essential("journal follower", journal.clone().follow(member, row_sequence, receiver)));
+        }
     }
 
     /// Streams writes to a member until it fails or is not needed any more.
@@ -222,16 +253,20 @@ impl OwnedJournal {
         self: Arc<Self>,
         member: JournalMember,
         joined: Sequence,
-        parts: mpsc::UnboundedReceiver<JournalPart>,
+        queue: mpsc::UnboundedReceiver<JournalPart>,
     ) {
         let shard = self.number;
         let epoch = self.epoch;
         let membership = JournalMembership { member: member.incarnation, shard, epoch, joined };
-        let parts = stream::unfold(parts, |mut parts| async move { Some((next_part(&mut parts).await?, parts)) });
+        let parts = stream::unfold(queue, |mut queue| async move {
+            let part = next_part(&mut queue).await?;
+            Some((part, queue))
+        });
         let journal = self.clone();
         let on_held = move |held| journal.held(membership.member, joined, held);
         let reason = self.settings.mesh.keep_writes(&member, membership, parts, on_held).await;
 
+        // The stream has ended. That is a failure only if the member was still meant to get writes.
         let mut state = self.state.lock();
         if !state.closed && state.is_following(member.incarnation, joined) {
             tracing::info!(shard, epoch, member = &*member.address, reason, "journal member failed");
@@ -241,19 +276,20 @@ impl OwnedJournal {
         }
     }
 
-    /// Handles a member's answer that it has all writes up to `held`.
-    fn held(&self, member: Incarnation, joined: Sequence, held: Sequence) {
-        let acknowledged = {
+    /// Handles a member's answer that it has all writes up to `last_held`.
+    fn held(&self, member: Incarnation, joined: Sequence, last_held: Sequence) {
+        let last_acknowledged = {
             let mut state = self.state.lock();
-            state.owner.held(member, joined, held);
+            state.owner.held(member, joined, last_held);
             for follower in &mut state.followers {
                 if follower.member == member && follower.joined == joined {
                     follower.has_answered = true;
                 }
             }
+            state.advance_waiting_write();
             state.acknowledged()
         };
-        self.acknowledge(acknowledged);
+        self.acknowledge(last_acknowledged);
     }
 
     /// Acknowledges the writes up to `sequence`, but only under a lease: after a pause, the members' answers may be old.
@@ -266,7 +302,7 @@ impl OwnedJournal {
     }
 }
 
-/// Combines the writes that are waiting.
+/// Waits for a queued part, and merges further queued ones into it, up to [`PART_BYTES`]. Returns `None` at the queue's end.
 async fn next_part(parts: &mut mpsc::UnboundedReceiver<JournalPart>) -> Option<JournalPart> {
     let mut part = parts.recv().await?;
     let mut bytes: usize = part.writes.iter().map(|(_, write)| write.len()).sum();
@@ -297,11 +333,39 @@ impl JournalState {
         }
     }
 
+    /// Sends a new write to the followers, or defers it. A write without content is one that the journal has to skip.
+    fn send_or_defer(&mut self, sequence: Sequence, content: Option<Bytes>) {
+        match content {
+            Some(write) if self.is_deferring() => self.deferred.push((sequence, write)),
+            Some(write) => self.send(&[(sequence, write)]),
+            None => {
+                self.skipped = sequence;
+                // Sending resumes when this write is durable. By then the deferred writes before it are durable too.
+                self.deferred.clear();
+            }
+        }
+    }
+
+    /// Tells the followers which writes are durable now, and sends the deferred writes if they need wait no longer.
+    fn send_after_flush(&mut self) {
+        let resumed_writes = if self.is_deferring() { Vec::new() } else { std::mem::take(&mut self.deferred) };
+        if !resumed_writes.is_empty() {
+            // The members' time to answer begins now.
+            self.unacknowledged = Some(WaitingWrite::starting_now(self.last));
+        }
+        self.send(&resumed_writes);
+    }
+
+    /// Tells the followers which writes are durable, in a part without writes.
+    fn send_durable_sequence(&self) {
+        self.send_part(&[]);
+    }
+
     /// Queues each write as a part of its own, because together they may exceed the limit of a message. Without writes, the
     /// members only learn what the bucket has.
     fn send(&self, writes: &[(Sequence, Bytes)]) {
         if writes.is_empty() {
-            self.send_part(&[]);
+            self.send_durable_sequence();
         }
         for write in writes.chunks(1) {
             self.send_part(write);
@@ -311,7 +375,7 @@ impl JournalState {
     fn send_part(&self, writes: &[(Sequence, Bytes)]) {
         let durable = self.owner.durable_sequence();
         for follower in &self.followers {
-            // A failed member is removed when its task ends.
+            // This fails only if the follower's stream has ended, and its task then removes the follower.
             let _ = follower.parts.send(JournalPart { durable, writes: writes.to_vec() });
         }
     }
@@ -326,14 +390,18 @@ impl JournalState {
         }
     }
 
-    /// Returns the number of the last acknowledged write, and notes if later ones still wait.
-    fn acknowledged(&mut self) -> Sequence {
-        let acknowledged = self.owner.acknowledged();
-        if self.unacknowledged.is_some_and(|waiting| waiting.sequence <= acknowledged) {
+    /// The sequence number up to which all writes are acknowledged.
+    fn acknowledged(&self) -> Sequence {
+        self.owner.acknowledged()
+    }
+
+    /// If the write that is being timed is acknowledged, starts to time the newest write, unless that is acknowledged too.
+    fn advance_waiting_write(&mut self) {
+        let last_acknowledged = self.acknowledged();
+        if self.unacknowledged.is_some_and(|write| write.sequence <= last_acknowledged) {
             self.unacknowledged =
-                if acknowledged < self.last { Some(WaitingWrite::starting_now(self.last)) } else { None };
+                if last_acknowledged < self.last { Some(WaitingWrite::starting_now(self.last)) } else { None };
         }
-        acknowledged
     }
 
     /// Whether new writes are held back from the members, because a skipped write is not durable yet.
@@ -382,72 +450,51 @@ impl ShardJournal for OwnedJournal {
         }
 
         if !state.followers.is_empty() {
-            match write {
-                Some(write) if state.is_deferring() => state.deferred.push((sequence, write)),
-                Some(write) => state.send(&[(sequence, write)]),
-                None => {
-                    state.skipped = sequence;
-                    // Sending resumes when this write is durable. By then the deferred writes before it are durable too.
-                    state.deferred.clear();
-                }
-            }
+            state.send_or_defer(sequence, write);
             if state.unacknowledged.is_none() {
                 state.unacknowledged = Some(WaitingWrite::starting_now(sequence));
                 self.waiting.notify_one();
             }
         }
 
-        // This write is the row that names the proposed members. New ones get all writes after it.
-        if names_members
-            && let Some(members) = state.proposed.take()
-            && let Some(journal) = self.itself.upgrade()
-        {
-            for member in state.owner.named(sequence, &members) {
-                let (parts, receiver) = mpsc::unbounded_channel();
-                state.followers.push(Follower {
-                    member: member.incarnation,
-                    address: member.address.clone(),
-                    joined: sequence,
-                    has_answered: false,
-                    parts,
-                });
-                tokio::spawn(essential("journal follower", journal.clone().follow(member, sequence, receiver)));
+        if names_members {
+            // This write is the row that `propose_members` has requested.
+            let proposed_members = state.proposed.take();
+            if let Some(members) = proposed_members {
+                self.add_followers(state, sequence, &members);
             }
         }
     }
 
     fn durable(&self, sequence: u64) {
-        let acknowledged = {
+        let last_acknowledged = {
             let mut guard = self.state.lock();
             let state = &mut *guard;
             if sequence <= state.owner.durable_sequence() {
                 return;
             }
 
-            let was_changing = !state.owner.may_change();
+            let had_unflushed_row = !state.owner.may_change();
             state.owner.durable(sequence);
             state.dismiss_failed();
             if state.closed {
                 // A member that is stopping waits to hear which writes are durable.
-                state.send(&[]);
+                state.send_durable_sequence();
                 return;
             }
 
             state.dismiss_replaced();
-            let deferred = if state.is_deferring() { Vec::new() } else { std::mem::take(&mut state.deferred) };
-            if !deferred.is_empty() {
-                // The members' time to answer begins now.
-                state.unacknowledged = Some(WaitingWrite::starting_now(state.last));
-            }
-            // Members forget what the bucket has, also without new writes.
-            state.send(&deferred);
+            state.send_after_flush();
 
-            if was_changing && state.owner.may_change() {
+            // Only one row is under way at a time. If it has just become durable, `run` may propose the next one.
+            if had_unflushed_row && state.owner.may_change() {
                 self.changed.notify_one();
             }
+
+            state.advance_waiting_write();
             state.acknowledged()
         };
-        self.acknowledge(acknowledged);
+        self.acknowledge(last_acknowledged);
     }
 
     fn acknowledges(&self) -> bool {

@@ -46,7 +46,7 @@ impl ShardManager {
     /// Handles notices until `stop`, or until the driver ends, and then ends the tasks of all shards.
     pub(crate) async fn run(self, mut notices: mpsc::UnboundedReceiver<DriverNotice>, stop: CancellationToken) {
         let mut tasks = HashMap::new();
-        while let Some(Some(notice)) = stop.run_until_cancelled(notices.recv()).await {
+        while let Some(notice) = stop.run_until_cancelled(notices.recv()).await.flatten() {
             self.handle_notice(notice, &mut tasks);
         }
 
@@ -60,12 +60,12 @@ impl ShardManager {
         match notice {
             DriverNotice::ShardActive(shard) => {
                 let number = shard.number();
-                let mut previous = None;
-                if let Some(earlier) = tasks.remove(&number) {
-                    earlier.stop.cancel();
-                    previous = Some(earlier.task);
+                let mut previous_task = None;
+                if let Some(ShardTask { stop, task, .. }) = tasks.remove(&number) {
+                    stop.cancel();
+                    previous_task = Some(task);
                 }
-                tasks.insert(number, self.start_task(shard, previous));
+                tasks.insert(number, self.start_task(shard, previous_task));
             }
             DriverNotice::ShardLost { shard, epoch } => {
                 // The task stays in the map, so that the task of the next epoch can wait for its end.
@@ -102,7 +102,8 @@ impl ShardManager {
         self.metrics.brokers_lost.inc_by(lost_brokers);
     }
 
-    fn start_task(&self, shard: Arc<Shard>, previous: Option<JoinHandle<()>>) -> ShardTask {
+    /// Spawns the task that serves a shard, as soon as the task of the shard's previous epoch has ended.
+    fn start_task(&self, shard: Arc<Shard>, previous_task: Option<JoinHandle<()>>) -> ShardTask {
         let epoch = shard.epoch() as Epoch;
         let stop = CancellationToken::new();
         tracing::info!(shard = shard.number(), epoch, "shard acquired");
@@ -110,23 +111,31 @@ impl ShardManager {
 
         let server = self.shard_server.clone();
         let leader = self.catalog_leader.clone();
-        let stopped = stop.clone();
-        let task = tokio::spawn(essential("shard", async move {
-            if let Some(previous) = previous {
-                let _ = previous.await;
-            }
-
-            let serving = async {
-                match shard.number() {
-                    CATALOG_SHARD => leader.run(shard.clone(), server.config.cluster.create, stopped).await,
-                    _ => server.run(shard.clone(), stopped).await,
-                }
-            };
-            tokio::select! {
-                () = serving.instrument(Shard::span(shard.number())) => {}
-                () = shard.search_regularly() => {}
-            }
-        }));
+        let task = tokio::spawn(essential("shard", serve_shard(shard, previous_task, leader, server, stop.clone())));
         ShardTask { epoch, stop, task }
+    }
+}
+
+async fn serve_shard(
+    shard: Arc<Shard>,
+    previous_task: Option<JoinHandle<()>>,
+    leader: Arc<CatalogLeader>,
+    server: Arc<ShardServer>,
+    stop: CancellationToken,
+) {
+    if let Some(previous_task) = previous_task {
+        let _ = previous_task.await;
+    }
+
+    let serving = async {
+        match shard.number() {
+            CATALOG_SHARD => leader.run(shard.clone(), server.config.cluster.create, stop).await,
+            _ => server.run(shard.clone(), stop).await,
+        }
+    };
+    // The search for missing objects never returns, so it runs for as long as the shard is served.
+    tokio::select! {
+        () = serving.instrument(Shard::span(shard.number())) => {}
+        () = shard.search_regularly() => {}
     }
 }

@@ -1,6 +1,9 @@
 //! Checks after the start of a broker that clients can use the cluster, before the broker reports that it is ready.
 //!
 //! Scripts rely on this: the next command after a start must not fail because a shard has no owner yet.
+//!
+//! The checks give up after a timeout, with one exception: a shard's new owner may be waiting for unflushed writes from a
+//! journal member that is still running. The broker then stays unready, which keeps a rollout from restarting that member.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,18 +43,18 @@ impl StartupCheck {
     /// Waits until all checks pass, and meanwhile calls `report` with what is still missing. No check depends on the readiness
     /// of other brokers, because brokers that start together would then wait for each other.
     pub async fn wait_until_complete(self, report: impl Fn(String)) {
-        let mut since = Instant::now();
+        let mut timeout_start = Instant::now();
         while let Some(missing) = self.missing().await {
             if let Some(reason) = self.awaited_running_member().await {
-                // The timeout starts again. A new controller learns of this wait only at the next attempt to open the shard, and
-                // the timeout must not end in that gap.
-                since = Instant::now();
+                // The timeout starts again. After a change of the controller, the wait is invisible until the next attempt to
+                // open the shard, and the broker must not report ready in that gap.
+                timeout_start = Instant::now();
                 report(reason);
                 tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
                 continue;
             }
 
-            if since.elapsed() >= self.timeout() {
+            if timeout_start.elapsed() >= self.timeout() {
                 tracing::warn!(missing, "startup checks timed out");
                 return;
             }
@@ -70,6 +73,7 @@ impl StartupCheck {
     /// Returns a message if a shard waits, or may wait, for a running journal member. The broker must not report ready then:
     /// a rollout would go on to restart that member, and lose the records that only the member has.
     async fn awaited_running_member(&self) -> Option<String> {
+        // Without a new report on a member, the controller only lists the members that shards wait for.
         let new_report = None;
         let mut members = match self.admin.journal_reader.waits.ask(new_report).await {
             Ok(members) => members,
@@ -91,24 +95,26 @@ impl StartupCheck {
     /// Describes the first check that fails, or returns `None` if all pass.
     async fn missing(&self) -> Option<&'static str> {
         let id = self.membership.id();
-        if id < 0 || !self.membership.ids().contains(&id) {
+        let has_id = id >= 0;
+        let is_in_view = has_id && self.membership.ids().contains(&id);
+        if !is_in_view {
             return Some("the cluster does not show this broker yet");
         }
 
         let image = self.catalog.image();
-        let Some(own) = self.own_shards(&image) else { return Some("not every shard is served yet") };
-        if own.iter().any(|shard| self.has_closed_partition(&image, *shard)) {
+        let Some(own_shards) = self.own_shards(&image) else { return Some("not every shard is served yet") };
+        if own_shards.iter().any(|shard| self.has_closed_partition(&image, *shard)) {
             return Some("partitions are being opened");
         }
 
-        let published = match self.trust.published_bootstrap().await {
-            Ok(published) => published,
+        let published_addresses = match self.trust.published_bootstrap().await {
+            Ok(addresses) => addresses,
             Err(error) => {
                 tracing::debug!(%error, "published bootstrap addresses not read");
                 Vec::new()
             }
         };
-        let is_missing = self.addresses.iter().any(|address| !published.contains(address));
+        let is_missing = self.addresses.iter().any(|address| !published_addresses.contains(address));
         is_missing.then_some("the broker's address is not published yet")
     }
 
@@ -116,14 +122,14 @@ impl StartupCheck {
     fn own_shards(&self, image: &CatalogImage) -> Option<Vec<ShardId>> {
         let status = self.handle.status();
         let status = status.borrow();
-        let mut own = Vec::new();
+        let mut own_shards = Vec::new();
         for shard in 1..=image.data_shards {
-            let served = status.view.shards.get(&shard)?;
-            if Some(served.owner) == status.id {
-                own.push(shard);
+            let owner = status.view.shards.get(&shard)?.owner;
+            if Some(owner) == status.id {
+                own_shards.push(shard);
             }
         }
-        Some(own)
+        Some(own_shards)
     }
 
     /// Whether the shard has a partition that is neither open nor moving.

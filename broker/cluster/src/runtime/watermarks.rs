@@ -24,8 +24,8 @@ impl RemoteWatermarks {
 
     /// Queries the leaders of all partitions that groups on this broker read.
     pub(super) async fn refresh(&self, services: &Services, mesh: &PeerMesh) {
-        let found = query_leaders(services, mesh).await;
-        *self.0.lock() = found;
+        let watermarks = query_leaders(services, mesh).await;
+        *self.0.lock() = watermarks;
     }
 }
 
@@ -33,18 +33,20 @@ impl RemoteWatermarks {
 fn partitions_by_leader(services: &Services) -> HashMap<Address, Vec<PartitionId>> {
     let membership = &services.cluster.membership;
     let image = services.cluster.catalog.image();
-    let (groups, _) = services.groups.series(&image, MAX_GROUP_SERIES);
+    let (groups, _omitted_series) = services.groups.series(&image, MAX_GROUP_SERIES);
 
     let mut by_leader: HashMap<_, Vec<_>> = HashMap::new();
     let mut seen = HashSet::new();
     for offset in groups.into_iter().flat_map(|group| group.offsets.into_iter().chain(group.uncommitted)) {
         let id = PartitionId { topic: offset.topic_id, index: offset.partition };
-        if !seen.insert(id) {
+        let is_new = seen.insert(id);
+        if !is_new {
             continue;
         }
 
         let shard = image.topic(&offset.topic).and_then(|topic| topic.shard(offset.partition));
-        if let Some(leader) = membership.leader_of(shard, None)
+        let local_epoch = None;
+        if let Some(leader) = membership.leader_of(shard, local_epoch)
             && leader.id != membership.id()
             && let Some(address) = membership.address(leader.id)
         {
@@ -55,17 +57,17 @@ fn partitions_by_leader(services: &Services) -> HashMap<Address, Vec<PartitionId
 }
 
 async fn query_leaders(services: &Services, mesh: &PeerMesh) -> HashMap<PartitionId, Range<Offset>> {
-    let mut found = HashMap::new();
+    let mut watermarks = HashMap::new();
     for (address, mut partitions) in partitions_by_leader(services) {
         partitions.sort_unstable();
         for partitions in partitions.chunks(PEER_WATERMARKS) {
             match mesh.high_watermarks(&address, partitions.to_vec()).await {
-                Ok(offsets) => found.extend(offsets),
+                Ok(offsets) => watermarks.extend(offsets),
                 Err(error) => {
                     tracing::debug!(%error, "high watermarks not received: the lag of some groups is unknown")
                 }
             }
         }
     }
-    found
+    watermarks
 }

@@ -1,8 +1,11 @@
 //! The journal folder: a copy of a member's writes that outlives its process.
 //!
-//! Nothing is synced, so files are valid only until the machine reboots. Their *origin* is a text that names the boot, the
-//! cluster and the bucket. Each membership has a folder `<shard>-<incarnation>`. The folders of earlier processes are
-//! *inherited*: they are read once, at the start, and are never changed.
+//! A *membership* is one period in which a process keeps the writes of one shard for one owner. Each membership has a
+//! subfolder `<shard>-<incarnation>`, which [`tail_files`] describes. The subfolders of earlier processes are *inherited*:
+//! they are read once, at the start, and are deleted when no new owner can need them.
+//!
+//! Nothing is synced, so files are valid only until the machine reboots. They therefore record their *origin*: a text that
+//! names the boot, the cluster and the bucket. Files with another origin are discarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions, TryLockError};
@@ -59,10 +62,11 @@ pub struct JournalFolder {
     origin: Bytes,
     /// This process's newest membership in each shard.
     own: BTreeMap<ShardId, OwnMembership>,
+    /// The writes that earlier processes have left in the folder.
     pub(super) inherited: InheritedTails<Bytes>,
     /// Shards with inherited writes that have had no owner since this process started.
     pub(super) unrecovered: BTreeSet<ShardId>,
-    /// Memberships that could not be written, or not be read at the start.
+    /// The number of memberships that could not be written, or not be read at the start.
     pub(super) failures: u64,
 }
 
@@ -103,7 +107,7 @@ impl JournalFolder {
         Ok(Self { path, lock, origin, own: BTreeMap::new(), inherited, unrecovered, failures })
     }
 
-    /// Starts the files of a membership, instead of this process's earlier ones for the shard.
+    /// Creates the files of a new membership. They replace those of this process's previous membership in the shard.
     pub(super) fn join(&mut self, membership: JournalMembership) -> io::Result<()> {
         let JournalMembership { member, shard, epoch, joined } = membership;
         if self.own.get(&shard).is_some_and(|own| own.membership == membership) {
@@ -121,12 +125,12 @@ impl JournalFolder {
         Ok(())
     }
 
-    /// Creates the folder again if the one at its path is no longer the locked one.
+    /// Creates and locks the folder again if somebody has deleted or replaced it. Otherwise it does nothing.
     fn create_again(&mut self) -> io::Result<()> {
-        let locked = self.lock.metadata()?;
-        if let Ok(found) = fs::symlink_metadata(&self.path)
-            && found.dev() == locked.dev()
-            && found.ino() == locked.ino()
+        let locked_folder = self.lock.metadata()?;
+        if let Ok(folder_at_path) = fs::symlink_metadata(&self.path)
+            && folder_at_path.dev() == locked_folder.dev()
+            && folder_at_path.ino() == locked_folder.ino()
         {
             return Ok(());
         }
@@ -139,15 +143,19 @@ impl JournalFolder {
         Ok(())
     }
 
-    /// Forgets the writes up to `durable`, and appends `writes`. Returns the sequence number of the last write in the files.
+    /// Forgets the writes up to `durable`, which the bucket has, and appends `writes`. Returns the sequence number of the last
+    /// write in the files.
     pub(super) fn keep(&mut self, shard: ShardId, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
         let (membership, files) = self.writable_files(shard)?;
 
-        let kept = files.keep(durable, writes).inspect_err(|error| self.fail(membership, error));
-        for member in self.inherited.forget_replaced(shard, membership.joined, durable) {
+        let result = files.keep(durable, writes).inspect_err(|error| self.fail(membership, error));
+
+        // Once the write that made this process a member is durable, a new owner no longer needs the inherited files.
+        let replaced_members = self.inherited.forget_replaced(shard, membership.joined, durable);
+        for member in replaced_members {
             delete(&self.folder_of(shard, member));
         }
-        kept
+        result
     }
 
     /// Frees the space of the writes that the bucket has. Fails if the files cannot take further writes.
@@ -191,7 +199,7 @@ impl JournalFolder {
     }
 }
 
-/// An empty setting turns off the folder that a service unit has set.
+/// Returns the setting `journal_folder`. An empty path counts as unset, so that users can override a service unit's value.
 pub(super) fn configured_folder(config: &Config) -> Option<&Path> {
     config.journal_folder.as_deref().filter(|path| !path.as_os_str().is_empty())
 }
@@ -211,8 +219,8 @@ pub(super) fn origin_of_cluster(cluster_id: &str) -> String {
 fn create_and_lock(path: &Path) -> Result<File, JournalFolderError> {
     let unusable = |error| JournalFolderError::Unusable(path.to_owned(), error);
     fs::create_dir_all(path).map_err(unusable)?;
-    let found = fs::symlink_metadata(path).map_err(unusable)?;
-    if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+    let metadata = fs::symlink_metadata(path).map_err(unusable)?;
+    if !metadata.is_dir() || metadata.uid() != rustix::process::geteuid().as_raw() {
         return Err(JournalFolderError::NotPrivate(path.to_owned()));
     }
 
@@ -239,10 +247,11 @@ async fn bucket_identity(bucket: &Bucket) -> object_store::Result<String> {
     let stamp = match bucket.store.head(&path).await {
         Err(object_store::Error::NotFound { .. }) => {
             // Another broker may create it first, so a failure counts only if the object cannot be read afterwards.
-            let created = bucket.store.put_opts(&path, Uuid::new_v4().to_string().into(), PutMode::Create.into()).await;
-            bucket.store.head(&path).await.map_err(|error| created.err().unwrap_or(error))?
+            let put_result =
+                bucket.store.put_opts(&path, Uuid::new_v4().to_string().into(), PutMode::Create.into()).await;
+            bucket.store.head(&path).await.map_err(|head_error| put_result.err().unwrap_or(head_error))?
         }
-        found => found?,
+        head_result => head_result?,
     };
 
     let written_ms = stamp.last_modified.timestamp_millis();

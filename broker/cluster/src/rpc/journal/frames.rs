@@ -1,8 +1,18 @@
 //! The transport of journals from one broker to another: length-prefixed Protobuf messages (*frames*) on a TLS
 //! connection of their own.
 //!
-//! The connection carries one numbered *stream* for each membership. A single task at each end serves all streams,
-//! whereas with gRPC each write would pass through six tasks.
+//! The owner of a shard sends its writes, and the journal member answers with the sequence number up to which it *holds*
+//! them. The connection carries one numbered *stream* for each membership, that is, for each shard whose writes the member
+//! keeps. A single task at each end serves all streams, whereas with gRPC each write would pass through six tasks.
+//!
+//! | frame of the owner | answer of the member |
+//! | --- | --- |
+//! | the first request of a stream, with the membership | none |
+//! | a later request, with writes | `held` |
+//! | no request: the end of the stream | `ended` |
+//! | no request and the id 0: a ping | `ended` with the id 0, which belongs to no stream |
+//!
+//! The member also sends `ended`, with the reason, when it refuses a request or its journal folder fails.
 //!
 //! A member announces in its first frame that it can unpack writes. From then on, the owner sends them in the form of
 //! [`pack_write`] where it can.
@@ -58,19 +68,20 @@ pub(super) async fn run_owner(socket: impl AsyncRead + AsyncWrite, new_streams: 
     let listeners = Listeners::default();
     let member_unpacks = AtomicBool::new(false);
 
-    let ended = tokio::select! {
+    let result = tokio::select! {
         biased;
-        ended = send_requests(writer, new_streams, &listeners, &member_unpacks) => ended,
-        ended = receive_answers(reader, &listeners, &member_unpacks) => ended,
+        result = send_requests(writer, new_streams, &listeners, &member_unpacks) => result,
+        result = receive_answers(reader, &listeners, &member_unpacks) => result,
     };
 
-    if let Err(error) = ended {
+    if let Err(error) = result {
         for listener in listeners.into_inner().into_values() {
             _ = listener.ended.send(format!("the connection broke: {error}"));
         }
     }
 }
 
+/// Merges the pings and the requests of all streams, and writes them to the socket.
 async fn send_requests(
     mut socket: impl AsyncWrite + Unpin,
     mut new_streams: mpsc::UnboundedReceiver<NewStream>,
@@ -86,8 +97,8 @@ async fn send_requests(
     loop {
         tokio::select! {
             biased;
-            new = new_streams.recv() => {
-                let Some(NewStream { requests, listener }) = new else { return Ok(()) };
+            new_stream = new_streams.recv() => {
+                let Some(NewStream { requests, listener }) = new_stream else { return Ok(()) };
                 id += 1;
                 listeners.lock().insert(id, listener);
 
@@ -99,9 +110,8 @@ async fn send_requests(
                 put_frame(&mut output, &first);
 
                 // Frames that are ready now share one write to the socket.
-                while output.len() < PEER_FRAME_BYTES as usize
-                    && let Some(Some(next)) = frames.next().now_or_never()
-                {
+                while output.len() < PEER_FRAME_BYTES as usize {
+                    let Some(next) = frames.next().now_or_never().flatten() else { break };
                     put_frame(&mut output, &next);
                 }
                 send(&mut socket, &mut output).await?;
@@ -122,22 +132,23 @@ fn owner_frame(id: u64, mut request: Option<KeepWritesRequest>, member_unpacks: 
 
 /// Packs all writes of the request or none, and returns whether it did.
 fn pack(request: &mut KeepWritesRequest) -> bool {
-    let packed: Option<Vec<_>> = request.writes.iter().map(|numbered| pack_write(&numbered.write)).collect();
-    let Some(packed) = packed else { return false };
+    let packed_writes: Option<Vec<_>> = request.writes.iter().map(|entry| pack_write(&entry.write)).collect();
+    let Some(packed_writes) = packed_writes else { return false };
 
-    for (numbered, packed) in request.writes.iter_mut().zip(packed) {
-        numbered.write = packed;
+    for (entry, packed_write) in request.writes.iter_mut().zip(packed_writes) {
+        entry.write = packed_write;
     }
     true
 }
 
 fn unpack(request: &mut KeepWritesRequest) -> io::Result<()> {
-    for numbered in &mut request.writes {
-        numbered.write = unpack_write(&numbered.write).ok_or(io::ErrorKind::InvalidData)?;
+    for entry in &mut request.writes {
+        entry.write = unpack_write(&entry.write).ok_or(io::ErrorKind::InvalidData)?;
     }
     Ok(())
 }
 
+/// Reads the member's frames, and passes each to the listener of its stream.
 async fn receive_answers(
     mut socket: impl AsyncRead + Unpin,
     listeners: &Listeners,
@@ -149,15 +160,19 @@ async fn receive_answers(
         in_time(timer.as_mut(), input.read(&mut socket)).await?;
 
         let mut listeners = listeners.lock();
-        while let Some(MemberFrame { id, held, ended, unpacks }) = input.next()? {
-            if unpacks {
-                member_unpacks.store(true, Ordering::Relaxed);
-            } else if let Some(reason) = ended {
-                if let Some(listener) = listeners.remove(&id) {
-                    _ = listener.ended.send(reason);
+        while let Some(frame) = input.next::<MemberFrame>()? {
+            match frame {
+                MemberFrame { unpacks: true, .. } => member_unpacks.store(true, Ordering::Relaxed),
+                MemberFrame { id, ended: Some(reason), .. } => {
+                    if let Some(listener) = listeners.remove(&id) {
+                        _ = listener.ended.send(reason);
+                    }
                 }
-            } else if let Some(listener) = listeners.get(&id) {
-                (listener.on_held)(held);
+                MemberFrame { id, held, ended: None, .. } => {
+                    if let Some(listener) = listeners.get(&id) {
+                        (listener.on_held)(held);
+                    }
+                }
             }
         }
     }
@@ -198,21 +213,24 @@ pub(in crate::rpc) async fn run_member(
     }
 }
 
+/// The member's end of a connection.
 struct Member {
     keeper: Arc<JournalKeeper>,
     streams: BTreeMap<u64, OwnerStream>,
+    /// The encoded frames that are not sent yet.
     output: Vec<u8>,
 }
 
 impl Member {
-    /// Answers one frame. A frame without a request ends its stream, and a ping is answered in the same way.
+    /// Handles one frame of the owner. After an error, the caller ends the stream. A frame without a request is such an error.
     fn answer(&mut self, id: u64, request: Option<KeepWritesRequest>) -> Result<(), Status> {
         let request = request.ok_or_else(|| Status::cancelled(CLOSED))?;
         if let Some(stream) = self.streams.get(&id) {
             let held = self.keeper.keep(&stream.membership, request)?;
             put_frame(&mut self.output, &MemberFrame { id, held, ..MemberFrame::default() });
         } else {
-            self.streams.insert(id, self.keeper.clone().accept(request)?);
+            let new_stream = self.keeper.clone().accept(request)?;
+            self.streams.insert(id, new_stream);
         }
         Ok(())
     }
@@ -230,6 +248,7 @@ impl Member {
         }
     }
 
+    /// Removes a stream, and tells the owner why.
     fn end(&mut self, id: u64, reason: &Status) {
         self.streams.remove(&id);
         put_frame(

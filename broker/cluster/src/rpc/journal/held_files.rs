@@ -1,7 +1,10 @@
-//! The journal files of a broker that cannot use its bucket yet, and the one question that it answers about them.
+//! Lets a restarted broker say that it still has journal files, before it can use its bucket.
 //!
-//! Without the bucket it has no certificate, so neither side is authenticated. A "yes" therefore only makes a shard go on
-//! waiting for the member, until an operator ends that. No write is passed on, and the files are only read.
+//! The new owner of a shard needs the writes that a journal member has kept. If the member's broker is restarting, the
+//! owner sends it a *question* over plain TCP: do you have the files of this shard and this incarnation?
+//!
+//! Without the bucket, the restarted broker has no certificate, so neither side is authenticated. A "yes" therefore only
+//! makes the owner go on waiting for the member, until an operator ends the wait. No write is sent, and no file is changed.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -32,9 +35,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The memberships that earlier processes have left in the journal folder since the machine's boot.
 #[derive(Default)]
 pub struct HeldFiles {
-    /// The question for each of them.
+    /// The encoded questions to which the answer is yes: one for each membership.
     questions: Vec<Vec<u8>>,
-    /// The origins of those with writes that their bucket may lack, without the part that names the boot.
+    /// For each membership with unflushed writes, the text from its header that names the cluster and the bucket.
     origins_of_writes: Vec<String>,
     folder: PathBuf,
 }
@@ -47,26 +50,29 @@ impl HeldFiles {
         Self::find_in(parent, &boot)
     }
 
+    /// Reads the headers below `parent`, and skips those whose origin does not begin with `boot`, the name of the current boot.
     pub(super) fn find_in(parent: &Path, boot: &str) -> Self {
-        let mut held = Self { folder: parent.join(PRIVATE_FOLDER), ..Self::default() };
-        let Ok(entries) = fs::read_dir(&held.folder) else { return held };
+        let mut files = Self { folder: parent.join(PRIVATE_FOLDER), ..Self::default() };
+        let Ok(entries) = fs::read_dir(&files.folder) else { return files };
 
         for entry in entries.flatten() {
             let Ok(header) = read_header(&entry.path()) else { continue };
             let Some(origin) = header.origin.strip_prefix(boot.as_bytes()) else { continue };
-            held.questions.push(question(header.shard, header.member));
-            if header.end > header.start {
-                held.origins_of_writes.push(String::from_utf8_lossy(origin).into_owned());
+            files.questions.push(question(header.shard, header.member));
+
+            let has_unflushed_writes = header.end > header.start;
+            if has_unflushed_writes {
+                files.origins_of_writes.push(String::from_utf8_lossy(origin).into_owned());
             }
         }
-        held
+        files
     }
 
     /// Fails if opening the folder for this cluster would discard the writes of another one, as after a typo in the URL.
     pub fn check_cluster(&self, cluster_id: &str) -> anyhow::Result<()> {
-        let own = origin_of_cluster(cluster_id);
+        let own_cluster = origin_of_cluster(cluster_id);
         anyhow::ensure!(
-            self.origins_of_writes.iter().all(|origin| origin.starts_with(&own)),
+            self.origins_of_writes.iter().all(|origin| origin.starts_with(&own_cluster)),
             "the journal files have records of another cluster than the one at `cluster.url`; correct the URL, or \
              delete {} to give them up, and restart the broker",
             self.folder.display()
@@ -96,9 +102,9 @@ impl HeldFiles {
     }
 
     async fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
-        let mut asked = vec![0; QUESTION_BYTES];
-        stream.read_exact(&mut asked).await?;
-        if self.questions.contains(&asked) {
+        let mut received_question = vec![0; QUESTION_BYTES];
+        stream.read_exact(&mut received_question).await?;
+        if self.questions.contains(&received_question) {
             stream.write_all(&YES).await?;
         }
         Ok(())
@@ -106,16 +112,18 @@ impl HeldFiles {
 
     /// Whether a starting broker at the member's address says that it has the member's files of this shard.
     pub async fn are_at(member: &JournalMember, shard: ShardId) -> bool {
-        let asking = async {
-            let mut stream = TcpStream::connect(&*member.address).await?;
-            stream.write_all(&question(shard, member.incarnation)).await?;
-
-            let mut answer = [0; YES.len()];
-            stream.read_exact(&mut answer).await?;
-            io::Result::Ok(answer)
-        };
-        matches!(timeout(TIMEOUT, asking).await, Ok(Ok(YES)))
+        matches!(timeout(TIMEOUT, ask(member, shard)).await, Ok(Ok(YES)))
     }
+}
+
+/// Sends the question to the member's address, and returns the answer.
+async fn ask(member: &JournalMember, shard: ShardId) -> io::Result<[u8; YES.len()]> {
+    let mut stream = TcpStream::connect(&*member.address).await?;
+    stream.write_all(&question(shard, member.incarnation)).await?;
+
+    let mut answer = [0; YES.len()];
+    stream.read_exact(&mut answer).await?;
+    Ok(answer)
 }
 
 fn question(shard: ShardId, member: Incarnation) -> Vec<u8> {

@@ -1,4 +1,13 @@
 //! Journals between brokers: owners stream their writes to members, and a new owner reads them.
+//!
+//! This file has the member's side, the [`JournalKeeper`]. A *membership* is one period in which this process keeps the
+//! writes of one shard for one owner, and a shard's *tail* is the kept writes that the bucket may still lack.
+//!
+//! 1. The owner opens a stream, whose first request starts the membership.
+//! 2. Each further request has new writes, and says up to which write the bucket has them (`durable`). The member drops
+//!    the durable writes and keeps the new ones, in memory and in the optional journal folder.
+//! 3. If the owner fails, the next owner reads the tail. That *seals* it: the member refuses earlier owners from then on.
+//! 4. The tail is forgotten when the cluster's view shows a later owner.
 
 mod folder;
 mod frames;
@@ -30,12 +39,13 @@ pub(super) use self::owner::JournalLink;
 use super::PeerError;
 use super::wire::{self, JournalMembership, WireFormat, proto};
 
-/// If an owner still has its shard this long after it stopped sending to a member, the bucket has the writes that the
-/// member keeps: an owner that cannot flush loses its shard sooner. A failed owner also disappears sooner from the view
-/// of a broker that has a lease.
+/// The time within which an owner has either flushed its writes or lost its shard, and within which a failed owner
+/// disappears from a current view. So if the view still shows the same owner this long after its stream has ended, the
+/// bucket has all writes of that stream.
 const OWNER_FLUSH_TIME: Duration = Duration::from_secs(12);
 /// Files whose writes the bucket has are reused for this long at most, and are then deleted.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
+/// The reason for the regular end of a stream.
 const CLOSED: &str = "it has closed the journal";
 
 /// The writes that this broker keeps as a journal member, for the owners of other shards.
@@ -46,7 +56,7 @@ pub struct JournalKeeper {
     folder: Option<Mutex<JournalFolder>>,
     /// The newest membership in each shard.
     memberships: Mutex<BTreeMap<ShardId, NewestMembership>>,
-    /// The broker is about to stop.
+    /// Whether the broker is about to stop, and so keeps no new writes.
     closed: AtomicBool,
 }
 
@@ -54,6 +64,16 @@ struct NewestMembership {
     membership: JournalMembership,
     /// When the owner's stream ended, or `None` while it is open.
     ended: Option<Instant>,
+}
+
+impl NewestMembership {
+    /// Whether the bucket must have all writes of this membership by now. [`OWNER_FLUSH_TIME`] explains why.
+    fn is_flushed(&self, view: Option<&View>, now: Instant) -> bool {
+        let shard_view = view.and_then(|view| view.shards.get(&self.membership.shard));
+        let has_same_owner = shard_view.is_some_and(|shard_view| shard_view.epoch == self.membership.epoch);
+        let had_time_to_flush = self.ended.is_some_and(|ended_at| now >= ended_at + OWNER_FLUSH_TIME);
+        has_same_owner && had_time_to_flush
+    }
 }
 
 /// The stream of writes from an owner. Its end is noted when it is dropped.
@@ -78,6 +98,7 @@ impl OwnerStream {
         }
     }
 
+    /// Frees the space of flushed writes in the journal folder. Fails if the folder cannot take further writes.
     fn shrink(&self) -> Result<(), Status> {
         let Some(folder) = &self.keeper.folder else { return Ok(()) };
         folder.lock().shrink(self.membership.shard).map_err(|error| folder_failure(&error))
@@ -109,7 +130,7 @@ pub struct TailRequest {
     pub shard: ShardId,
     /// Epoch of the new owner.
     pub epoch: Epoch,
-    /// Epoch of the owner that named the members.
+    /// Epoch of the earlier owner, for which the member has kept the writes.
     pub owner: Epoch,
     /// The last write in the bucket.
     pub after: Sequence,
@@ -143,24 +164,25 @@ impl JournalKeeper {
 
     /// Memory of the kept writes (bytes).
     pub fn bytes(&self) -> usize {
-        let inherited = self.with_folder(|folder| folder.inherited.bytes()).unwrap_or(0);
-        inherited + self.tails.lock().bytes()
+        let inherited_bytes = self.with_folder(|folder| folder.inherited.bytes()).unwrap_or(0);
+        inherited_bytes + self.tails.lock().bytes()
     }
 
     pub fn has_folder(&self) -> bool {
         self.folder.is_some()
     }
 
-    /// Memberships that could not be written to the journal folder, or not be read from it.
+    /// The number of memberships that could not be written to the journal folder, or not be read from it.
     pub fn folder_failures(&self) -> u64 {
         self.with_folder(|folder| folder.failures).unwrap_or(0)
     }
 
+    /// Runs `action` on the locked journal folder. Returns `None` if none is configured.
     fn with_folder<T>(&self, action: impl FnOnce(&mut JournalFolder) -> T) -> Option<T> {
         self.folder.as_ref().map(|folder| action(&mut folder.lock()))
     }
 
-    /// Keeps no further writes, so that the bucket has to acknowledge them.
+    /// Stops keeping new writes. Owners then have to wait for the bucket before they acknowledge a write.
     pub fn close(&self) {
         self.closed.store(true, Ordering::Release);
     }
@@ -171,13 +193,7 @@ impl JournalKeeper {
     /// release. Such a membership is removed here after [`OWNER_FLUSH_TIME`].
     pub fn needed_by(&self, view: Option<&View>, now: Instant) -> Vec<ShardId> {
         let mut memberships = self.memberships.lock();
-        memberships.retain(|shard, NewestMembership { membership, ended }| {
-            let served = view.and_then(|view| view.shards.get(shard));
-            let has_same_owner = served.is_some_and(|served| served.epoch == membership.epoch);
-            let had_time_to_flush = ended.is_some_and(|ended| now >= ended + OWNER_FLUSH_TIME);
-            let is_flushed = has_same_owner && had_time_to_flush;
-            !is_flushed
-        });
+        memberships.retain(|_, newest| !newest.is_flushed(view, now));
 
         let tails = self.tails.lock();
         let mut shards = self.with_folder(|folder| folder.unrecovered.clone()).unwrap_or_default();
@@ -188,9 +204,9 @@ impl JournalKeeper {
     /// Forgets the writes of owners that others have replaced.
     pub fn forget_replaced_owners(&self, view: &View) {
         let mut tails = self.tails.lock();
-        for (shard, owned) in &view.shards {
-            tails.forget_before(*shard, owned.epoch);
-            self.with_folder(|folder| folder.forget_before(*shard, owned.epoch));
+        for (shard, current_owner) in &view.shards {
+            tails.forget_before(*shard, current_owner.epoch);
+            self.with_folder(|folder| folder.forget_before(*shard, current_owner.epoch));
         }
     }
 
@@ -199,8 +215,8 @@ impl JournalKeeper {
     pub fn read(&self, member: Incarnation, request: TailRequest) -> Result<Vec<(Sequence, Bytes)>, TailError> {
         let TailRequest { shard, epoch, owner, after } = request;
         if member != self.own {
-            let inherited = self.with_folder(|folder| folder.inherited.read(shard, member, owner, after));
-            return inherited.flatten().ok_or(TailError::Lost);
+            let inherited_writes = self.with_folder(|folder| folder.inherited.read(shard, member, owner, after));
+            return inherited_writes.flatten().ok_or(TailError::Lost);
         }
 
         let mut tails = self.tails.lock();
@@ -212,10 +228,11 @@ impl JournalKeeper {
     }
 
     /// Starts a stream with its first request.
-    fn accept(self: Arc<Self>, first: proto::KeepWritesRequest) -> Result<OwnerStream, Status> {
-        let first = first.membership.ok_or_else(|| Status::invalid_argument("the first request has no membership"))?;
-        wire::check_version(first.version)?;
-        self.join(JournalMembership::decode(first).map_err(wire::refusal)?)
+    fn accept(self: Arc<Self>, request: proto::KeepWritesRequest) -> Result<OwnerStream, Status> {
+        let membership =
+            request.membership.ok_or_else(|| Status::invalid_argument("the first request has no membership"))?;
+        wire::check_version(membership.version)?;
+        self.join(JournalMembership::decode(membership).map_err(wire::refusal)?)
     }
 
     fn join(self: Arc<Self>, membership: JournalMembership) -> Result<OwnerStream, Status> {
@@ -240,18 +257,20 @@ impl JournalKeeper {
     fn keep(&self, membership: &JournalMembership, request: proto::KeepWritesRequest) -> Result<Sequence, Status> {
         let JournalMembership { shard, epoch, joined, .. } = *membership;
         let mut tails = self.tails.lock();
-        let mut held = tails.trim(shard, epoch, joined, request.durable).map_err(refusal)?;
+        let mut last_sequence = tails.trim(shard, epoch, joined, request.durable).map_err(refusal)?;
 
         let writes = if self.closed.load(Ordering::Acquire) { &[] } else { &request.writes[..] };
         for proto::JournalWrite { sequence, write } in writes {
-            held = tails.append(shard, epoch, joined, request.durable, (*sequence, write.clone())).map_err(refusal)?;
+            last_sequence =
+                tails.append(shard, epoch, joined, request.durable, (*sequence, write.clone())).map_err(refusal)?;
         }
 
-        let Some(folder) = &self.folder else { return Ok(held) };
+        // With a journal folder, a write counts as kept only when the files have it too.
+        let Some(folder) = &self.folder else { return Ok(last_sequence) };
         folder.lock().keep(shard, request.durable, writes).map_err(|error| folder_failure(&error))
     }
 
-    /// Answers an owner of release 0.3.0 or an earlier one, for as long as it sends writes.
+    /// Serves one stream of writes over gRPC, which owners of release 0.3.0 and earlier use instead of [`frames`].
     pub(super) async fn keep_writes(
         self: Arc<Self>,
         mut requests: Streaming<proto::KeepWritesRequest>,
@@ -268,6 +287,7 @@ impl JournalKeeper {
         Ok(answers.boxed())
     }
 
+    /// Answers a new owner's gRPC request with the result of [`Self::read`].
     pub(super) fn read_writes(
         &self,
         request: proto::ReadWritesRequest,

@@ -1,4 +1,7 @@
 //! The requests of a shard's owner to journal members.
+//!
+//! An owner streams its writes to each member, as [frames](super::frames) or, if the member's release lacks them, over gRPC.
+//! A new owner reads from a member what the previous owner has not flushed.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -11,7 +14,7 @@ use tonic::{Code, Status};
 use super::frames::{Listener, NewStream, run_owner};
 use super::{CLOSED, JournalPart, TailError, TailRequest};
 use crate::rpc::PeerError;
-use crate::rpc::connection::{PeerLink, PeerSocket};
+use crate::rpc::connection::{PeerConnection, PeerLink, PeerSocket};
 use crate::rpc::mesh::{PeerMesh, RemoteBroker, failed, late};
 use crate::rpc::tls::JOURNAL_FRAMES;
 use crate::rpc::wire::{JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
@@ -64,9 +67,11 @@ impl PeerMesh {
             Ok(Some(link)) => {
                 let (ended, reason) = oneshot::channel();
                 let listener = Listener { on_held: Box::new(on_held), ended };
+                // If the connection has ended, the listener is dropped here, and the next line reports that.
                 _ = link.send(NewStream { requests: requests.boxed(), listener });
                 reason.await.unwrap_or_else(|_| "the connection was closed".to_owned())
             }
+            // The member's release has no frames.
             Ok(None) => match self.keep_with_grpc(&peer.journals, requests, on_held).await {
                 Ok(()) => CLOSED.to_owned(),
                 Err(error) => error.to_string(),
@@ -83,15 +88,15 @@ impl PeerMesh {
     ) -> Result<(), PeerError> {
         let address = &link.address;
         let connection = link.connection().await?;
-        let answered = match timeout(self.timeouts().tell, connection.client().keep_writes(requests)).await {
-            Ok(answered) => answered.map_err(|status| failed(address, &status)),
-            Err(_) => Err(PeerError::broken(address, late(address))),
+        let call_result = match timeout(self.timeouts().tell, connection.client().keep_writes(requests)).await {
+            Ok(call_result) => call_result.map_err(|status| failed(address, &status)),
+            Err(_elapsed) => Err(PeerError::broken(address, late(address))),
         };
-        if answered.is_err() {
+        if call_result.is_err() {
             link.forget(&connection).await;
         }
 
-        let mut answers = answered?.into_inner();
+        let mut answers = call_result?.into_inner();
         while let Some(answer) = answers.message().await.map_err(|status| failed(address, &status))? {
             on_held(answer.held);
         }
@@ -107,14 +112,10 @@ impl PeerMesh {
         let TailRequest { shard, epoch, owner, after } = request;
         let incarnation = Bytes::copy_from_slice(from.incarnation.0.as_bytes());
         let request = proto::ReadWritesRequest { version: JOURNAL_PROTOCOL, incarnation, shard, epoch, owner, after };
-        let tail_error = |status: &Status| match status.code() {
-            Code::Aborted => TailError::NewerOwner,
-            Code::NotFound => TailError::Lost,
-            _ => TailError::Interrupted(failed(&from.address, status)),
-        };
 
         let connection = self.connect(&from.address).await.map_err(|error| match error {
-            // Another process has the address, or this is a copy of the bucket that the member works for.
+            // Either another process has taken the member's address, or this broker runs on a copy of the member's bucket.
+            // In both cases, it will never get the writes.
             PeerError::OtherBucket { .. } => TailError::Lost,
             // The member runs, and only its bucket check has failed, as when its credentials have expired. It still has the
             // writes, so it is not reported as unreachable: an unreachable member counts as lost after some time.
@@ -124,19 +125,27 @@ impl PeerMesh {
             error => TailError::Unreachable(error),
         })?;
 
-        let read = async {
-            let response = connection.client().read_writes(request).await.map_err(|status| tail_error(&status))?;
-            response
-                .into_inner()
-                .map_ok(|part| part.write.unwrap_or_default())
-                .map_ok(|write| (write.sequence, write.write))
-                .try_collect()
-                .await
-                .map_err(|status| tail_error(&status))
+        let Ok(read_result) = timeout(self.timeouts().ask, collect_writes(&connection, request)).await else {
+            return Err(TailError::Interrupted(PeerError::broken(&from.address, late(&from.address))));
         };
-        match timeout(self.timeouts().ask, read).await {
-            Ok(read) => read,
-            Err(_) => Err(TailError::Interrupted(PeerError::broken(&from.address, late(&from.address)))),
-        }
+        read_result.map_err(|status| match status.code() {
+            Code::Aborted => TailError::NewerOwner,
+            Code::NotFound => TailError::Lost,
+            _ => TailError::Interrupted(failed(&from.address, &status)),
+        })
     }
+}
+
+/// Sends the request, and collects the writes that the member streams back.
+async fn collect_writes(
+    connection: &PeerConnection,
+    request: proto::ReadWritesRequest,
+) -> Result<Vec<(Sequence, Bytes)>, Status> {
+    let response = connection.client().read_writes(request).await?;
+    response
+        .into_inner()
+        .map_ok(|part| part.write.unwrap_or_default())
+        .map_ok(|write| (write.sequence, write.write))
+        .try_collect()
+        .await
 }

@@ -1,7 +1,10 @@
-//! The files of one membership in the journal folder: `header`, and the stream of records in segments of equal size.
+//! The files in which a journal member keeps the writes of one shard: `header`, and numbered segment files of equal size.
 //!
 //! The *stream* is all records in a row, one for each write. Segment file `n` has the bytes from `n * SEGMENT_BYTES` on.
 //! The header says which range of the stream, `start..end`, has the writes that the bucket may still lack.
+//!
+//! Records are written before the header that covers them, so a process that ends in between leaves valid files. Segment
+//! files that lie wholly before `start` are *spare*: they are reused for new records, or deleted by [`TailFiles::shrink`].
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -41,10 +44,12 @@ pub(super) struct TailFiles {
     stream: BufWriter<Segments>,
 }
 
+/// Writes the stream, and goes on to the next segment file whenever one is full.
 struct Segments {
     folder: PathBuf,
     /// The position in the stream at which the next byte is written.
     position: u64,
+    /// The segment file that was written last, unless it has been closed.
     current: Option<File>,
     /// The number of the oldest segment file that exists.
     oldest: u64,
@@ -64,14 +69,14 @@ impl TailFiles {
         Ok(Self { header, header_file, ends: VecDeque::new(), stream })
     }
 
-    /// Forgets the writes up to `durable`, and appends those that follow the kept ones. Returns the last kept write.
-    /// Must not be called again after an error.
+    /// Forgets the writes up to `durable`, which the bucket has, and appends the `writes` that continue the sequence.
+    /// Returns the sequence number of the last write. Must not be called again after an error.
     pub(super) fn keep(&mut self, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
         if durable > self.header.durable {
             self.trim(durable)?;
         }
 
-        let before = self.last();
+        let previous_last = self.last();
         for JournalWrite { sequence, write } in writes {
             if *sequence == self.last() + 1 {
                 let prefix = TailHeader::record_prefix(*sequence, write);
@@ -82,17 +87,19 @@ impl TailFiles {
             }
         }
 
-        if self.last() > before {
+        if self.last() > previous_last {
             self.stream.flush()?;
             self.write_header()?;
         }
         Ok(self.last())
     }
 
+    /// The sequence number of the last write. The kept records follow the last durable write without a gap.
     fn last(&self) -> Sequence {
         self.header.durable + self.ends.len() as Sequence
     }
 
+    /// Moves the start of the stream past the records up to `durable`.
     fn trim(&mut self, durable: Sequence) -> io::Result<()> {
         // Writes to a deleted file succeed, so only the link count shows that it is gone.
         if self.header_file.metadata()?.nlink() == 0 {
@@ -108,16 +115,11 @@ impl TailFiles {
         self.write_header()
     }
 
-    /// Deletes the segments that wait for reuse, and checks that the folder can take new ones.
+    /// Deletes the spare segment files, and checks that the folder can take new ones.
     pub(super) fn shrink(&mut self) -> io::Result<()> {
         // Without kept writes, the stream skips to the next segment, so that the current one can be deleted too.
         if self.ends.is_empty() && self.stream.get_ref().current.is_some() {
-            self.stream.get_mut().current = None;
-            let next = self.header.end.next_multiple_of(SEGMENT_BYTES);
-            self.header.start = next;
-            self.header.end = next;
-            self.stream.get_mut().position = next;
-            self.write_header()?;
+            self.skip_to_next_segment()?;
         }
 
         let Segments { folder, oldest, first_needed, .. } = self.stream.get_mut();
@@ -126,6 +128,16 @@ impl TailFiles {
             fs::remove_file(segment(folder, number))?;
         }
         check_space(&folder.join(HEADER))
+    }
+
+    /// Closes the current segment file, and lets the stream, which has to be empty, start at the next segment boundary.
+    fn skip_to_next_segment(&mut self) -> io::Result<()> {
+        self.stream.get_mut().current = None;
+        let boundary = self.header.end.next_multiple_of(SEGMENT_BYTES);
+        self.header.start = boundary;
+        self.header.end = boundary;
+        self.stream.get_mut().position = boundary;
+        self.write_header()
     }
 
     /// Stores the header. A segment is free only when the stored header does not need it.
@@ -137,9 +149,11 @@ impl TailFiles {
 }
 
 impl Segments {
+    /// Opens the segment file for `position`: a renamed spare file if there is one, or else a new file.
     fn open_next(&mut self) -> io::Result<File> {
         let path = segment(&self.folder, self.position / SEGMENT_BYTES);
-        if self.oldest < self.first_needed {
+        let has_spare_file = self.oldest < self.first_needed;
+        if has_spare_file {
             fs::rename(segment(&self.folder, self.oldest), &path)?;
             self.oldest += 1;
             return File::options().write(true).open(path);
@@ -152,8 +166,9 @@ impl Segments {
 impl Write for Segments {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let offset = self.position % SEGMENT_BYTES;
+        let starts_segment = offset == 0;
         let file = match self.current.take() {
-            Some(file) if offset > 0 => file,
+            Some(file) if !starts_segment => file,
             _ => self.open_next()?,
         };
 
@@ -199,10 +214,12 @@ pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, Inherite
     let mut position = header.start;
     while position < header.end {
         let offset = position % SEGMENT_BYTES;
-        let filled = records.len();
+        let bytes_read = records.len();
         let len = (SEGMENT_BYTES - offset).min(header.end - position);
-        records.resize(filled + len as usize, 0);
-        File::open(segment(folder, position / SEGMENT_BYTES))?.read_exact_at(&mut records[filled..], offset)?;
+        records.resize(bytes_read + len as usize, 0);
+
+        let file = File::open(segment(folder, position / SEGMENT_BYTES))?;
+        file.read_exact_at(&mut records[bytes_read..], offset)?;
         position += len;
     }
 

@@ -51,6 +51,7 @@ fn shortened(mut reason: String) -> String {
     reason
 }
 
+/// Decodes the response to a proposal. `Ok` has the new version of the catalog.
 pub(in crate::rpc) fn outcome(response: proto::ProposeResponse) -> Result<u64, ProposeError> {
     let unknown = |reason: String| ProposeError::Unknown(CatalogError::Log(shortened(reason).into()));
     match response.outcome {
@@ -69,9 +70,11 @@ pub(in crate::rpc) fn parts(update: CatalogUpdate) -> UpdateParts {
 }
 
 pub(in crate::rpc) struct UpdateParts {
+    /// The version to which the records apply, or `None` if they are the whole catalog.
     base: Option<u64>,
     version: u64,
     records: Peekable<vec::IntoIter<Bytes>>,
+    /// Whether the last part has been returned. An update without records still has one part.
     ended: bool,
 }
 
@@ -84,9 +87,9 @@ impl Iterator for UpdateParts {
         }
 
         let mut records = Vec::new();
-        let mut left = limits::PEER_PART_BYTES;
-        while let Some(record) = self.records.next_if(|record| records.is_empty() || cost(record) <= left) {
-            left = left.saturating_sub(cost(&record));
+        let mut free_bytes = limits::PEER_PART_BYTES;
+        while let Some(record) = self.records.next_if(|record| records.is_empty() || cost(record) <= free_bytes) {
+            free_bytes = free_bytes.saturating_sub(cost(&record));
             records.push(record);
         }
 
@@ -101,6 +104,7 @@ impl Iterator for UpdateParts {
     }
 }
 
+/// The bytes with which a record counts towards the size limits.
 fn cost(record: &Bytes) -> usize {
     record.len() + RECORD_OVERHEAD
 }
@@ -108,8 +112,14 @@ fn cost(record: &Bytes) -> usize {
 /// Assembles updates from their parts.
 #[derive(Default)]
 pub(in crate::rpc) struct UpdateAssembler {
-    /// The update whose last part has not arrived yet, and its size so far in bytes.
-    begun: Option<(CatalogUpdate, usize)>,
+    /// The update whose last part has not arrived yet.
+    begun: Option<PartialUpdate>,
+}
+
+struct PartialUpdate {
+    update: CatalogUpdate,
+    /// The [`cost`] of its records so far.
+    bytes: usize,
 }
 
 impl UpdateAssembler {
@@ -123,11 +133,14 @@ impl UpdateAssembler {
         self.joined(part).map_err(refusal)
     }
 
+    /// Appends a part to the current update. Returns the update if it is complete now.
     fn joined(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, MalformedMessage> {
         let base = part.base;
         let version = part.catalog_version;
-        let (mut update, mut bytes) =
-            self.begun.take().unwrap_or_else(|| (CatalogUpdate { base, version, records: Vec::new() }, 0));
+        let PartialUpdate { mut update, mut bytes } = match self.begun.take() {
+            Some(partial_update) => partial_update,
+            None => PartialUpdate { update: CatalogUpdate { base, version, records: Vec::new() }, bytes: 0 },
+        };
 
         if update.base != base || update.version != version {
             return Err(MalformedMessage::new("catalog_version", "differs from that of the earlier parts"));
@@ -149,7 +162,7 @@ impl UpdateAssembler {
         if part.last {
             return Ok(Some(update));
         }
-        self.begun = Some((update, bytes));
+        self.begun = Some(PartialUpdate { update, bytes });
         Ok(None)
     }
 }

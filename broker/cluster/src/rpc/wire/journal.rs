@@ -5,7 +5,7 @@ use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
 
 use super::{JOURNAL_PROTOCOL, MalformedMessage, WireFormat, address, incarnation, present, proto, uuid_bytes};
 
-/// A broker keeps the writes of a shard's owner.
+/// One period in which a process keeps the writes of one shard for one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalMembership {
     /// The process that keeps the writes.
@@ -13,7 +13,7 @@ pub struct JournalMembership {
     pub shard: ShardId,
     /// Epoch of the owner.
     pub epoch: Epoch,
-    /// Number of the write that named the member.
+    /// The sequence number of the write with which the owner added this process to the shard's list of members.
     pub joined: Sequence,
 }
 

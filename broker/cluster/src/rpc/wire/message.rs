@@ -165,7 +165,7 @@ impl WireFormat for Identity {
     }
 }
 
-/// An empty text means that other machines cannot read the metrics.
+/// Encodes the address of a broker's metrics. An empty text stands for `None`: other machines cannot read them.
 pub(super) fn encode_metrics(metrics: &Option<Address>) -> String {
     metrics.as_deref().unwrap_or_default().to_owned()
 }
@@ -244,7 +244,8 @@ impl WireFormat for Heartbeat {
             shard_lease_ms: proto.shard_lease_ms,
             opening: list("opening", proto.opening, limits::PEER_SHARDS, Ok)?,
             failed_orders: list("failed_orders", proto.failed_orders, limits::PEER_SHARDS, |failed| {
-                Ok((failed.shard, OrderId::decode(present("failed_orders.order", failed.order)?)?))
+                let order = present("failed_orders.order", failed.order)?;
+                Ok((failed.shard, OrderId::decode(order)?))
             })?,
         })
     }

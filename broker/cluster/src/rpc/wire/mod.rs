@@ -2,6 +2,8 @@
 //!
 //! Encoding always succeeds. Decoding checks everything: missing fields, sizes and contradictions lead to
 //! [`MalformedMessage`].
+//!
+//! The helpers at the end of this file each check and convert one field. Their argument `field` names it in the error.
 
 mod balancer;
 mod catalog;
@@ -81,6 +83,7 @@ pub(super) fn encode_tell(from: &Address, message: &Message) -> Option<proto::Te
     Some(proto::TellRequest { version: PROTOCOL, from: from.to_string(), body: body.into() })
 }
 
+/// Returns the sender's address and its message.
 pub(super) fn decode_tell(request: proto::TellRequest) -> Result<(Address, Message), Status> {
     check_version(request.version)?;
     if request.body.len() > limits::PEER_STATUS_BYTES {
@@ -103,6 +106,7 @@ pub(super) fn check_version(version: u32) -> Result<(), Status> {
     )))
 }
 
+/// The status with which a malformed request is refused.
 pub(super) fn refusal(malformed: MalformedMessage) -> Status {
     refuse(malformed.to_string())
 }
@@ -130,6 +134,7 @@ fn name_of(field: &'static str, value: String) -> Result<Arc<str>, MalformedMess
     text(field, value, txn::limits::MAX_NAME_BYTES)
 }
 
+/// Checks a name in a broker's description, such as its zone or a listener's host. It may be empty.
 fn name(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage> {
     text(field, value, limits::PEER_NAME_BYTES)
 }

@@ -29,13 +29,13 @@ impl WireFormat for MoveBatch {
             return Err(MalformedMessage::new("source", "and target are not two data shards"));
         }
 
-        let moves: Vec<_> = list("moves", moves, limits::MOVES_PER_BATCH, |one| {
-            let id = PartitionId { topic: uuid("moves", &one.topic)?, index: one.partition };
-            Ok((id, one.number))
+        let moves: Vec<_> = list("moves", moves, limits::MOVES_PER_BATCH, |entry| {
+            let id = PartitionId { topic: uuid("moves", &entry.topic)?, index: entry.partition };
+            Ok((id, entry.number))
         })?;
 
-        let mut seen = HashSet::new();
-        if !moves.iter().all(|(id, _)| seen.insert(*id)) {
+        let distinct_partitions: HashSet<PartitionId> = moves.iter().map(|(id, _)| *id).collect();
+        if distinct_partitions.len() < moves.len() {
             return Err(MalformedMessage::new("moves", "has a duplicate entry"));
         }
         Ok(Self { catalog_version, source, target, moves })

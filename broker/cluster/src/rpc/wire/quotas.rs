@@ -1,4 +1,7 @@
 //! Encoding of quota usages and shares, as lists of equal length: these are smaller than repeated messages.
+//!
+//! In the messages, `allowances` has the ids of the quotas, `waits` says whether a client was throttled, and `parts` has
+//! the fractions of the quotas that a broker may use.
 
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_cluster_state::Incarnation;
@@ -46,7 +49,7 @@ impl From<Vec<QuotaShare>> for proto::ShareQuotasResponse {
     }
 }
 
-/// Ignores invalid shares; the broker then uses an equal share of the quota.
+/// Decodes the shares. An invalid one is left out, and the broker then uses an equal share of that quota.
 pub(in crate::rpc) fn parts(response: proto::ShareQuotasResponse) -> Vec<QuotaShare> {
     response
         .allowances

@@ -6,8 +6,8 @@ use lockgate_coordinator::txn::{
     self, FoundTransactions, MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest,
 };
 use lockgate_log::EndMarker;
-use proto::add_or_verify_response::{Missing, Outcome as Answered};
-use proto::write_marker_response::Outcome as Written;
+use proto::add_or_verify_response::{Missing, Outcome as WireVerifyOutcome};
+use proto::write_marker_response::Outcome as WireMarkerOutcome;
 
 use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto};
 
@@ -47,11 +47,11 @@ impl WireFormat for MarkerRequest {
 }
 
 impl From<MarkerOutcome> for proto::WriteMarkerResponse {
-    fn from(marked: MarkerOutcome) -> Self {
-        let outcome = match marked {
-            MarkerOutcome::Written => Written::Written,
-            MarkerOutcome::Retry => Written::Again,
-            MarkerOutcome::Fenced => Written::Fenced,
+    fn from(outcome: MarkerOutcome) -> Self {
+        let outcome = match outcome {
+            MarkerOutcome::Written => WireMarkerOutcome::Written,
+            MarkerOutcome::Retry => WireMarkerOutcome::Again,
+            MarkerOutcome::Fenced => WireMarkerOutcome::Fenced,
         };
         Self { outcome: outcome.into() }
     }
@@ -60,9 +60,9 @@ impl From<MarkerOutcome> for proto::WriteMarkerResponse {
 impl From<proto::WriteMarkerResponse> for MarkerOutcome {
     fn from(response: proto::WriteMarkerResponse) -> Self {
         match response.outcome() {
-            Written::Written => Self::Written,
-            Written::Fenced => Self::Fenced,
-            Written::Again | Written::Unknown => Self::Retry,
+            WireMarkerOutcome::Written => Self::Written,
+            WireMarkerOutcome::Fenced => Self::Fenced,
+            WireMarkerOutcome::Again | WireMarkerOutcome::Unknown => Self::Retry,
         }
     }
 }
@@ -119,7 +119,7 @@ impl WireFormat for TransactionPartitions {
     }
 
     fn decode(topics: Vec<proto::TopicPartitions>) -> Result<Self, MalformedMessage> {
-        // Topics without partitions count as well.
+        // A topic without partitions counts as one entry, so that the limit also bounds the number of topics.
         let count: usize = topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
         if count > MAX_PARTITIONS {
             return Err(MalformedMessage::new("partitions", "has too many entries"));
@@ -127,9 +127,9 @@ impl WireFormat for TransactionPartitions {
 
         let mut partitions = Self::new();
         for proto::TopicPartitions { topic, partitions: indexes } in topics {
-            let known = partitions.entry(name_of("partitions.topic", topic)?).or_default();
+            let topic_partitions = partitions.entry(name_of("partitions.topic", topic)?).or_default();
             for partition in indexes {
-                known.insert(index(partition)?);
+                topic_partitions.insert(index(partition)?);
             }
         }
         Ok(partitions)
@@ -139,28 +139,34 @@ impl WireFormat for TransactionPartitions {
 impl From<Result<TransactionPartitions, ResponseError>> for proto::AddOrVerifyResponse {
     fn from(answer: Result<TransactionPartitions, ResponseError>) -> Self {
         let outcome = match answer {
-            Ok(missing) => Answered::Missing(Missing { partitions: missing.encode() }),
-            Err(error) => Answered::Error(i32::from(error.code())),
+            Ok(missing) => WireVerifyOutcome::Missing(Missing { partitions: missing.encode() }),
+            Err(error) => WireVerifyOutcome::Error(i32::from(error.code())),
         };
         Self { outcome: Some(outcome) }
     }
 }
 
-/// Decodes the coordinator's response. An unknown error counts as a temporary one.
+/// Decodes the coordinator's response: the partitions that are missing from the transaction, or the coordinator's error.
 pub(in crate::rpc) fn missing(
     response: proto::AddOrVerifyResponse,
 ) -> Result<Result<TransactionPartitions, ResponseError>, MalformedMessage> {
     Ok(match present("outcome", response.outcome)? {
-        Answered::Missing(missing) => Ok(TransactionPartitions::decode(missing.partitions)?),
-        Answered::Error(code) => match i16::try_from(code).ok().and_then(ResponseError::try_from_code) {
-            None | Some(ResponseError::Unknown(_) | ResponseError::UnknownServerError) => {
-                Err(ResponseError::CoordinatorNotAvailable)
-            }
-            Some(error) => Err(error),
-        },
+        WireVerifyOutcome::Missing(missing) => Ok(TransactionPartitions::decode(missing.partitions)?),
+        WireVerifyOutcome::Error(code) => Err(coordinator_error(code)),
     })
 }
 
+/// Decodes an error code. An unknown error becomes one after which clients retry.
+fn coordinator_error(code: i32) -> ResponseError {
+    match i16::try_from(code).ok().and_then(ResponseError::try_from_code) {
+        None | Some(ResponseError::Unknown(_) | ResponseError::UnknownServerError) => {
+            ResponseError::CoordinatorNotAvailable
+        }
+        Some(error) => error,
+    }
+}
+
+/// Checks a producer's id and epoch.
 fn producer(id: i64, epoch: i32) -> Result<(i64, i16), MalformedMessage> {
     let epoch = match i16::try_from(epoch) {
         Ok(epoch) if epoch >= 0 => epoch,

@@ -29,8 +29,8 @@ impl WireFormat for View {
 
     fn decode(proto: proto::View) -> Result<Self, MalformedMessage> {
         let proto::ActiveVersions { protocol, catalog, flags } = present("view.versions", proto.versions)?;
-        let brokers = proto.brokers.len();
-        let shards = proto.shards.len();
+        let broker_count = proto.brokers.len();
+        let shard_count = proto.shards.len();
 
         let view = Self {
             controller: proto.controller,
@@ -42,10 +42,10 @@ impl WireFormat for View {
         };
 
         // The maps keep one entry for each id, so they are shorter than the lists if an id was repeated.
-        if view.brokers.len() < brokers {
+        if view.brokers.len() < broker_count {
             return Err(MalformedMessage::new("view.brokers", "has a duplicate entry"));
         }
-        if view.shards.len() < shards {
+        if view.shards.len() < shard_count {
             return Err(MalformedMessage::new("view.shards", "has a duplicate entry"));
         }
         Ok(view)

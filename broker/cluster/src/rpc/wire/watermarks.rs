@@ -1,4 +1,6 @@
 //! Encoding of requests for high watermarks: partitions by topic, and the results in the same order.
+//!
+//! A partition's *readable* offsets reach from its log start offset to its high watermark.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,6 +25,7 @@ pub(in crate::rpc) fn watermarks_request(partitions: &[PartitionId]) -> proto::H
     proto::HighWatermarksRequest { version: PROTOCOL, topics: topics.collect() }
 }
 
+/// Decodes the requested partitions.
 pub(in crate::rpc) fn watermarks_wanted(
     request: proto::HighWatermarksRequest,
 ) -> Result<Vec<PartitionId>, MalformedMessage> {
@@ -52,14 +55,15 @@ pub(in crate::rpc) fn watermarks_response(
 
 /// Returns the readable offsets of the requested partitions, without those that another broker leads.
 pub(in crate::rpc) fn watermarks(
-    sorted: &[PartitionId],
+    sorted_partitions: &[PartitionId],
     response: proto::HighWatermarksResponse,
 ) -> Vec<(PartitionId, Range<Offset>)> {
     let mut readable = Vec::new();
-    for (position, (&partition, end)) in sorted.iter().zip(response.offsets).enumerate() {
-        if end >= 0 {
-            let start = response.log_starts.get(position).copied().unwrap_or(0);
-            readable.push((partition, start..end));
+    for (position, (&partition, high_watermark)) in sorted_partitions.iter().zip(response.offsets).enumerate() {
+        if high_watermark > NOT_LEADER {
+            // Brokers of earlier releases send no log start offsets.
+            let log_start = response.log_starts.get(position).copied().unwrap_or(0);
+            readable.push((partition, log_start..high_watermark));
         }
     }
     readable

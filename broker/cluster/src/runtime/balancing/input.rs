@@ -21,7 +21,8 @@ pub(super) fn partition_id(key: PartitionKey) -> PartitionId {
     PartitionId { topic: Uuid::from_u128(key.topic), index: key.index }
 }
 
-pub(super) fn cluster(image: &CatalogImage, view: &View, described: &ClusterDescription, now_ms: i64) -> Cluster {
+/// Collects what the balancer needs to know about brokers, shards and partitions.
+pub(super) fn cluster(image: &CatalogImage, view: &View, description: &ClusterDescription, now_ms: i64) -> Cluster {
     let brokers = view.brokers.iter().map(|(&id, broker)| Broker {
         id,
         incarnation: broker.incarnation.0.as_u128(),
@@ -46,8 +47,8 @@ pub(super) fn cluster(image: &CatalogImage, view: &View, described: &ClusterDesc
         owners: (1..=image.data_shards).filter_map(|shard| Some((shard, view.shards.get(&shard)?.owner))).collect(),
         partitions,
         moves_in_progress: image.moves.running.values().filter(|running| running.started_ms > awaited_since_ms).count(),
-        shards_are_balanced: described.balanced,
-        has_several_releases: described.brokers.windows(2).any(|pair| pair[0].release != pair[1].release),
+        shards_are_balanced: description.balanced,
+        has_several_releases: description.brokers.windows(2).any(|pair| pair[0].release != pair[1].release),
     }
 }
 

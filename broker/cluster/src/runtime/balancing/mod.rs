@@ -1,4 +1,10 @@
 //! Runs the [`Balancer`] on the controller: polls the loads of all brokers, adds shards, and starts moves.
+//!
+//! The balancer works in *rounds*, each of which makes one decision and writes it to the catalog. A round that the timer
+//! starts first polls the *loads*: the traffic of each partition. Other rounds start when the next batch of moves is due.
+//!
+//! The *command* is `lockgate cluster rebalance`. It makes a plan at once, which the following rounds carry out, even if
+//! automatic balancing is switched off.
 
 mod input;
 mod report;
@@ -36,12 +42,14 @@ pub(super) struct Balancing {
     mesh: Arc<PeerMesh>,
     cluster: ClusterServices,
     clock: Arc<dyn Clock>,
+    /// Whether automatic balancing is switched on.
     is_enabled: bool,
     timing: BalancerTiming,
     /// This lock is held from reading the cluster until the catalog has the decision, so that no plan is made twice.
     state: Arc<tokio::sync::Mutex<State>>,
     /// Wakes the balancer when the next batch of moves may start.
     wake: Notify,
+    /// When this broker last reported its own traffic.
     last_report: Mutex<Instant>,
     activity: Mutex<Activity>,
 }
@@ -52,6 +60,13 @@ struct State {
     epoch: Option<Epoch>,
     /// How many of the [`POLLS_AFTER_COMMAND`] are left.
     polls_for_command: u32,
+}
+
+impl State {
+    /// Whether the current round has to make a decision, as [`Balancing::begin_round`] has determined.
+    fn has_work(&self) -> bool {
+        self.epoch.is_some()
+    }
 }
 
 /// The result of one poll of all brokers.
@@ -98,11 +113,12 @@ impl Balancing {
     /// controller.
     async fn report_shard_sizes(&self) {
         let mut versions = self.cluster.catalog.watch();
-        let mut reported = Arc::default();
+        let mut reported_counts = Arc::default();
         loop {
             let image = self.cluster.catalog.image();
-            if image.has_format(Feature::PartitionMoves) && !Arc::ptr_eq(&reported, &image.shard_loads) {
-                reported = image.shard_loads.clone();
+            let have_counts_changed = !Arc::ptr_eq(&reported_counts, &image.shard_loads);
+            if image.has_format(Feature::PartitionMoves) && have_counts_changed {
+                reported_counts = image.shard_loads.clone();
                 self.handle.send_event(Event::ShardSizes(Arc::new(input::shard_sizes(&image))));
             }
             if versions.changed().await.is_err() {
@@ -111,6 +127,7 @@ impl Balancing {
         }
     }
 
+    /// Runs the rounds, and never returns.
     async fn balance(&self) {
         let mut ticks = interval(self.timing.poll_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -121,7 +138,8 @@ impl Balancing {
                 _ = ticks.tick() => true,
                 () = self.wake.notified() => false,
             };
-            if !self.has_work(is_poll_due).await {
+            let has_work = self.begin_round(is_poll_due).await.has_work();
+            if !has_work {
                 continue;
             }
 
@@ -135,9 +153,9 @@ impl Balancing {
         }
     }
 
-    /// Updates the state for a new round, and returns whether the balancer has work in it. The balancer starts afresh
-    /// after a pause, and after another broker was the controller.
-    async fn has_work(&self, is_poll_due: bool) -> bool {
+    /// Updates the state for a new round, and returns it. The balancer starts afresh after a pause, and after another broker
+    /// was the controller.
+    async fn begin_round(&self, is_poll_due: bool) -> tokio::sync::MutexGuard<'_, State> {
         let mut state = self.state.lock().await;
         let is_wanted = self.is_enabled || state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
         if is_poll_due {
@@ -153,9 +171,10 @@ impl Balancing {
             state.balancer = Balancer::new(self.timing);
             self.activity.lock().pause();
         }
-        epoch.is_some()
+        state
     }
 
+    /// This broker's epoch as the controller, or `None` if it is not the controller.
     fn controller_epoch(&self) -> Option<Epoch> {
         self.handle.status().borrow().controller_epoch
     }
@@ -169,8 +188,8 @@ impl Balancing {
             } else {
                 self.mesh.take_traffic(&broker.address).await
             };
-            let report = report.inspect_err(|error| tracing::debug!(broker = id, %error, "load not received"));
-            Some((id, input::loads(&report.ok()?)))
+            let report = report.inspect_err(|error| tracing::debug!(broker = id, %error, "load not received")).ok()?;
+            Some((id, input::loads(&report)))
         });
 
         let reports = join_all(reports).await.into_iter().flatten().collect();
@@ -178,15 +197,16 @@ impl Balancing {
         reports
     }
 
+    /// Gives the balancer the new loads, if this round has polled any, and carries out its decision.
     async fn decide(&self, poll: Option<PolledLoads>) {
         let is_automatic = self.is_enabled;
-        let decided = self.with_cluster(move |state, cluster| {
+        let make_decision = self.with_cluster(move |state, cluster| {
             if let Some(PolledLoads { elapsed, reports }) = &poll {
                 state.balancer.record(cluster, *elapsed, reports);
             }
             state.balancer.decide(cluster, is_automatic)
         });
-        let Some((state, decision)) = decided.await else { return };
+        let Some((state, decision)) = make_decision.await else { return };
 
         let wait = if let Decision::Wait(wait) = decision { Some(wait) } else { None };
         let result = match decision {
@@ -198,7 +218,8 @@ impl Balancing {
             tracing::warn!(%error, "balancing step failed: what stays uneven is planned again");
         }
 
-        // The state is set last, so that the status shows each move as planned or as in progress.
+        // The number of planned moves is lowered only now that the catalog has the started ones. Otherwise the status would
+        // briefly show these neither as planned nor as in progress.
         self.activity.lock().set_state(wait, state.balancer.planned_moves());
     }
 
@@ -211,16 +232,18 @@ impl Balancing {
         call: impl FnOnce(&mut State, &Cluster) -> T + Send + 'static,
     ) -> Option<(OwnedMutexGuard<State>, T)> {
         let mut state = self.state.clone().lock_owned().await;
-        let described = self.handle.describe(Arc::default()).await?;
+        let no_partition_counts = Arc::default();
+        let description = self.handle.describe(no_partition_counts).await?;
         let view = self.handle.view();
         let image = self.cluster.catalog.image();
         let now_ms = self.clock.now_ms();
 
-        let called = tokio::task::spawn_blocking(move || {
-            let result = call(&mut state, &input::cluster(&image, &view, &described, now_ms));
+        let task = tokio::task::spawn_blocking(move || {
+            let cluster = input::cluster(&image, &view, &description, now_ms);
+            let result = call(&mut state, &cluster);
             (state, result)
         });
-        called.await.ok()
+        task.await.ok()
     }
 
     async fn add_shards(&self, count: u32) -> Result<(), MoveError> {
@@ -243,12 +266,16 @@ impl Balancing {
             })
             .collect();
 
-        // Since the plan was made, a partition may have been deleted, or placed by a person.
+        // Single moves can be refused: since the plan was made, an operator may have deleted or reassigned their partitions.
         let results = self.cluster.start_moves(&requests, self.clock.now_ms()).await?;
-        let started: Vec<_> =
+        let reasons_of_started_moves: Vec<_> =
             moves.iter().zip(results).filter(|(_, result)| result.is_ok()).map(|(planned, _)| planned.reason).collect();
-        tracing::info!(count = started.len(), cause = cause.as_str(), "partition moves started for balance");
-        self.activity.lock().count_started(&started);
+        tracing::info!(
+            count = reasons_of_started_moves.len(),
+            cause = cause.as_str(),
+            "partition moves started for balance"
+        );
+        self.activity.lock().count_started(&reasons_of_started_moves);
         Ok(())
     }
 
@@ -264,12 +291,13 @@ impl Balancing {
         self.mesh.rebalance(&controller.address, dry_run).await.map_err(|error| no_controller(error.to_string()))?
     }
 
+    /// Makes a plan as the controller, and returns it as JSON. Except in a dry run, the next round starts its moves.
     async fn plan_for_command(&self, dry_run: bool) -> Result<Bytes, ControlError> {
-        let planned = self.with_cluster(move |state, cluster| {
+        let make_plan = self.with_cluster(move |state, cluster| {
             state.polls_for_command = POLLS_AFTER_COMMAND;
             state.balancer.rebalance(cluster, dry_run)
         });
-        let (state, plan) = planned.await.ok_or_else(|| no_controller("it has changed".to_owned()))?;
+        let (state, plan) = make_plan.await.ok_or_else(|| no_controller("it has changed".to_owned()))?;
         let plan = plan.map_err(|reason| ControlError {
             code: ResponseError::LeaderNotAvailable,
             reason: format!("cannot rebalance yet: {reason}"),
@@ -279,7 +307,8 @@ impl Balancing {
             if plan.shards_to_add > 0 {
                 self.add_shards(plan.shards_to_add).await.map_err(control_error)?;
             }
-            self.activity.lock().set_state(None, state.balancer.planned_moves());
+            let reason_to_wait = None;
+            self.activity.lock().set_state(reason_to_wait, state.balancer.planned_moves());
             self.wake.notify_one();
         }
         Ok(report::plan_json(&self.cluster.catalog.image(), &plan, dry_run))
@@ -288,8 +317,8 @@ impl Balancing {
 
 impl BalancerHandler for Balancing {
     fn take_traffic(&self) -> TrafficReport {
-        let elapsed = std::mem::replace(&mut *self.last_report.lock(), Instant::now()).elapsed();
-        TrafficReport { elapsed, partitions: self.cluster.logs.take_traffic() }
+        let previous_report_at = std::mem::replace(&mut *self.last_report.lock(), Instant::now());
+        TrafficReport { elapsed: previous_report_at.elapsed(), partitions: self.cluster.logs.take_traffic() }
     }
 
     fn rebalance(self: Arc<Self>, dry_run: bool) -> BoxFuture<'static, Result<Bytes, ControlError>> {

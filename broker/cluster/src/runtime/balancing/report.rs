@@ -1,4 +1,4 @@
-//! What moved and why, for status, metrics and the command.
+//! Reports which partitions have moved and why: in the cluster's status, in metrics, and to `lockgate cluster rebalance`.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,18 @@ const CAUSES: [MoveCause; 4] =
 pub(super) struct Activity {
     /// The balancer's state as the status shows it; `None` before the first decision.
     state: Option<String>,
+    /// The number of moves that are planned and not started yet.
     planned: usize,
     loads: Vec<BrokerTraffic>,
+    /// The number of moves that the balancer has started, by its reason for them.
     started: BTreeMap<Reason, u64>,
+    /// The number of finished moves, by the name of their [`MoveCause`]. It includes moves that the balancer has not started.
     finished: BTreeMap<&'static str, u64>,
     pub(super) added_shards: u64,
 }
 
 impl Activity {
+    /// Clears the copy of the balancer's state, and keeps the totals.
     pub(super) fn pause(&mut self) {
         self.state = None;
         self.planned = 0;
@@ -44,9 +48,11 @@ impl Activity {
         self.planned = planned;
     }
 
+    /// Stores the total traffic of each broker.
     pub(super) fn set_loads(&mut self, reports: &LoadReports) {
         let loads = reports.iter().map(|(&broker, loads)| {
-            let sum = loads.iter().fold(Load::default(), |sum, (_, load)| sum.plus(*load, 1.0));
+            let full_weight = 1.0;
+            let sum = loads.iter().fold(Load::default(), |sum, (_, load)| sum.plus(*load, full_weight));
             BrokerTraffic { broker, bytes_in: sum.bytes_in as u64, bytes_out: sum.bytes_out as u64 }
         });
         self.loads = loads.collect();
@@ -88,6 +94,7 @@ impl Balancing {
         }
     }
 
+    /// Returns the numbers of moves for the metrics.
     pub(in crate::runtime) fn observe(&self, is_controller: bool) -> ObservedMoves {
         let activity = self.activity.lock();
         let finished =
@@ -101,58 +108,67 @@ impl Balancing {
         }
     }
 
-    /// Follows the catalog, and wakes the balancer when the last move of a batch has finished.
+    /// Follows the catalog. On the controller, it counts the moves that finish, and wakes the balancer when none is left.
     pub(super) async fn count_finished_moves(&self) {
         let mut versions = self.cluster.catalog.watch();
-        let mut running = self.cluster.catalog.image().moves.running.clone();
+        let mut running_moves = self.cluster.catalog.image().moves.running.clone();
         while versions.changed().await.is_ok() {
             let image = self.cluster.catalog.image();
-            let before = std::mem::replace(&mut running, image.moves.running.clone());
-            if before.is_empty() || self.controller_epoch().is_none() {
+            let previous_moves = std::mem::replace(&mut running_moves, image.moves.running.clone());
+            if previous_moves.is_empty() || self.controller_epoch().is_none() {
                 continue;
             }
 
             let mut activity = self.activity.lock();
-            for moved in before.values() {
-                if let Some(placement) = image.moves.placed(moved.partition())
-                    && placement.move_number >= moved.number
-                {
-                    *activity.finished.entry(moved.cause.as_str()).or_default() += 1;
+            for partition_move in previous_moves.values() {
+                if has_finished(&image, partition_move) {
+                    *activity.finished.entry(partition_move.cause.as_str()).or_default() += 1;
                 }
             }
-            if running.is_empty() {
+            if running_moves.is_empty() {
                 self.wake.notify_one();
             }
         }
     }
 }
 
-fn recent_moves(image: &CatalogImage, view: &View, now_ms: i64) -> Vec<MoveStatus> {
-    let owner = |shard| view.shards.get(&shard).map(|shard| shard.owner);
-    let status = |topic: String, moved: &PartitionMove| MoveStatus {
-        topic,
-        partition: moved.index,
-        from_shard: moved.from,
-        to_shard: moved.to,
-        from_broker: owner(moved.from),
-        to_broker: owner(moved.to),
-        cause: moved.cause.as_str().to_owned(),
-        reason: moved.reason.clone(),
-        finished_seconds_ago: None,
-    };
+/// Whether this move, or a later one of the same partition, has put the partition in its current place.
+fn has_finished(image: &CatalogImage, partition_move: &PartitionMove) -> bool {
+    let placement = image.moves.placed(partition_move.partition());
+    placement.is_some_and(|placement| placement.move_number >= partition_move.number)
+}
 
-    let running = image
-        .moves
-        .running
-        .values()
-        .filter_map(|moved| Some(status(image.topic_by_id(moved.topic)?.name.to_string(), moved)));
-    let finished = image.moves.history.iter().rev().map(|finished| MoveStatus {
-        from_broker: finished.from_broker,
-        to_broker: finished.to_broker,
-        finished_seconds_ago: Some(u64::try_from(now_ms.saturating_sub(finished.finished_ms)).unwrap_or(0) / 1_000),
-        ..status(finished.topic.to_string(), &finished.moved)
+/// Lists the running moves, and then the finished ones from the newest to the oldest.
+fn recent_moves(image: &CatalogImage, view: &View, now_ms: i64) -> Vec<MoveStatus> {
+    let running_moves = image.moves.running.values().filter_map(|partition_move| {
+        let topic = image.topic_by_id(partition_move.topic)?;
+        Some(move_status(topic.name.to_string(), partition_move, view))
     });
-    running.chain(finished).take(MOVE_HISTORY).collect()
+    let finished_moves = image.moves.history.iter().rev().map(|entry| {
+        let age_ms = u64::try_from(now_ms.saturating_sub(entry.finished_ms)).unwrap_or(0);
+        MoveStatus {
+            from_broker: entry.from_broker,
+            to_broker: entry.to_broker,
+            finished_seconds_ago: Some(age_ms / 1_000),
+            ..move_status(entry.topic.to_string(), &entry.moved, view)
+        }
+    });
+    running_moves.chain(finished_moves).take(MOVE_HISTORY).collect()
+}
+
+/// Describes a move as running, between the current owners of its two shards.
+fn move_status(topic: String, partition_move: &PartitionMove, view: &View) -> MoveStatus {
+    MoveStatus {
+        topic,
+        partition: partition_move.index,
+        from_shard: partition_move.from,
+        to_shard: partition_move.to,
+        from_broker: view.shards.get(&partition_move.from).map(|shard| shard.owner),
+        to_broker: view.shards.get(&partition_move.to).map(|shard| shard.owner),
+        cause: partition_move.cause.as_str().to_owned(),
+        reason: partition_move.reason.clone(),
+        finished_seconds_ago: None,
+    }
 }
 
 pub(super) fn plan_json(image: &CatalogImage, plan: &Plan, dry_run: bool) -> Bytes {

@@ -1,9 +1,11 @@
-//! The switch of a cluster to a format, which the controller stores in the catalog.
+//! Switches a cluster to a newer *format*: the version of its stored data, which earlier releases refuse to open.
 //!
-//! The record comes first, and then the header of each shard. Active features are forgotten when all brokers stop: the
-//! record activates the feature again, and the header of shard 0 keeps an earlier release from becoming controller.
+//! Format 5 has data objects, and format 6 partition moves too. A new cluster begins with format 6. An existing one switches
+//! to 5 here, and to 6 with its first move of a partition.
 //!
-//! A new cluster begins with format 6. An existing one switches to it with its first move of a partition.
+//! A switch is written to the catalog first, and then to the header of each shard. Both are needed, because active features
+//! are forgotten when all brokers stop: the catalog's record activates the feature again, and the header of shard 0 keeps
+//! an earlier release from becoming controller.
 
 use std::convert::Infallible;
 
@@ -14,16 +16,16 @@ use lockgate_store_bucket::Shard;
 /// Switches the catalog and its shard if that is due. `is_active` says that all brokers support format 5.
 pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: bool) -> anyhow::Result<()> {
     if is_due(&catalog.image(), is_active) {
-        let switched = catalog.change(|image| {
+        let change = catalog.change(|image| {
             let (record, format) = next_format(image);
             let mut records = vec![record];
             // A new cluster has no release to go back to, so it holds no features back.
-            if image.data_shards == 0 {
+            if is_new_cluster(image) {
                 records.push(CatalogRecord::finalized(Feature::ALL.len()));
             }
             Ok::<_, Infallible>((records, format))
         });
-        let format = switched.await.map_err(|error| anyhow::anyhow!("{error}"))?;
+        let format = change.await.map_err(|error| anyhow::anyhow!("{error}"))?;
         tracing::info!(format, "cluster switched format");
     }
 
@@ -35,13 +37,17 @@ pub(super) async fn switch_format(catalog: &Catalog, shard: &Shard, is_active: b
 
 /// Returns the record that switches the catalog, and the number of its format.
 fn next_format(image: &CatalogImage) -> (CatalogRecord, u32) {
-    if image.data_shards == 0 { (CatalogRecord::Format6, 6) } else { (CatalogRecord::Format5, 5) }
+    if is_new_cluster(image) { (CatalogRecord::Format6, 6) } else { (CatalogRecord::Format5, 5) }
 }
 
-/// Whether to switch now. A cluster without data shards switches at once: no broker has served a client, so there is
-/// nothing to roll back to.
+/// Whether to switch now. A new cluster switches at once, because there is nothing to roll back to.
 fn is_due(image: &CatalogImage, is_active: bool) -> bool {
-    !image.has_format(Feature::DataObjects) && (is_active || image.data_shards == 0)
+    !image.has_format(Feature::DataObjects) && (is_active || is_new_cluster(image))
+}
+
+/// A cluster is new until it has data shards: before that, no broker has served a client.
+fn is_new_cluster(image: &CatalogImage) -> bool {
+    image.data_shards == 0
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! The controller's work on the catalog: opens it from shard 0, publishes the bootstrap addresses, adds data shards,
 //! and finishes moves of partitions.
+//!
+//! A *format* is a version of the stored data, which some features raise. Whenever the catalog has a new format, the
+//! controller *marks* shard 0 with it too, so that a release without the feature cannot open that shard.
 
 mod format;
 
@@ -31,8 +34,8 @@ const REPUBLISH_INTERVAL: Duration = Duration::from_secs(300);
 const PUBLISH_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Pause before the catalog is opened again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// Limit for the wait until other brokers have a change. It is above `catalog_bound_ms`, after which the state machine
-/// reports every change as replicated. A controller that steps down does not report it at all.
+/// Limit for the wait until other brokers have a change. It matters only if the controller steps down meanwhile: otherwise
+/// the state machine reports every change as replicated within `catalog_bound_ms`, which is shorter.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct CatalogLeader {
@@ -56,15 +59,16 @@ impl CatalogLeader {
     /// Runs the catalog until `stop`, or until the shard fails. `may_create` is the setting `cluster.create`.
     pub(super) async fn run(&self, shard: Arc<Shard>, may_create: bool, stop: CancellationToken) {
         self.store.insert(shard.clone());
-        let mut failed = shard.failed();
+        let mut shard_failure = shard.failed();
         tokio::select! {
             () = stop.cancelled() => {}
-            _ = failed.wait_for(Option::is_some) => {}
+            _ = shard_failure.wait_for(Option::is_some) => {}
             () = self.lead(&shard, may_create) => {}
         }
 
         self.catalog.stop_leading();
         self.logs.release(&[CATALOG_PARTITION]);
+        // Only this opening of the shard is removed, never a later one with the same number.
         if self.store.shard(shard.number()).is_some_and(|current| Arc::ptr_eq(&current, &shard)) {
             self.store.remove(shard.number());
         }
@@ -99,7 +103,7 @@ impl CatalogLeader {
 
     /// Waits until the catalog has the feature's format, and then switches shard 0 to that format too.
     async fn mark_format(&self, shard: &Shard, feature: Feature) {
-        // The sender lives as long as the catalog.
+        // The wait cannot fail, because the channel's sender lives as long as the catalog.
         _ = self.catalog.watch().wait_for(|_| self.catalog.image().has_format(feature)).await;
         while let Err(error) = shard.enable_format(feature).await {
             tracing::warn!(%error, "format not switched, retrying");
@@ -107,6 +111,7 @@ impl CatalogLeader {
         }
     }
 
+    /// Waits until the cluster activates data objects, and then switches the catalog and shard 0 to their format.
     async fn switch_format_when_active(&self, shard: &Shard) {
         if self.handle.status().wait_for(|status| status.view.is_active(Feature::DataObjects)).await.is_err() {
             return;
@@ -118,17 +123,18 @@ impl CatalogLeader {
         }
     }
 
+    /// Keeps the bootstrap addresses in the bucket up to date, where clients look them up.
     async fn publish_addresses(&self) {
         let mut status = self.handle.status();
-        let mut published: Vec<String> = Vec::new();
+        let mut published_addresses: Vec<String> = Vec::new();
         let mut published_at = Instant::now();
         loop {
             let addresses = self.addresses(&status.borrow_and_update());
-            let stale = published != addresses || published_at.elapsed() >= REPUBLISH_INTERVAL;
-            if stale && !addresses.is_empty() {
+            let is_stale = published_addresses != addresses || published_at.elapsed() >= REPUBLISH_INTERVAL;
+            if is_stale && !addresses.is_empty() {
                 match self.trust.publish_bootstrap(&addresses).await {
                     Ok(()) => {
-                        published = addresses;
+                        published_addresses = addresses;
                         published_at = Instant::now();
                     }
                     Err(error) => tracing::warn!(%error, "bootstrap addresses not published"),
@@ -142,6 +148,7 @@ impl CatalogLeader {
         }
     }
 
+    /// Opens or creates the catalog's log, makes this broker its writer, and adds the records that a new cluster needs.
     async fn open_catalog(&self, shard: &Shard, may_create: bool) -> anyhow::Result<()> {
         // Only an empty shard gets a new catalog.
         let is_new_catalog = shard.partitions().is_empty();
@@ -155,7 +162,8 @@ impl CatalogLeader {
         let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));
         let version = self.catalog.lead(log, self.replication.clone()).await?;
 
-        // Leases also depend on the version that was committed before this broker became controller.
+        // The state machine has to know the version that earlier controllers have committed, because it grants leases on
+        // the catalog by how far each broker has applied it.
         self.handle.send_event(Event::CatalogApplied { version });
         self.handle.send_event(Event::CatalogCommitted { version });
         tracing::info!(version, "broker became controller");
@@ -200,6 +208,7 @@ fn bootstrap_address(listener: &ListenerAddress) -> String {
 /// Delays the response to a catalog change until all brokers with a lease have applied it.
 pub(super) struct ReplicationWaiter {
     pub(super) handle: DriverHandle,
+    /// The newest catalog version that all brokers with a lease have applied.
     pub(super) replicated: watch::Receiver<u64>,
 }
 
@@ -209,9 +218,10 @@ impl VersionBarrier for ReplicationWaiter {
             // The version has to be applied here before the wait for the other brokers begins.
             self.handle.send_event(Event::CatalogApplied { version });
             self.handle.send_event(Event::CatalogCommitted { version });
-            let mut replicated = self.replicated.clone();
-            let _ = tokio::time::timeout(REPLICATION_TIMEOUT, replicated.wait_for(|replicated| *replicated >= version))
-                .await;
+
+            let mut replicated_version = self.replicated.clone();
+            let replication = replicated_version.wait_for(|newest| *newest >= version);
+            let _ = tokio::time::timeout(REPLICATION_TIMEOUT, replication).await;
         }
         .boxed()
     }

@@ -1,4 +1,10 @@
 //! The objects `controller/<epoch>` in the bucket, which name the current and earlier controllers.
+//!
+//! A broker that wins an election creates the object of its epoch, and the others find the controller by listing them.
+//! [`list`], [`create`] and [`read_clock`] each spawn a task, which sends its result to the state machine as an event.
+//!
+//! *Probes* are the small objects below `probe/` with which brokers test the bucket and read its clock. A new controller
+//! deletes the old ones.
 
 use std::time::Duration;
 
@@ -21,10 +27,10 @@ const MAX_OBJECT_BYTES: u64 = 4 << 10;
 /// Digits of an epoch in an object's name, so that names sort by epoch.
 const DIGITS: usize = 20;
 
-/// The `store` of the errors that this module makes itself, which tells them from failed requests.
+/// Marks an [`Error::Generic`] as being about an object's content, and not about a failed request.
 const CONTENT_ERROR: &str = "controller";
 
-/// Age at which leftover probe objects are deleted. A probe takes seconds.
+/// Age at which a probe counts as left over, and is deleted. Probes that are still in use are much younger.
 const PROBE_RETENTION: Duration = Duration::from_secs(3600);
 
 /// Content of an object; its name has the epoch.
@@ -41,7 +47,7 @@ pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
     let handle = handle.clone();
     tokio::spawn(async move {
         let event = match timeout(handle.bucket_timeout(), newest(&bucket)).await {
-            Ok(Ok(found)) => Event::ControllersListed(found),
+            Ok(Ok(controllers)) => Event::ControllersListed(controllers),
             Ok(Err(error @ Error::Generic { store: CONTENT_ERROR, .. })) => {
                 tracing::warn!(%error, "controller objects not listed");
                 Event::ControllerListFailed
@@ -76,20 +82,16 @@ async fn newest(bucket: &Bucket) -> Result<Vec<ControllerRef>, Error> {
 
 async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, Error> {
     let path = path_of(bucket, epoch);
-    let found = bucket.store.get(&path).await?;
+    let response = bucket.store.get(&path).await?;
     let damaged = |reason: String| Error::Generic { store: CONTENT_ERROR, source: format!("{path}: {reason}").into() };
-    if found.meta.size > MAX_OBJECT_BYTES {
+    if response.meta.size > MAX_OBJECT_BYTES {
         return Err(damaged("the object is too large".into()));
     }
 
-    let bytes = found.bytes().await?;
-    let stored: ControllerObject = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-    Ok(ControllerRef {
-        epoch,
-        id: stored.broker,
-        incarnation: Incarnation(stored.incarnation),
-        address: stored.address.into(),
-    })
+    let bytes = response.bytes().await?;
+    let ControllerObject { broker, incarnation, address } =
+        serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
+    Ok(ControllerRef { epoch, id: broker, incarnation: Incarnation(incarnation), address: address.into() })
 }
 
 fn path_of(bucket: &Bucket, epoch: Epoch) -> object_store::path::Path {
@@ -113,16 +115,21 @@ pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerR
 
         let object_exists = matches!(event, Event::ControllerCreated { .. });
         handle.send_event(event);
-        if !object_exists {
-            return;
-        }
-
-        for deleted in [delete_old(&bucket).await, delete_old_probes(&bucket, PROBE_RETENTION).await] {
-            if let Err(error) = deleted {
-                tracing::debug!(%error, "old controller and probe objects not deleted");
-            }
+        if object_exists {
+            clean_up(&bucket).await;
         }
     });
+}
+
+/// Deletes old controller objects and old probes. What fails is left to the next controller.
+async fn clean_up(bucket: &Bucket) {
+    let controllers_result = delete_old(bucket).await;
+    let probes_result = delete_old_probes(bucket, PROBE_RETENTION).await;
+    for result in [controllers_result, probes_result] {
+        if let Err(error) = result {
+            tracing::debug!(%error, "old controller and probe objects not deleted");
+        }
+    }
 }
 
 async fn delete_old(bucket: &Bucket) -> Result<(), Error> {
@@ -132,14 +139,14 @@ async fn delete_old(bucket: &Bucket) -> Result<(), Error> {
     Ok(())
 }
 
-/// Deletes probe objects of brokers that died. Their age is measured against the newest controller's object, with the
-/// bucket's clock.
-async fn delete_old_probes(bucket: &Bucket, age: Duration) -> Result<(), Error> {
-    let Some(newest) = epochs(bucket).await?.into_iter().next() else { return Ok(()) };
-    let now = bucket.store.head(&path_of(bucket, newest)).await?.last_modified;
+/// Deletes the probes that are older than `max_age`. The newest controller object, which was just written, supplies the
+/// current time, so that only the bucket's own clock is used.
+async fn delete_old_probes(bucket: &Bucket, max_age: Duration) -> Result<(), Error> {
+    let Some(newest_epoch) = epochs(bucket).await?.into_iter().next() else { return Ok(()) };
+    let now = bucket.store.head(&path_of(bucket, newest_epoch)).await?.last_modified;
     let probes: Vec<_> = bucket.store.list(Some(&bucket.path("probe"))).try_collect().await?;
     for probe in probes {
-        if (now - probe.last_modified).to_std().is_ok_and(|since| since > age) {
+        if (now - probe.last_modified).to_std().is_ok_and(|age| age > max_age) {
             bucket.store.delete(&probe.location).await?;
         }
     }
@@ -148,10 +155,10 @@ async fn delete_old_probes(bucket: &Bucket, age: Duration) -> Result<(), Error> 
 
 /// Creates the object of an epoch, and returns it. If the epoch has an object already, that one is returned.
 async fn created(bucket: &Bucket, object: ControllerRef) -> Result<ControllerRef, Error> {
-    let stored =
+    let content =
         ControllerObject { broker: object.id, incarnation: object.incarnation.0, address: object.address.to_string() };
     let bytes =
-        serde_json::to_vec(&stored).map_err(|error| Error::Generic { store: CONTENT_ERROR, source: error.into() })?;
+        serde_json::to_vec(&content).map_err(|error| Error::Generic { store: CONTENT_ERROR, source: error.into() })?;
 
     let path = path_of(bucket, object.epoch);
     match bucket.store.put_opts(&path, PutPayload::from(bytes), PutMode::Create.into()).await {
@@ -168,12 +175,8 @@ pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: In
     let handle = handle.clone();
     tokio::spawn(async move {
         let path = bucket.path(&format!("probe/clock-{}", incarnation.0));
-        let read = async {
-            bucket.store.put(&path, PutPayload::from_static(b"clock")).await?;
-            Ok::<_, Error>(bucket.store.head(&path).await?.last_modified.timestamp_millis())
-        };
-        let wall_ms = match timeout(handle.bucket_timeout(), read).await {
-            Ok(Ok(at)) => Some(at),
+        let wall_ms = match timeout(handle.bucket_timeout(), write_clock_probe(&bucket, &path)).await {
+            Ok(Ok(modified_ms)) => Some(modified_ms),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "bucket clock not read");
                 None
@@ -190,6 +193,12 @@ pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: In
             tracing::debug!(%error, "clock object not deleted");
         }
     });
+}
+
+/// Writes a probe, and returns the modification time that the bucket has given it (ms since 1970).
+async fn write_clock_probe(bucket: &Bucket, path: &object_store::path::Path) -> Result<i64, Error> {
+    bucket.store.put(path, PutPayload::from_static(b"clock")).await?;
+    Ok(bucket.store.head(path).await?.last_modified.timestamp_millis())
 }
 
 #[cfg(test)]

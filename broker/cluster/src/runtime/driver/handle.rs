@@ -1,7 +1,11 @@
 //! The driver's interface for the rest of the broker: events go in, and copies of leases and status come out.
 //!
-//! On a slow bucket, leases may have expired by the time they arrive. Such a [`LateLease`] still covers the requests that
-//! arrived before its end, so requests wait for the next one.
+//! A [`Lease`] is the time for which this broker may answer reads of a shard, or rely on its copy of the catalog. It counts
+//! from the moment at which the bucket showed who the owner is.
+//!
+//! Usually each lease arrives before the previous one expires. On a slow bucket it arrives afterwards, and may have expired
+//! itself. Such a [`LateLease`] still proves that no other broker served the shard before its end, so it *covers* the
+//! requests that had arrived by then. While a shard's leases are late, a request waits for one that covers it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,10 +44,13 @@ struct DriverState {
     clocks: MachineClocks,
     inputs: mpsc::UnboundedSender<DriverInput>,
     messages: mpsc::Sender<(Address, Message)>,
+    /// The leases for reads of this broker's shards.
     leases: ArcSwap<BTreeMap<ShardId, Lease>>,
     catalog_lease: ArcSwapOption<Lease>,
+    /// The newest late lease of each shard, by the shard's number and writer epoch. It is empty while leases are on time.
     late_leases: ArcSwap<BTreeMap<(ShardId, Epoch), LateLease>>,
     late_leases_changed: Notify,
+    /// The usual time of a request to the bucket.
     bucket_ms: AtomicU64,
     status: watch::Sender<DriverStatus>,
 }
@@ -121,15 +128,19 @@ impl DriverHandle {
     /// Status of brokers and shards, with the given number of partitions per shard; `None` unless this broker is the
     /// controller.
     pub async fn describe(&self, partitions: Arc<BTreeMap<ShardId, i64>>) -> Option<ClusterDescription> {
-        let (answer, answered) = oneshot::channel();
-        self.send(DriverInput::Describe { partitions, answer });
-        answered.await.ok().flatten()
+        let (sender, receiver) = oneshot::channel();
+        self.send(DriverInput::Describe { partitions, answer: sender });
+        receiver.await.ok().flatten()
     }
 
     /// Releases everything, and returns when the last heartbeat is queued.
     pub async fn stop(&self) {
         self.send_event(Event::Stop);
-        // Inputs are handled in order, so this returns after the stop was handled.
+        self.wait_for_earlier_inputs().await;
+    }
+
+    /// Returns when the driver has handled all inputs sent so far. It handles them in order, so any answer shows that.
+    async fn wait_for_earlier_inputs(&self) {
         self.describe(Arc::default()).await;
     }
 
@@ -163,8 +174,9 @@ impl DriverHandle {
         }
     }
 
+    /// Whether a lease on the catalog, late or not, counts from a moment after `time`.
     fn has_catalog_lease_after(&self, time: ClockReading) -> bool {
-        self.shared.late_leases.load().get(&CATALOG_LEASE_KEY).is_some_and(|late| late.counts_after(time))
+        self.shared.late_leases.load().get(&CATALOG_LEASE_KEY).is_some_and(|lease| lease.counts_after(time))
             || self.shared.catalog_lease.load().as_ref().is_some_and(|lease| lease.counts_after(time))
     }
 
@@ -176,6 +188,33 @@ impl DriverHandle {
     /// Whether the local catalog is relied on, at once or after a wait for a late lease.
     pub fn is_catalog_trusted(&self) -> bool {
         self.has_catalog_lease() || self.shared.late_leases.load().contains_key(&CATALOG_LEASE_KEY)
+    }
+
+    /// Waits until each of `waiting_shards` has a lease that covers a request from `arrived_at`, or expects no more late
+    /// leases. The covered shards are added to `confirmed_shards` at once, so that the caller has them after a timeout too.
+    async fn wait_for_covering_leases(
+        &self,
+        mut waiting_shards: Vec<(ShardId, Epoch)>,
+        arrived_at: ClockReading,
+        confirmed_shards: &mut Vec<(ShardId, Epoch)>,
+    ) {
+        loop {
+            // The subscription comes before the leases are read, so that no change in between is missed.
+            let next_change = self.shared.late_leases_changed.notified();
+            let late_leases = self.shared.late_leases.load_full();
+
+            // A shard without an entry expects no late lease, so it stays unconfirmed.
+            waiting_shards.retain(|key| late_leases.contains_key(key));
+
+            let covered_shards = waiting_shards.extract_if(.., |&mut (shard, epoch)| {
+                self.has_lease(shard) || late_leases[&(shard, epoch)].covers(arrived_at)
+            });
+            confirmed_shards.extend(covered_shards);
+            if waiting_shards.is_empty() {
+                return;
+            }
+            next_change.await;
+        }
     }
 
     /// Limit for a few requests to the bucket in a row.
@@ -208,30 +247,14 @@ impl LateLeases for DriverHandle {
         self.shared.late_leases.load().keys().copied().collect()
     }
 
-    fn confirm(&self, mut waiting: Vec<(ShardId, Epoch)>) -> Confirmation<'_> {
-        let arrived = self.shared.clocks.now();
-        let mut confirmed = Vec::new();
+    /// Waits for a limited time, and returns those of `shards` for which a lease covers a request that arrives now.
+    fn confirm(&self, shards: Vec<(ShardId, Epoch)>) -> Confirmation<'_> {
+        let arrived_at = self.shared.clocks.now();
         Box::pin(async move {
-            let all_decided = async {
-                loop {
-                    // This comes before the leases are read, so that no change in between is missed.
-                    let changed = self.shared.late_leases_changed.notified();
-                    let late = self.shared.late_leases.load_full();
-
-                    // A shard without a late lease is given up. The others wait until a lease covers the request.
-                    waiting.retain(|key| late.contains_key(key));
-                    let covered = waiting.extract_if(.., |&mut (shard, epoch)| {
-                        self.has_lease(shard) || late[&(shard, epoch)].covers(arrived)
-                    });
-                    confirmed.extend(covered);
-                    if waiting.is_empty() {
-                        return;
-                    }
-                    changed.await;
-                }
-            };
-            let _ = timeout(Duration::from_millis(LATE_LEASE_MS), all_decided).await;
-            confirmed
+            let mut confirmed_shards = Vec::new();
+            let wait = self.wait_for_covering_leases(shards, arrived_at, &mut confirmed_shards);
+            let _ = timeout(Duration::from_millis(LATE_LEASE_MS), wait).await;
+            confirmed_shards
         })
     }
 }

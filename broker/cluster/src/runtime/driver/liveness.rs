@@ -1,4 +1,7 @@
-//! The liveness request and its response in the bucket. Failures have no event: the state machine repeats both.
+//! Reads and writes the two objects with which a broker asks through the bucket whether the controller is alive.
+//!
+//! A broker that gets no answers over the network writes the *request*, and the controller writes the *response*. The
+//! content of either is a *note*. Failures cause no event, because the state machine repeats its reads and writes anyway.
 
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{Event, Incarnation, LivenessNote, LivenessObject};
@@ -34,13 +37,15 @@ pub(super) fn read(bucket: &Bucket, handle: &DriverHandle, object: LivenessObjec
     let bucket = bucket.clone();
     spawn(handle, async move {
         // A damaged object counts as missing: an error would prevent elections for good.
-        let stored = match bucket.store.get(&path).await {
-            Ok(found) if found.meta.size <= MAX_OBJECT_BYTES => serde_json::from_slice(&found.bytes().await?).ok(),
+        let stored_note = match bucket.store.get(&path).await {
+            Ok(response) if response.meta.size <= MAX_OBJECT_BYTES => {
+                serde_json::from_slice(&response.bytes().await?).ok()
+            }
             Ok(_) | Err(object_store::Error::NotFound { .. }) => None,
             Err(error) => return Err(error.into()),
         };
 
-        let note = stored.map(|StoredNote { incarnation, number, address, isolated, brokers }| LivenessNote {
+        let note = stored_note.map(|StoredNote { incarnation, number, address, isolated, brokers }| LivenessNote {
             incarnation: Incarnation(incarnation),
             number,
             address: address.into(),
@@ -62,6 +67,7 @@ pub(super) fn write(bucket: &Bucket, handle: &DriverHandle, object: LivenessObje
     });
 }
 
+/// Runs an operation in a task with a time limit, and sends its event to the state machine if it succeeds.
 fn spawn(handle: &DriverHandle, operation: impl Future<Output = anyhow::Result<Event>> + Send + 'static) {
     let handle = handle.clone();
     tokio::spawn(async move {

@@ -2,6 +2,9 @@
 //!
 //! One task owns the node. Slow operations run in their own tasks and return as events. Request handlers read leases
 //! and status from copies, which are published before any effect is carried out.
+//!
+//! At each *tick* of its timer, the driver also measures what the node cannot see by itself: the age of unflushed writes,
+//! whether messages reach the controller, and the bucket's latency.
 
 mod clocks;
 mod controllers;
@@ -43,7 +46,8 @@ use self::shards::OpenShards;
 
 /// The bucket's latency is rounded down to a multiple of this, so that a healthy bucket changes no time limit (ms).
 const LATENCY_STEP_MS: u64 = 100;
-/// Time limits grow with the bucket's latency up to this one (ms). Beyond it, the controller's proofs are too old to count.
+/// Time limits grow with the bucket's latency up to this one (ms). Longer limits would not help: on a slower bucket, the
+/// controller's proofs of ownership are too old to grant leases.
 const MAX_LATENCY_MS: u64 = 5_000;
 /// A request to the bucket waits for the scheduler about this many times. If these waits explain its latency, the cause is a
 /// lack of CPU and not the bucket.
@@ -146,6 +150,7 @@ struct Driver {
     shards: OpenShards,
     publisher: StatusPublisher,
     isolation: Isolation,
+    /// When the last warning about slow requests to the bucket was logged.
     warned_of_latency: Option<Instant>,
     /// Moving average of the time by which ticks are late.
     tick_delay: Duration,
@@ -162,8 +167,7 @@ impl Driver {
                 Some(input) = inboxes.inputs.recv() => self.handle_input(input),
                 Some((from, message)) = inboxes.messages.recv() => self.handle(Event::Received { from, message }),
                 () = &mut tick => {
-                    let newest_delay = tick.deadline().elapsed();
-                    self.tick_delay = ((AVERAGED_TICKS - 1) * self.tick_delay + newest_delay) / AVERAGED_TICKS;
+                    self.record_tick_delay(tick.deadline().elapsed());
                     tick.set(sleep_about(TICK));
                     self.tick();
                 }
@@ -172,7 +176,7 @@ impl Driver {
 
         self.shards.stopping.store(true, Ordering::Release);
         self.handle(Event::Stop);
-        // Shards that are still being opened close when they arrive, because their tasks keep the sender.
+        // A shard that is still being opened can no longer be delivered to the driver, so its task drops and closes it.
         drop(self);
     }
 
@@ -190,6 +194,10 @@ impl Driver {
         }
     }
 
+    fn record_tick_delay(&mut self, newest_delay: Duration) {
+        self.tick_delay = ((AVERAGED_TICKS - 1) * self.tick_delay + newest_delay) / AVERAGED_TICKS;
+    }
+
     fn tick(&mut self) {
         for event in self.shards.pending_writes(self.clocks.now().monotonic) {
             self.handle(event);
@@ -199,6 +207,7 @@ impl Driver {
         self.handle(Event::Tick);
     }
 
+    /// Tells the node when the bucket's latency has changed, decides whether a lack of CPU explains it, and warns if it is high.
     fn check_latency(&mut self) {
         let latency_ms = self.config.requests.latency().as_millis() as u64;
         let rounded_ms = (latency_ms - latency_ms % LATENCY_STEP_MS).min(MAX_LATENCY_MS);
@@ -207,10 +216,11 @@ impl Driver {
             self.handle(Event::BucketLatency { ms: rounded_ms });
         }
 
-        self.shards.lacks_cpu =
-            rounded_ms > 0 && TURNS_PER_REQUEST * self.tick_delay >= Duration::from_millis(latency_ms);
-        if rounded_ms >= SLOW_BUCKET_MS && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL)
-        {
+        let scheduler_wait_per_request = TURNS_PER_REQUEST * self.tick_delay;
+        self.shards.lacks_cpu = rounded_ms > 0 && scheduler_wait_per_request >= Duration::from_millis(latency_ms);
+
+        let is_slow = rounded_ms >= SLOW_BUCKET_MS;
+        if is_slow && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL) {
             self.warned_of_latency = Some(Instant::now());
             let cause = if self.shards.lacks_cpu { "broker short of CPU" } else { "bucket slow" };
             let scheduling_delay_ms = self.tick_delay.as_millis() as u64;
@@ -243,6 +253,7 @@ impl Driver {
         }
     }
 
+    /// Passes an event to the node, updates the cluster's clock and the published state, and carries out the effects.
     fn handle(&mut self, event: Event) {
         let now = self.clocks.now();
         let effects = self.node.handle(now, event);
@@ -253,7 +264,7 @@ impl Driver {
         if self.node.is_clock_trusted() && self.shards.is_empty() {
             clock.trust_own_clock();
         }
-        // The state machine has already refused times that are too far ahead.
+        // The clock refuses a time that is too far ahead. That result is ignored, because the node has checked the same.
         let _ = clock.observe(cluster_ms);
 
         // Request handlers have to see that a lease has ended before an effect hands its shard to another broker.

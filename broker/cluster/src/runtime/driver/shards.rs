@@ -2,6 +2,9 @@
 //!
 //! Slow operations run in tasks, and report their results to the state machine as events. A *proof* is a request to the
 //! bucket which shows that no other broker had opened the shard when the request began.
+//!
+//! Leases count from the start of a proof, so the state machine keeps requesting new ones. One task for each shard runs
+//! them in a row, through SlateDB. While one of these is slow, further proofs *overlap* it, which list the bucket instead.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,7 +39,7 @@ pub(super) struct OpenShards {
     open: HashMap<(ShardId, Epoch), OpenShard>,
     /// The broker is stopping: all shards are released, also those with unfinished operations.
     pub(super) stopping: Arc<AtomicBool>,
-    /// Requests are slow because this broker is, so further proofs would only slow it more.
+    /// Whether a lack of CPU is what makes requests to the bucket slow. Overlapping proofs would then only add to the load.
     pub(super) lacks_cpu: bool,
 }
 
@@ -46,9 +49,10 @@ struct OpenShard {
     has_pending_writes: bool,
     /// The journal's copies that the state machine was last told of.
     journal_copies: u32,
-    /// Number of requested proofs. SlateDB runs one at a time.
+    /// The number of requests for a proof that [`run_proofs`] has yet to answer. The request that raises it from 0
+    /// starts that task.
     requested_proofs: Arc<AtomicU64>,
-    /// Start of the running series of proofs, or of the last proof beside it.
+    /// When [`run_proofs`] or an overlapping proof was last started.
     proof_began: MonotonicTime,
 }
 
@@ -65,6 +69,8 @@ impl OpenShards {
         self.open.get(&(shard, epoch)).map(|open| open.shard.clone())
     }
 
+    /// Reads a shard's writer epoch from the bucket. The event has 0 for a shard that was never opened, and `None`
+    /// after a failure.
     pub(super) fn read_epoch(&self, shard: ShardId, request: u64) {
         let offline = self.environment.offline.clone();
         let bucket = self.bucket.clone();
@@ -88,7 +94,8 @@ impl OpenShards {
         });
     }
 
-    pub(super) fn open(&self, shard: ShardId, expected: Epoch) {
+    /// Opens a shard as its new owner, provided that the bucket still has the writer epoch `expected_epoch`.
+    pub(super) fn open(&self, shard: ShardId, expected_epoch: Epoch) {
         debug_assert!(self.open.keys().all(|(open, _)| *open != shard), "a shard is closed before it is opened again");
         let bucket = self.bucket.clone();
         let mut environment = self.environment.clone();
@@ -102,12 +109,12 @@ impl OpenShards {
         let handle = self.handle.clone();
         tokio::spawn(async move {
             let offline = environment.offline.clone();
-            match offline.attempt(shard, Shard::open(&bucket, shard, Some(expected), environment)).await {
-                Ok(opened) => {
-                    debug_assert!(opened.epoch() as Epoch > expected, "opening a shard raises its epoch");
-                    // Runs while the shard waits for the leases of its previous owner.
-                    tokio::spawn(opened.preload_state());
-                    handle.send(DriverInput::ShardOpened(opened));
+            match offline.attempt(shard, Shard::open(&bucket, shard, Some(expected_epoch), environment)).await {
+                Ok(database) => {
+                    debug_assert!(database.epoch() as Epoch > expected_epoch, "opening a shard raises its epoch");
+                    // The preload uses the time in which the shard waits for the leases of its previous owner to expire.
+                    tokio::spawn(database.preload_state());
+                    handle.send(DriverInput::ShardOpened(database));
                 }
                 Err(error) => {
                     match error {
@@ -122,15 +129,15 @@ impl OpenShards {
         });
     }
 
-    /// Registers an opened shard, and reports when it fails.
-    pub(super) fn opened(&mut self, opened: Arc<Shard>) -> Event {
-        let shard = opened.number();
-        let epoch = opened.epoch() as Epoch;
+    /// Registers an opened shard, starts a task that reports its failure, and returns the event for the state machine.
+    pub(super) fn opened(&mut self, database: Arc<Shard>) -> Event {
+        let shard = database.number();
+        let epoch = database.epoch() as Epoch;
 
-        let mut failed = opened.failed();
+        let mut failure = database.failed();
         let handle = self.handle.clone();
         tokio::spawn(async move {
-            if let Ok(reason) = failed.wait_for(Option::is_some).await {
+            if let Ok(reason) = failure.wait_for(Option::is_some).await {
                 tracing::info!(shard, epoch, reason = reason.as_deref(), "shard closed");
             }
             handle.send_event(Event::ShardFailed { shard, epoch });
@@ -139,7 +146,7 @@ impl OpenShards {
         self.open.insert(
             (shard, epoch),
             OpenShard {
-                shard: opened,
+                shard: database,
                 has_pending_writes: false,
                 journal_copies: 0,
                 requested_proofs: Arc::default(),
@@ -151,15 +158,15 @@ impl OpenShards {
 
     /// Proves that no other broker has opened the shard. All requests that arrive during one proof share the next one.
     pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
-        let Some(open) = self.open.get_mut(&(shard, epoch)) else { return };
+        let Some(entry) = self.open.get_mut(&(shard, epoch)) else { return };
         let now = clocks.now();
-        let earlier_requests = open.requested_proofs.fetch_add(1, Ordering::AcqRel);
+        let earlier_requests = entry.requested_proofs.fetch_add(1, Ordering::AcqRel);
         if earlier_requests == 0 {
-            open.proof_began = now.monotonic;
+            entry.proof_began = now.monotonic;
             tokio::spawn(run_proofs(
-                open.shard.clone(),
+                entry.shard.clone(),
                 epoch,
-                open.requested_proofs.clone(),
+                entry.requested_proofs.clone(),
                 self.handle.clone(),
                 clocks.clone(),
             ));
@@ -169,24 +176,25 @@ impl OpenShards {
         // `run_proofs` is busy, and answers this request with its next proof. If the current proof is slow, a listing of the
         // bucket runs beside it as a second proof.
         let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
-        if now.monotonic.since(open.proof_began) >= interval_ms && !self.lacks_cpu {
-            open.proof_began = now.monotonic;
-            tokio::spawn(prove_by_listing(open.shard.clone(), epoch, now, self.bucket.clone(), self.handle.clone()));
+        if now.monotonic.since(entry.proof_began) >= interval_ms && !self.lacks_cpu {
+            entry.proof_began = now.monotonic;
+            tokio::spawn(prove_by_listing(entry.shard.clone(), epoch, now, self.bucket.clone(), self.handle.clone()));
         }
     }
 
+    /// Prepares the handover of a shard: flushes its memory, refuses new writes, and waits until the others are durable.
     pub(super) fn stop_writes(&self, shard: ShardId, epoch: Epoch) {
-        let Some(open) = self.get(shard, epoch) else { return };
+        let Some(database) = self.get(shard, epoch) else { return };
         let handle = self.handle.clone();
         let stopping = self.stopping.clone();
         tokio::spawn(async move {
-            if let Ok(Err(error)) = timeout(FLUSH_TIMEOUT, open.flush_memory()).await {
+            if let Ok(Err(error)) = timeout(FLUSH_TIMEOUT, database.flush_memory()).await {
                 tracing::debug!(shard, %error, "shard memory not flushed before the move");
             }
 
-            let event = match open.stop_writes().await {
+            let event = match database.stop_writes().await {
                 Ok(()) => Event::WritesStopped { shard, epoch },
-                // The final flush has waited for the same writes, and has reported their failure.
+                // A stopping broker has already logged the failure of these writes, in its final flush.
                 Err(_) if stopping.load(Ordering::Acquire) => return,
                 Err(error) => {
                     tracing::warn!(shard, %error, "shard failed while stopping writes: unacknowledged records may be lost");
@@ -197,7 +205,7 @@ impl OpenShards {
         });
     }
 
-    /// Fails the handle, so that it acknowledges nothing more.
+    /// Aborts the shard, so that it acknowledges nothing more. It stays registered until [`Self::close`].
     pub(super) fn fail(&self, shard: ShardId, epoch: Epoch) {
         if let Some(open) = self.open.get(&(shard, epoch)) {
             open.shard.abort();
@@ -210,20 +218,22 @@ impl OpenShards {
         }
     }
 
-    /// Reports the age of each shard's pending writes and the number of their copies, where these have changed.
+    /// Returns the events that tell the state machine the age of each shard's unflushed writes, and any change in the number
+    /// of its journal's copies. It remembers what it has reported.
     pub(super) fn pending_writes(&mut self, now: MonotonicTime) -> Vec<Event> {
         let mut events = Vec::new();
-        for ((shard, epoch), open) in &mut self.open {
-            let age = open.shard.undurable_age();
-            if age.is_some() || open.has_pending_writes {
-                open.has_pending_writes = age.is_some();
+        for ((shard, epoch), entry) in &mut self.open {
+            // When the last write has become durable, one more event without an age says so.
+            let age = entry.shard.undurable_age();
+            if age.is_some() || entry.has_pending_writes {
+                entry.has_pending_writes = age.is_some();
                 let since = age.map(|age| now.before(age.as_millis() as u64));
                 events.push(Event::WritesPending { shard: *shard, epoch: *epoch, since });
             }
 
-            let copies = open.shard.journal_copies();
-            if open.journal_copies != copies {
-                open.journal_copies = copies;
+            let copies = entry.shard.journal_copies();
+            if entry.journal_copies != copies {
+                entry.journal_copies = copies;
                 events.push(Event::JournalCopies { shard: *shard, epoch: *epoch, copies });
             }
         }
@@ -233,19 +243,19 @@ impl OpenShards {
 
 /// Runs one proof after the other, until no further one is requested.
 async fn run_proofs(
-    open: Arc<Shard>,
+    database: Arc<Shard>,
     epoch: Epoch,
     requested_proofs: Arc<AtomicU64>,
     handle: DriverHandle,
     clocks: MachineClocks,
 ) {
-    let shard = open.number();
+    let shard = database.number();
     loop {
         let covered_requests = requested_proofs.load(Ordering::Acquire);
         tokio::time::sleep(PROOF_DELAY).await;
 
         let began = clocks.now();
-        match open.prove_ownership().await {
+        match database.prove_ownership().await {
             Ok(_) => handle.send_event(Event::OwnershipProved { shard, epoch, began }),
             Err(StoreError::NotOwner(_)) => {
                 handle.send_event(Event::ShardFailed { shard, epoch });
@@ -263,9 +273,15 @@ async fn run_proofs(
     }
 }
 
-async fn prove_by_listing(open: Arc<Shard>, epoch: Epoch, began: ClockReading, bucket: Bucket, handle: DriverHandle) {
+async fn prove_by_listing(
+    database: Arc<Shard>,
+    epoch: Epoch,
+    began: ClockReading,
+    bucket: Bucket,
+    handle: DriverHandle,
+) {
     // Failures are ignored here, because `run_proofs` reports them.
-    if let Ok(Ok(())) = timeout(handle.bucket_timeout(), open.prove_ownership_by_listing(&bucket)).await {
-        handle.send_event(Event::OwnershipProved { shard: open.number(), epoch, began });
+    if let Ok(Ok(())) = timeout(handle.bucket_timeout(), database.prove_ownership_by_listing(&bucket)).await {
+        handle.send_event(Event::OwnershipProved { shard: database.number(), epoch, began });
     }
 }

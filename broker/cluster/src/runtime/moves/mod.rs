@@ -3,6 +3,7 @@
 //!
 //! The *seal* stops a partition's writes in the source shard, and the *import* takes it over in the target shard. Moves
 //! between the same two shards go through these steps together, as a *batch*.
+//! A move is finished when the catalog has the partition's new shard, its *placement*.
 //!
 //! Invariant: only the catalog and the shards have state. Every step can be repeated, so a new controller starts each move
 //! from its beginning, and a late request of an earlier controller changes nothing.
@@ -62,7 +63,8 @@ struct Shared {
     turns: Semaphore,
     /// Imported partitions whose placement is not stored yet. One catalog change takes those of all batches.
     imported: Mutex<Vec<(MoveId, MoveOutcome)>>,
-    /// Moves whose placement is being stored. They are logged when the catalog has it, which is before the change returns.
+    /// Moves whose placement is being stored. [`Mover::run`] logs them as soon as the catalog shows the placement, whereas
+    /// the change itself returns only when the other brokers have it too.
     finishing: Mutex<BTreeMap<MoveId, FinishedMove>>,
 }
 
@@ -79,9 +81,10 @@ impl Mover {
             finishing: Mutex::default(),
         };
         let mut changes = self.catalog.watch();
-        let mut taken = HashSet::new();
+        let mut batched_moves = HashSet::new();
         let mut batches = FuturesUnordered::new();
 
+        // The first round runs at once, for the moves that an earlier controller has left.
         changes.mark_changed();
         loop {
             tokio::select! {
@@ -91,8 +94,9 @@ impl Mover {
                     }
                     let image = self.catalog.image();
                     self.log_finished(&image, &shared);
-                    let new = new_batches(&image, &mut taken);
-                    batches.extend(new.into_iter().map(|batch| self.finish_batch(batch, &shared)));
+                    for batch in new_batches(&image, &mut batched_moves) {
+                        batches.push(self.finish_batch(batch, &shared));
+                    }
                 }
                 Some(()) = batches.next() => {}
             }
@@ -107,7 +111,7 @@ impl Mover {
             let result = self.attempt(&batch, shared).await;
             let image = self.catalog.image();
             batch.moves.retain(|move_id| is_running(&image, move_id));
-            let Some((first, _)) = batch.moves.first() else { return };
+            let Some((first_partition, _)) = batch.moves.first() else { return };
 
             if let Err(error) = result {
                 let from = batch.source;
@@ -115,8 +119,8 @@ impl Mover {
                 let partitions = batch.moves.len();
                 if Instant::now() >= warn_at {
                     warn_at = Instant::now() + WARNING_INTERVAL;
-                    let topic = image.topic_by_id(first.topic).map(|topic| topic.name.as_str());
-                    let partition = first.index;
+                    let topic = image.topic_by_id(first_partition.topic).map(|topic| topic.name.as_str());
+                    let partition = first_partition.index;
                     tracing::warn!(topic, partition, partitions, from, to, %error, "partition move delayed, retrying");
                 } else {
                     tracing::debug!(partitions, from, to, %error, "partition move failed, retrying");
@@ -128,7 +132,7 @@ impl Mover {
 
     /// Finishes as many moves as possible. If some fail, it returns the first error.
     async fn attempt(&self, batch: &MoveBatch, shared: &Shared) -> anyhow::Result<()> {
-        let turn = shared.turns.acquire().await?;
+        let permit = shared.turns.acquire().await?;
         // An empty import tests whether the target is ready. If it is not, nothing is sealed, and the source keeps serving.
         self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
 
@@ -136,12 +140,13 @@ impl Mover {
         let mut failure = None;
         let source_epoch = self.step(MoveStep::Seal, &mut batch, &mut failure).await?;
         let target_epoch = self.step(MoveStep::Import, &mut batch, &mut failure).await?;
-        drop(turn);
+        drop(permit);
 
         let source = self.membership.leader(batch.source);
         let target = self.membership.leader(batch.target);
         let outcome = MoveOutcome {
-            // The source may have been opened again since the seal, and clients may have seen that epoch.
+            // The higher epoch counts: the source may have been opened again since the seal, and the partition's next leader
+            // epoch has to exceed all that clients have seen.
             source_epoch: source.map_or(source_epoch, |leader| leader.epoch.max(source_epoch)),
             target_epoch,
             from_broker: source.map(|leader| leader.id),
@@ -173,32 +178,34 @@ impl Mover {
         Ok(epoch)
     }
 
+    /// Finishes the imported moves of all batches, in one change of the catalog.
     async fn store_placements(&self, shared: &Shared) -> anyhow::Result<()> {
-        let changed = self.catalog.change(|image| {
+        let change = self.catalog.change(|image| {
             let mut plan = MovePlan::new(image, self.clock.now_ms());
-            let imported = std::mem::take(&mut *shared.imported.lock());
+            let imported_moves = std::mem::take(&mut *shared.imported.lock());
 
-            let mut finishing = shared.finishing.lock();
-            for ((id, number), outcome) in imported {
-                if let Some(finished) = plan.finish(id, number, outcome) {
-                    finishing.insert((id, number), finished);
+            let mut finishing_moves = shared.finishing.lock();
+            for ((id, number), outcome) in imported_moves {
+                if let Some(finished_move) = plan.finish(id, number, outcome) {
+                    finishing_moves.insert((id, number), finished_move);
                 }
             }
-            drop(finishing);
+            drop(finishing_moves);
 
             Ok::<_, Infallible>((plan.into_records(), ()))
         });
-        changed.await.map_err(|error| anyhow::anyhow!("{error}"))
+        change.await.map_err(|error| anyhow::anyhow!("{error}"))
     }
 
+    /// Logs the moves whose placement `image` has, and forgets all moves that no longer run.
     fn log_finished(&self, image: &CatalogImage, shared: &Shared) {
-        let mut finishing = shared.finishing.lock();
-        for (&(id, number), finished) in finishing.iter() {
+        let mut finishing_moves = shared.finishing.lock();
+        for (&(id, number), finished_move) in finishing_moves.iter() {
             if image.placement(id).is_some_and(|placement| placement.move_number >= number) {
-                self.log(finished);
+                self.log(finished_move);
             }
         }
-        finishing.retain(|move_id, _| is_running(image, move_id));
+        finishing_moves.retain(|move_id, _| is_running(image, move_id));
     }
 
     fn log(&self, finished: &FinishedMove) {
@@ -220,16 +227,16 @@ impl Mover {
     }
 }
 
-/// Groups the moves in progress that are not in `taken` yet into batches, and adds them to `taken`.
-fn new_batches(image: &CatalogImage, taken: &mut HashSet<MoveId>) -> Vec<MoveBatch> {
-    taken.retain(|move_id| is_running(image, move_id));
+/// Groups the running moves that have no batch yet into new batches. `batched_moves` has those that do, and is updated.
+fn new_batches(image: &CatalogImage, batched_moves: &mut HashSet<MoveId>) -> Vec<MoveBatch> {
+    batched_moves.retain(|move_id| is_running(image, move_id));
 
     let mut by_shards: BTreeMap<(ShardId, ShardId), Vec<MoveId>> = BTreeMap::new();
-    for (id, running) in image.moves.running.iter() {
-        let move_id = (*id, running.number);
-        let is_new = taken.insert(move_id);
+    for (id, running_move) in image.moves.running.iter() {
+        let move_id = (*id, running_move.number);
+        let is_new = batched_moves.insert(move_id);
         if is_new {
-            by_shards.entry((running.from, running.to)).or_default().push(move_id);
+            by_shards.entry((running_move.from, running_move.to)).or_default().push(move_id);
         }
     }
 

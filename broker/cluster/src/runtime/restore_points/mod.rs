@@ -2,7 +2,9 @@
 //!
 //! All owners *hold* (pause) their shards' writers at the same time, and take a checkpoint of each shard. So a point is a
 //! state that a crash of all brokers could have left.
-//! If any step fails, the attempt is *void*, and is repeated.
+//!
+//! The creating broker sends each owner three [steps](PeerRequest): `Prepare`, `Hold` and `Release`. It then writes the
+//! point's record, which lists the checkpoints. If any step fails, the attempt is *void*, and is repeated.
 
 mod schedule;
 
@@ -24,7 +26,7 @@ use lockgate_log::store::StoreError;
 use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::ControlError;
 use lockgate_store_bucket::clock::ClusterClock;
-use lockgate_store_bucket::{BucketStore, CA_KEY, PointStore, RestorePoint, ShardHold};
+use lockgate_store_bucket::{BucketStore, CA_KEY, PointStore, RestorePoint, Shard, ShardHold};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -42,6 +44,8 @@ const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;
 const VERIFY_TIME: Duration = Duration::from_secs(10);
 /// The hidden broker config with a random id of the catalog. Earlier releases keep and ignore it.
 const CATALOG_ID: &str = "lockgate.catalog.id";
+/// Stands for a shard's manifest id in the answers to steps that take no checkpoint.
+const NO_MANIFEST: u64 = 0;
 
 /// A step that one broker asks of another.
 #[derive(Clone, Serialize, Deserialize)]
@@ -63,7 +67,7 @@ pub(super) type Version = (String, Option<String>);
 /// A broker's answer to a [`PeerRequest`].
 #[derive(Default, Serialize, Deserialize)]
 struct OwnedShards {
-    /// The manifest id of each shard's checkpoint, by shard number. The ids are 0 except in the answer to `Release`.
+    /// The manifest id of each shard's checkpoint, by shard number. It is [`NO_MANIFEST`] except in the answer to `Release`.
     shards: BTreeMap<u32, u64>,
     /// The number of data shards in the broker's catalog.
     data_shards: u32,
@@ -91,12 +95,13 @@ pub(super) struct RestorePoints {
 
 #[derive(Default)]
 pub(super) struct State {
+    /// The holds on this broker's shards, between the steps `Hold` and `Release`.
     held: Mutex<Option<HeldShards>>,
     /// This lock is held while the broker creates a point. Its value is the last version that got a point before it joined.
     creating: tokio::sync::Mutex<Option<Version>>,
     /// This lock is held while a listing searches for damage. Concurrent listings skip the search, to limit the use of memory.
     verifying: tokio::sync::Mutex<()>,
-    /// The count for metrics. Only the controller has one.
+    /// The number and age of the usable points, for metrics. It is `None` unless this broker is the controller.
     counted: Mutex<Option<UsablePoints>>,
 }
 
@@ -115,15 +120,16 @@ impl RestorePoints {
         self.cluster.catalog.image().broker_configs.get(CATALOG_ID).cloned()
     }
 
+    /// Answers an operator's request with the points that it has created or listed.
     pub(super) async fn respond(&self, request: BackupRequest) -> Result<Vec<RestorePointStatus>, ControlError> {
         match request {
             BackupRequest::Create { retention_ms } => {
-                let _creating = self.state.creating.lock().await;
+                let _creation_guard = self.state.creating.lock().await;
                 Ok(vec![self.create("manual", retention_ms).await?])
             }
             BackupRequest::List => {
-                let verifying = self.state.verifying.try_lock();
-                let verify_time = if verifying.is_ok() { VERIFY_TIME } else { Duration::ZERO };
+                let verify_guard = self.state.verifying.try_lock();
+                let verify_time = if verify_guard.is_ok() { VERIFY_TIME } else { Duration::ZERO };
                 self.points().list(verify_time).await.map_err(failed)
             }
             BackupRequest::Delete { id } => {
@@ -134,6 +140,8 @@ impl RestorePoints {
     }
 
     /// Creates a point, and repeats void attempts for a limited time. The caller holds the lock `creating`.
+    ///
+    /// `why` is stored as the point's reason. Without `retention_ms`, the longest retention of any broker's settings applies.
     async fn create(&self, why: &str, retention_ms: Option<u64>) -> Result<RestorePointStatus, ControlError> {
         if self.points().ids().await.map_err(failed)?.len() >= RESTORE_POINTS {
             let reason = format!("restore point limit reached: the limit is {RESTORE_POINTS}; delete some first");
@@ -178,10 +186,10 @@ impl RestorePoints {
         let created_ms = self.clock.now_ms();
         let id = RestorePoint::id_at(created_ms);
         // The release is sent even if a hold has failed, so that the other shards continue at once.
-        let held = self.ask_all(&owners, PeerRequest::Hold(id.clone())).await;
-        let released = self.ask_all(&owners, PeerRequest::Release(id.clone())).await;
-        held?;
-        let OwnedShards { shards: manifests, catalog_id, .. } = released?;
+        let hold_result = self.ask_all(&owners, PeerRequest::Hold(id.clone())).await;
+        let release_result = self.ask_all(&owners, PeerRequest::Release(id.clone())).await;
+        hold_result?;
+        let OwnedShards { shards: manifests, catalog_id, .. } = release_result?;
 
         // The trust files have the first users' passwords, which have to match the catalog in the checkpoint.
         if points.trust_files().await? != trust_files {
@@ -229,13 +237,13 @@ impl RestorePoints {
 
     /// Has all owners do a step at the same time, and combines their shards. Fails unless all shards have answered.
     async fn ask_all(&self, owners: &BTreeSet<Owner>, request: PeerRequest) -> Result<OwnedShards, StoreError> {
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for owner in owners {
-            asked.push(self.ask(owner, &request));
+            requests.push(self.ask(owner, &request));
         }
 
         let mut all = OwnedShards::default();
-        for answer in join_all(asked).await {
+        for answer in join_all(requests).await {
             let OwnedShards { shards, data_shards, catalog_id } = answer?;
             all.catalog_id = all.catalog_id.or(catalog_id);
             all.shards.extend(shards);
@@ -270,40 +278,52 @@ impl RestorePoints {
     /// Does a step on this broker. The future is boxed, because `BeforeJoin` creates a point and so calls this again.
     fn step(&self, request: PeerRequest) -> BoxFuture<'_, Result<OwnedShards, StoreError>> {
         Box::pin(async move {
-            let owned = self.store.shards();
-            let mut shards = BTreeMap::from_iter(owned.iter().map(|shard| (shard.number(), 0)));
+            let own_shards = self.store.shards();
+            let mut manifests = BTreeMap::from_iter(own_shards.iter().map(|shard| (shard.number(), NO_MANIFEST)));
             match request {
                 PeerRequest::Prepare => {
-                    try_join_all(owned.iter().map(|shard| shard.enable_format(Feature::Backups))).await?;
+                    try_join_all(own_shards.iter().map(|shard| shard.enable_format(Feature::Backups))).await?;
                 }
-                PeerRequest::Hold(point) => {
-                    // A writer that is still held for an earlier attempt could not take the new hold.
-                    self.state.held.lock().take();
-                    let holds = try_join_all(owned.iter().map(|shard| shard.hold_writes(&point))).await?;
-                    *self.state.held.lock() = Some(HeldShards { point, holds });
-                }
-                PeerRequest::Release(point) => {
-                    let held = self.state.held.lock().take_if(|held| held.point == point);
-                    let held = held.ok_or_else(|| void("another restore point is being created"))?;
-                    // All writers are released before the first checkpoint is awaited.
-                    let stored: Vec<_> = held.holds.into_iter().map(ShardHold::release).collect();
-                    shards = try_join_all(stored).await?.into_iter().collect();
-                }
+                PeerRequest::Hold(point) => self.hold_writers(&own_shards, point).await?,
+                PeerRequest::Release(point) => manifests = self.release_writers(&point).await?,
                 PeerRequest::BeforeJoin(version) => {
                     self.before_join(version).await.map_err(|error| void(error.reason))?
                 }
             }
-
-            let catalog = &self.cluster.catalog;
-            let mut catalog_id = None;
-            if shards.contains_key(&CATALOG_SHARD) {
-                if !catalog.leads() || catalog.image().data_shards == 0 {
-                    return Err(void("the controller has not opened the catalog"));
-                }
-                catalog_id = self.catalog_id();
-            }
-            Ok(OwnedShards { shards, data_shards: catalog.image().data_shards, catalog_id })
+            self.step_answer(manifests)
         })
+    }
+
+    async fn hold_writers(&self, shards: &[Arc<Shard>], point: String) -> Result<(), StoreError> {
+        // The holds of an earlier attempt are dropped first, because a writer that is still held cannot take a new hold.
+        *self.state.held.lock() = None;
+
+        let holds = try_join_all(shards.iter().map(|shard| shard.hold_writes(&point))).await?;
+        *self.state.held.lock() = Some(HeldShards { point, holds });
+        Ok(())
+    }
+
+    /// Lets the writers continue, and returns the manifest id of each shard's checkpoint.
+    async fn release_writers(&self, point: &str) -> Result<BTreeMap<u32, u64>, StoreError> {
+        let held_shards = self.state.held.lock().take_if(|held_shards| held_shards.point == point);
+        let held_shards = held_shards.ok_or_else(|| void("another restore point is being created"))?;
+
+        // All writers are released before the first checkpoint is awaited.
+        let pending_checkpoints: Vec<_> = held_shards.holds.into_iter().map(ShardHold::release).collect();
+        Ok(try_join_all(pending_checkpoints).await?.into_iter().collect())
+    }
+
+    /// Builds the answer to a step from the manifest ids of this broker's shards. The controller adds the catalog's id.
+    fn step_answer(&self, shards: BTreeMap<u32, u64>) -> Result<OwnedShards, StoreError> {
+        let catalog = &self.cluster.catalog;
+        let mut catalog_id = None;
+        if shards.contains_key(&CATALOG_SHARD) {
+            if !catalog.leads() || catalog.image().data_shards == 0 {
+                return Err(void("the controller has not opened the catalog"));
+            }
+            catalog_id = self.catalog_id();
+        }
+        Ok(OwnedShards { shards, data_shards: catalog.image().data_shards, catalog_id })
     }
 
     /// Creates a point if no broker has this version yet: a rollout begins.
@@ -311,16 +331,17 @@ impl RestorePoints {
         let mut last_rollout = self.state.creating.lock().await;
         let Some(cluster) = self.handle.describe(Arc::default()).await else { return Ok(()) };
         let (release, revision) = &version;
-        let is_known = cluster.brokers.iter().any(|broker| broker.release == *release && broker.revision == *revision);
+        let is_version_running =
+            cluster.brokers.iter().any(|broker| broker.release == *release && broker.revision == *revision);
 
         // A broker that restarts before it has registered gets no second point.
         let has_point = last_rollout.as_ref() == Some(&version);
-        if is_known || has_point {
+        if is_version_running || has_point {
             return Ok(());
         }
 
-        let own_retention_ms = None;
-        self.create("rollout", own_retention_ms).await?;
+        let retention_override_ms = None;
+        self.create("rollout", retention_override_ms).await?;
         *last_rollout = Some(version);
         Ok(())
     }
@@ -331,7 +352,7 @@ impl RestorePoints {
 /// A cluster that has lost all records can keep its URL and cluster id. Without the catalog's id, the points of the empty
 /// cluster would displace those of the lost cluster in a backup.
 pub(super) async fn identify_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
-    let changed = catalog.change(|image| {
+    let change = catalog.change(|image| {
         let mut records = Vec::new();
         if image.data_shards == 0 {
             let value = Some(Uuid::new_v4().to_string());
@@ -339,7 +360,7 @@ pub(super) async fn identify_new_catalog(catalog: &Catalog) -> Result<(), Catalo
         }
         Ok::<_, Infallible>((records, ()))
     });
-    changed.await.map_err(|ChangeError::Catalog(error)| error)
+    change.await.map_err(|ChangeError::Catalog(error)| error)
 }
 
 /// Has the controller create a point if this broker begins a rollout. A failure is only logged: the broker starts anyway.

@@ -1,4 +1,7 @@
 //! The controller's schedule of restore points: it creates those that are due, and deletes the expired ones.
+//!
+//! Each round also updates the numbers for the metrics: how many points are usable, how old the newest one is, and how old
+//! the one is that `lockgate backup copy` has last copied to another bucket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +16,10 @@ use super::{RETRY_PAUSE_MS, RestorePoints, failed};
 
 /// Pause of the schedule after a failure.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+/// Pause in which a new controller can open the catalog, before the schedule looks again whether it has.
+const CATALOG_OPEN_PAUSE: Duration = Duration::from_millis(RETRY_PAUSE_MS.start);
 
-/// The points that are kept and lack no shard.
+/// The metrics of the *usable* points: those that are kept and not damaged.
 #[derive(Clone, Copy)]
 pub(super) struct UsablePoints {
     count: usize,
@@ -28,7 +33,7 @@ impl RestorePoints {
     /// While this broker is the controller, it creates the points that are due and deletes the expired ones.
     pub(in crate::runtime) async fn run(self: Arc<Self>) {
         let catalog = &self.cluster.catalog;
-        // Without a schedule, there is nothing to do until the first point has switched the format.
+        // Without a schedule, there is nothing to do until somebody creates a point, which switches the catalog's format.
         let is_scheduled = self.settings.backup_interval_ms > 0 || self.settings.backup_copy_max_age_ms > 0;
         _ = catalog.watch().wait_for(|_| is_scheduled || catalog.image().has_format(Feature::Backups)).await;
 
@@ -36,12 +41,11 @@ impl RestorePoints {
             if !catalog.leads() {
                 *self.state.counted.lock() = None;
                 _ = self.handle.status().wait_for(|status| status.controller_epoch.is_some()).await;
-                sleep(Duration::from_millis(RETRY_PAUSE_MS.start)).await;
+                sleep(CATALOG_OPEN_PAUSE).await;
                 continue;
             }
 
-            let now_ms = self.clock.now_ms();
-            self.state.counted.lock().get_or_insert(UsablePoints { count: 0, since_ms: now_ms, copied_ms: now_ms });
+            self.start_counting();
             let pause = match self.keep_schedule().await {
                 Ok(until_next_point) => until_next_point,
                 Err(error) => {
@@ -54,26 +58,43 @@ impl RestorePoints {
         }
     }
 
-    /// Deletes expired points, and creates one if it is due. Returns the time until the next is due, or zero after a creation.
+    /// Initializes the metrics in the first round of a new controller.
+    fn start_counting(&self) {
+        let now_ms = self.clock.now_ms();
+        let mut metrics = self.state.counted.lock();
+        if metrics.is_none() {
+            *metrics = Some(UsablePoints { count: 0, since_ms: now_ms, copied_ms: now_ms });
+        }
+    }
+
+    /// Reads which point was last copied to a backup, and notes its creation time for the metrics.
+    async fn note_last_copy(&self) -> Result<(), ControlError> {
+        let Some(copied_point) = self.points().read_last_copy().await.map_err(failed)? else { return Ok(()) };
+        if let Some(metrics) = &mut *self.state.counted.lock() {
+            metrics.copied_ms = copied_point.created_ms;
+        }
+        Ok(())
+    }
+
+    /// Deletes expired points, and creates one if it is due. Returns the longest pause before the next round: the time until
+    /// a point is due, or zero after a creation, so that the metrics show the new point at once.
     async fn keep_schedule(&self) -> Result<Duration, ControlError> {
-        let _creating = self.state.creating.lock().await;
-        if self.settings.backup_copy_max_age_ms > 0
-            && let Some(copied) = self.points().read_last_copy().await.map_err(failed)?
-            && let Some(counted) = &mut *self.state.counted.lock()
-        {
-            counted.copied_ms = copied.created_ms;
+        let _creation_guard = self.state.creating.lock().await;
+        if self.settings.backup_copy_max_age_ms > 0 {
+            self.note_last_copy().await?;
         }
 
         let creation_times_ms = self.delete_expired().await?;
         let newest_ms = creation_times_ms.iter().max().copied();
-        if let Some(counted) = &mut *self.state.counted.lock() {
-            counted.count = creation_times_ms.len();
-            counted.since_ms = newest_ms.unwrap_or(counted.since_ms);
+        if let Some(metrics) = &mut *self.state.counted.lock() {
+            metrics.count = creation_times_ms.len();
+            metrics.since_ms = newest_ms.unwrap_or(metrics.since_ms);
         }
 
         let age_ms = newest_ms.map(|at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
         let interval_ms = self.settings.backup_interval_ms;
         if interval_ms == 0 {
+            // The schedule is switched off, so no point is ever due.
             return Ok(Duration::MAX);
         }
         if let Some(age_ms) = age_ms
@@ -82,8 +103,8 @@ impl RestorePoints {
             return Ok(Duration::from_millis(interval_ms - age_ms));
         }
 
-        let own_retention_ms = None;
-        self.create("schedule", own_retention_ms).await?;
+        let retention_override_ms = None;
+        self.create("schedule", retention_override_ms).await?;
         Ok(Duration::ZERO)
     }
 
@@ -94,26 +115,26 @@ impl RestorePoints {
         let is_expired = |point: &RestorePointStatus| point.expires_ms.is_some_and(|at_ms| at_ms <= now_ms);
 
         // If the schedule has produced no usable point, the last undamaged point is kept even after it has expired.
-        let has_current =
+        let has_usable_scheduled_point =
             points.iter().any(|point| point.reason == "schedule" && !is_expired(point) && !point.is_damaged());
-        let keeps_last = self.settings.backup_interval_ms > 0 && !has_current;
-        let protected_point = if keeps_last { points.iter().rfind(|point| !point.is_damaged()) } else { None };
+        let is_schedule_behind = self.settings.backup_interval_ms > 0 && !has_usable_scheduled_point;
+        let protected_point = if is_schedule_behind { points.iter().rfind(|point| !point.is_damaged()) } else { None };
 
-        let mut usable = Vec::new();
+        let mut creation_times_ms = Vec::new();
         for point in &points {
             if is_expired(point) && Some(point) != protected_point {
                 self.points().delete(&point.id).await.map_err(failed)?;
                 tracing::info!(id = point.id, "restore point expired");
             } else if !point.is_damaged() {
-                usable.push(point.created_ms);
+                creation_times_ms.push(point.created_ms);
             }
         }
-        Ok(usable)
+        Ok(creation_times_ms)
     }
 
     pub(in crate::runtime) fn observe(&self) -> ObservedRestorePoints {
         let UsablePoints { count, since_ms, copied_ms } = match *self.state.counted.lock() {
-            Some(counted) if self.cluster.catalog.leads() => counted,
+            Some(metrics) if self.cluster.catalog.leads() => metrics,
             _ => return ObservedRestorePoints::default(),
         };
 

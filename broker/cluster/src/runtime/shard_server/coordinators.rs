@@ -1,5 +1,8 @@
 //! Loads and unloads the coordinators of internal topics as their partitions open, move and close.
 //!
+//! A *claim* says which shard of this broker has such a partition, and which move has put it there. The moves of a partition
+//! are numbered from 1, and 0 stands for its first place. So the claim with the higher *move number* is the newer one.
+//!
 //! Invariant: a coordinator's state is from one opening of its partition. When a partition moves between two shards of this
 //! broker, the target unloads the source's state before it opens the partition, and the source cannot unload the target's.
 
@@ -22,7 +25,8 @@ struct Claim {
 pub(in crate::runtime) struct CoordinatorClaims(Mutex<HashMap<PartitionId, Claim>>);
 
 impl CoordinatorClaims {
-    /// Claims a partition for a shard, before the shard opens it. A shard with an outdated catalog gets no claim.
+    /// Claims a partition for a shard, before the shard opens it, and unloads the state of an older claim. It does nothing if
+    /// there is a claim from the same move or a later one.
     pub(super) fn claim(
         &self,
         id: PartitionId,
@@ -57,7 +61,7 @@ impl CoordinatorClaims {
         }
     }
 
-    /// Unloads the partition and ends the claim, if it is that of this shard and from before a move.
+    /// Unloads the partition and ends the claim, if this shard has the claim with a move number below `before_move`.
     pub(super) fn release(&self, id: PartitionId, shard: ShardId, before_move: u32) {
         let mut claims = self.0.lock();
         if let Some(claim) = claims.get(&id)

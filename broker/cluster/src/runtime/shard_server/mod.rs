@@ -1,7 +1,11 @@
 //! Serves one data shard: keeps the open partitions equal to those that the catalog assigns to the shard.
 //!
+//! After each change of the catalog, [`ShardServer::sync`] opens or reconfigures the assigned partitions, *releases* (closes
+//! without deleting) those that have moved, and deletes those of deleted topics. It is repeated until all of that succeeds.
+//!
 //! Invariants: only the deletion of its topic, after any grace period, deletes a partition. One that the catalog has in
-//! another shard is released, and its batches stay as a loan. A partition that has moved is never created.
+//! another shard is released, and its batches stay as a *loan*, which the new shard reads from here. A partition that has
+//! moved is never created.
 
 mod coordinators;
 mod move_steps;
@@ -79,24 +83,30 @@ impl CatalogParts {
     }
 }
 
-/// The partitions that a shard's task has opened, with the topic and the defaults at that time.
+/// The topic and the defaults from which a partition's log config was built.
+struct ConfigSources {
+    topic: Arc<Topic>,
+    defaults: Defaults,
+}
+
+/// The partitions that a shard's task has opened.
 #[derive(Default)]
 struct OpenPartitions {
-    partitions: HashMap<PartitionId, (Arc<Topic>, Defaults)>,
+    partitions: HashMap<PartitionId, ConfigSources>,
     /// All partitions whose opening has started. A cancelled opening may have succeeded, so these are released as
     /// well.
     started: HashSet<PartitionId>,
     /// The catalog's state for which all partitions are up to date.
     up_to_date_with: Option<CatalogParts>,
-    /// Whether the catalog is newer than the opening of the shard.
+    /// Whether this broker's catalog has all changes that were committed before the shard was opened.
     has_current_catalog: bool,
 }
 
 impl OpenPartitions {
     /// Whether the partition is open with the current configs of its topic and the current defaults.
     fn is_configured(&self, id: PartitionId, topic: &Arc<Topic>, image: &CatalogImage) -> bool {
-        let Some((known, defaults)) = self.partitions.get(&id) else { return false };
-        Arc::ptr_eq(known, topic) && Arc::ptr_eq(defaults, &image.broker_configs)
+        let Some(sources) = self.partitions.get(&id) else { return false };
+        Arc::ptr_eq(&sources.topic, topic) && Arc::ptr_eq(&sources.defaults, &image.broker_configs)
     }
 
     fn is_up_to_date(&self, image: &CatalogImage) -> bool {
@@ -114,30 +124,22 @@ impl ShardServer {
     pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
         let journal_stop = stop.child_token();
         let _journal_guard = journal_stop.clone().drop_guard();
-        // A shard that arrives while the broker stops gets no journal. It may miss the final flush, and its next owner would
-        // then have to wait for the journal's members.
-        let journal = match &self.journal {
-            Some(settings) if !self.stopping.is_cancelled() => Some(OwnedJournal::new(&shard, settings.clone())),
-            _ => None,
-        };
-        if let Some(journal) = &journal {
-            shard.attach_journal(journal.clone());
-            tokio::spawn(essential("journal", journal.clone().run(journal_stop)));
-        }
+        let journal = self.start_journal(&shard, journal_stop);
         self.store.insert(shard.clone());
 
         let mut open_partitions = OpenPartitions::default();
         let mut changes = self.catalog.watch();
         let mut file_defaults = self.file_defaults.clone();
         file_defaults.mark_unchanged();
-        let mut failed = shard.failed();
+        let mut shard_failure = shard.failed();
         let mut current_catalog = pin!(self.handle.wait_for_current_catalog());
 
         loop {
             changes.mark_unchanged();
-            let synced = stop.run_until_cancelled(self.sync(&shard, journal.as_deref(), &mut open_partitions)).await;
-            let is_complete = synced.unwrap_or(false);
-            let next_change = async {
+            let sync = self.sync(&shard, journal.as_deref(), &mut open_partitions);
+            let is_complete = stop.run_until_cancelled(sync).await.unwrap_or(false);
+
+            let change_or_retry = async {
                 if is_complete {
                     _ = changes.changed().await;
                 } else {
@@ -146,7 +148,7 @@ impl ShardServer {
             };
             tokio::select! {
                 () = stop.cancelled() => break,
-                _ = failed.wait_for(Option::is_some) => break,
+                _ = shard_failure.wait_for(Option::is_some) => break,
                 () = &mut current_catalog, if !open_partitions.has_current_catalog => {
                     open_partitions.has_current_catalog = true;
                     self.warn_of_unknown_partitions(&shard);
@@ -156,13 +158,29 @@ impl ShardServer {
                     open_partitions.partitions.clear();
                     open_partitions.up_to_date_with = None;
                 }
-                () = next_change => {}
+                () = change_or_retry => {}
             }
         }
 
         self.release_partitions(&shard, open_partitions);
     }
 
+    /// Attaches a journal to the shard, and runs it until `stop`. Returns `None` if the shard gets no journal.
+    fn start_journal(&self, shard: &Arc<Shard>, stop: CancellationToken) -> Option<Arc<OwnedJournal>> {
+        let settings = self.journal.as_ref()?;
+        // A shard that arrives while the broker stops gets no journal. It may miss the final flush, and its next owner would
+        // then have to wait for the journal's members.
+        if self.stopping.is_cancelled() {
+            return None;
+        }
+
+        let journal = OwnedJournal::new(shard, settings.clone());
+        shard.attach_journal(journal.clone());
+        tokio::spawn(essential("journal", journal.clone().run(stop)));
+        Some(journal)
+    }
+
+    /// Releases all partitions of the shard, and removes the shard from the store.
     fn release_partitions(&self, shard: &Arc<Shard>, open_partitions: OpenPartitions) {
         let ids: Vec<_> = open_partitions.started.into_iter().collect();
         self.release(shard, &ids);
@@ -200,21 +218,21 @@ impl ShardServer {
             return true;
         }
 
-        let wanted = image.partitions_of_shard(shard.number());
+        let assigned_partitions = image.partitions_of_shard(shard.number());
         if let Some(journal) = journal {
             // Partitions that are moving here count too, so that the journal is ready when they arrive.
-            let arriving = image.moves.running.values().filter(|running| running.to == shard.number());
-            let arriving = arriving.filter_map(|running| image.stored_topic(running.topic));
-            let mut topics = wanted.iter().map(|(_, topic)| *topic).chain(arriving);
+            let incoming_moves = image.moves.running.values().filter(|running_move| running_move.to == shard.number());
+            let incoming_topics = incoming_moves.filter_map(|running_move| image.stored_topic(running_move.topic));
+            let mut topics = assigned_partitions.iter().map(|(_, topic)| *topic).chain(incoming_topics);
             journal.set_needed(topics.any(|topic| is_journaled(&self.config, topic)));
         }
 
-        let here: HashSet<_> = wanted.iter().map(|(id, _)| *id).collect();
-        let is_opened = self.open(shard, &image, wanted, open_partitions).await;
-        let is_removed = self.remove_others(shard, &image, &here, open_partitions).await;
-        let is_cleaned = self.delete_leftovers(shard, &image, shard.stored_partitions()).await;
+        let assigned_ids: HashSet<_> = assigned_partitions.iter().map(|(id, _)| *id).collect();
+        let are_all_open = self.open(shard, &image, assigned_partitions, open_partitions).await;
+        let are_others_removed = self.remove_others(shard, &image, &assigned_ids, open_partitions).await;
+        let are_leftovers_deleted = self.delete_leftovers(shard, &image, shard.stored_partitions()).await;
 
-        let is_complete = is_opened && is_removed && is_cleaned;
+        let is_complete = are_all_open && are_others_removed && are_leftovers_deleted;
         open_partitions.up_to_date_with = if is_complete { Some(CatalogParts::of(&image)) } else { None };
         is_complete
     }
@@ -224,41 +242,61 @@ impl ShardServer {
         &self,
         shard: &Arc<Shard>,
         image: &CatalogImage,
-        mut wanted: Vec<(PartitionId, &Arc<Topic>)>,
+        mut partitions: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
     ) -> bool {
-        wanted.retain(|(id, topic)| !open_partitions.is_configured(*id, topic, image) && !shard.has_moved_away(*id));
+        partitions
+            .retain(|(id, topic)| !open_partitions.is_configured(*id, topic, image) && !shard.has_moved_away(*id));
 
-        let stored: HashSet<_> = shard.partitions().into_iter().collect();
-        let mut is_complete = true;
-        if !open_partitions.has_current_catalog && !image.moves.is_empty() {
+        let existing_ids: HashSet<_> = shard.partitions().into_iter().collect();
+        let mut has_postponed_creations = false;
+        let may_have_missed_moves = !open_partitions.has_current_catalog && !image.moves.is_empty();
+        if may_have_missed_moves {
             // An outdated catalog may name a partition that has left this shard, so nothing is created until it is current.
-            is_complete = wanted.iter().all(|(id, _)| stored.contains(id));
-            wanted.retain(|(id, _)| stored.contains(id));
+            has_postponed_creations = partitions.iter().any(|(id, _)| !existing_ids.contains(id));
+            partitions.retain(|(id, _)| existing_ids.contains(id));
         }
 
-        // Stored partitions come first: producers of a moved one are waiting, and a creation waits for the bucket.
-        wanted.sort_by_key(|(id, _)| !stored.contains(id));
-        open_partitions.started.extend(wanted.iter().map(|(id, _)| *id));
+        // Existing partitions come first (`false` before `true`): the producers of one that has just moved here are waiting,
+        // and each creation would delay them by a write to the bucket.
+        partitions.sort_by_key(|(id, _)| !existing_ids.contains(id));
+        open_partitions.started.extend(partitions.iter().map(|(id, _)| *id));
 
+        let are_all_open = self.open_concurrently(shard, image, partitions, open_partitions).await;
+        are_all_open && !has_postponed_creations
+    }
+
+    /// Opens these partitions, and records those that succeed in `open_partitions`. Returns false if any has failed.
+    async fn open_concurrently(
+        &self,
+        shard: &Arc<Shard>,
+        image: &CatalogImage,
+        partitions: Vec<(PartitionId, &Arc<Topic>)>,
+        open_partitions: &mut OpenPartitions,
+    ) -> bool {
         let mut configs: HashMap<_, Arc<LogConfig>> = HashMap::new();
-        let mut opening = Vec::new();
-        for (id, topic) in wanted {
+        let mut openings = Vec::new();
+        for (id, topic) in partitions {
             let config = configs.entry(id.topic).or_insert_with(|| self.log_config(topic)).clone();
             let topic = topic.clone();
             let Some(placement) = image.placement(id) else { continue };
-            opening.push(async move { (id, self.open_one(shard, id, &topic, config, placement).await, topic) });
+            openings.push(async move {
+                let result = self.open_one(shard, id, &topic, config, placement).await;
+                (id, topic, result)
+            });
         }
-        let mut opening = stream::iter(opening).buffer_unordered(PARTITIONS_SHARING_A_FLUSH);
+        let mut outcomes = stream::iter(openings).buffer_unordered(PARTITIONS_SHARING_A_FLUSH);
 
+        let mut is_complete = true;
         let mut first_failure = None;
         let mut failure_count = 0;
-        while let Some((id, result, topic)) = opening.next().await {
+        while let Some((id, topic, result)) = outcomes.next().await {
             match result {
                 Ok(()) => {
-                    open_partitions.partitions.insert(id, (topic, image.broker_configs.clone()));
+                    let sources = ConfigSources { topic, defaults: image.broker_configs.clone() };
+                    open_partitions.partitions.insert(id, sources);
                 }
-                // The partition is being sealed, or the catalog has changed meanwhile.
+                // The partition is moving to another shard, so this failure is expected and is not logged.
                 Err(LogError::NotLeader) if self.has_left(id, image) => is_complete = false,
                 Err(error) => {
                     first_failure.get_or_insert((topic, id.index, error));
@@ -293,6 +331,7 @@ impl ShardServer {
             self.coordinators.claim(id, shard.number(), move_number, coordinator);
         }
         let placement = PartitionPlacement { last_move: move_number, epoch_offset };
+        // Only a partition that has never moved may be created. Any other has to be here from its import.
         let may_create = move_number == 0;
         self.logs.open_in(shard.clone(), id, config, placement, may_create).await?;
         self.coordinators.load(id, move_number);
@@ -311,31 +350,33 @@ impl ShardServer {
         &self,
         shard: &Shard,
         image: &CatalogImage,
-        here: &HashSet<PartitionId>,
+        assigned_ids: &HashSet<PartitionId>,
         open_partitions: &mut OpenPartitions,
     ) -> bool {
-        let others = open_partitions.started.difference(here).copied();
-        let (moved, deleted): (Vec<_>, Vec<_>) = others.partition(|id| image.stored_topic(id.topic).is_some());
-        self.release(shard, &moved);
+        let unassigned_ids = open_partitions.started.difference(assigned_ids).copied();
+        let (moved_ids, deleted_ids): (Vec<_>, Vec<_>) =
+            unassigned_ids.partition(|id| image.stored_topic(id.topic).is_some());
+        self.release(shard, &moved_ids);
 
-        let mut removed = moved;
-        let is_deleted = self.delete(shard, &deleted).await;
-        if is_deleted {
-            removed.extend(deleted);
+        let mut removed_ids = moved_ids;
+        let has_deleted_all = self.delete(shard, &deleted_ids).await;
+        if has_deleted_all {
+            removed_ids.extend(deleted_ids);
         }
 
-        for id in removed {
+        for id in removed_ids {
             open_partitions.partitions.remove(&id);
             open_partitions.started.remove(&id);
         }
-        is_deleted
+        has_deleted_all
     }
 
     /// Deletes what the shard has of these partitions if their topics are known to be deleted: loans, imports, and partitions
     /// whose topic was deleted while the shard had no owner. Returns false if that has to be repeated.
     async fn delete_leftovers(&self, shard: &Shard, image: &CatalogImage, mut ids: Vec<PartitionId>) -> bool {
         ids.retain(|id| image.stored_topic(id.topic).is_none() && image.deleted_topics.contains(&id.topic));
-        if !self.delete(shard, &ids).await {
+        let has_deleted_all = self.delete(shard, &ids).await;
+        if !has_deleted_all {
             return false;
         }
         for id in &ids {
@@ -347,14 +388,14 @@ impl ShardServer {
     /// Deletes partitions. Returns false if that has to be repeated.
     async fn delete(&self, shard: &Shard, ids: &[PartitionId]) -> bool {
         let Some(first) = ids.first() else { return true };
-        let deleted = self.logs.delete_from(shard, ids).await;
-        if let Err(error) = &deleted {
+        let result = self.logs.delete_from(shard, ids).await;
+        if let Err(error) = &result {
             let topic = first.topic;
             let partition = first.index;
             let partitions = ids.len();
             tracing::warn!(%topic, partition, partitions, %error, "partition not deleted, retrying");
         }
-        deleted.is_ok()
+        result.is_ok()
     }
 
     /// Warns of stored partitions that the catalog lacks. The catalog has to be newer than the opening of the shard: in

@@ -24,16 +24,21 @@ impl MoveHandler for ShardServer {
         // The step runs in a task of its own, so that coordinators and partitions stay consistent if the controller
         // disconnects.
         let task = tokio::spawn(async move { self.run_step(step, batch).await });
-        task.map(|joined| joined.unwrap_or_else(|error| Err(StoreError::Unknown(error.to_string().into())))).boxed()
+        task.map(|join_result| match join_result {
+            Ok(step_result) => step_result,
+            Err(error) => Err(StoreError::Unknown(error.to_string().into())),
+        })
+        .boxed()
     }
 
     fn call_shard(&self, number: ShardId, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         async move {
             let shard = self.leased_shard(number).await?;
             let response = shard.serve(request).await;
-            // Another broker may have taken the shard over while it was read, and then given it back.
-            let current = self.leased_shard(number).await?;
-            if Arc::ptr_eq(&current, &shard) { response } else { Err(not_served(number)) }
+            // The response counts only if the lease is still for the same opening of the shard. Meanwhile, another broker may
+            // have taken the shard over and given it back.
+            let current_shard = self.leased_shard(number).await?;
+            if Arc::ptr_eq(&current_shard, &shard) { response } else { Err(not_served(number)) }
         }
         .boxed()
     }
@@ -43,25 +48,25 @@ fn not_served(shard: ShardId) -> StoreError {
     StoreError::NotOwner(format!("shard {shard} is not served here").into())
 }
 
-/// The move of a batch as the storage layer knows it, if the catalog has it in progress.
+/// Converts one move of a batch for the storage layer. Returns `None` unless the catalog has exactly this move in progress.
 fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (PartitionId, u32)) -> Option<PartitionMove> {
-    let running = image.moves.running.get(&id)?;
+    let running_move = image.moves.running.get(&id)?;
     let source = batch.source;
     let target = batch.target;
-    let is_same = running.number == number && running.from == source && running.to == target;
+    let is_same = running_move.number == number && running_move.from == source && running_move.to == target;
     is_same.then_some(PartitionMove { id, number, source, target })
 }
 
 impl ShardServer {
-    /// Returns the shard if this broker has a lease for it. It waits if the shard's leases arrive late.
+    /// Returns the shard if this broker has a lease for it. On a slow bucket, it waits a limited time for the next lease.
     async fn leased_shard(&self, number: ShardId) -> Result<Arc<Shard>, StoreError> {
         let shard = self.store.shard(number).ok_or_else(|| not_served(number))?;
         if self.handle.may_read(number) {
             return Ok(shard);
         }
 
-        let confirmed = self.handle.confirm(vec![(number, shard.epoch() as u64)]).await;
-        if confirmed.is_empty() { Err(not_served(number)) } else { Ok(shard) }
+        let confirmed_shards = self.handle.confirm(vec![(number, shard.epoch() as u64)]).await;
+        if confirmed_shards.is_empty() { Err(not_served(number)) } else { Ok(shard) }
     }
 
     /// Seals or imports a batch. The results are about the bucket, so they stay true if the lease ends meanwhile.
@@ -77,17 +82,17 @@ impl ShardServer {
         let image = self.catalog.image();
         let lookups: Vec<_> = batch.moves.iter().map(|move_id| in_progress(&image, &batch, *move_id)).collect();
         let moves: Vec<_> = lookups.iter().flatten().copied().collect();
-        let done = match step {
+        let step_results = match step {
             _ if moves.is_empty() => Vec::new(),
             MoveStep::Seal => self.seal(&shard, &moves).await,
             MoveStep::Import => self.import(&shard, &moves).await,
         };
 
-        // The answer has a result for each move of the batch, but `done` only for those in progress.
-        let mut done = done.into_iter();
+        // The answer needs a result for each move of the batch, but `step_results` covers only those in progress.
+        let mut step_results = step_results.into_iter();
         let mut results = Vec::with_capacity(lookups.len());
         for running_move in &lookups {
-            let outcome = if running_move.is_some() { done.next() } else { None };
+            let outcome = if running_move.is_some() { step_results.next() } else { None };
             results.push(match outcome {
                 Some(result) => result.map_err(|error| error.to_string()),
                 None => Err("the move is not in progress".to_owned()),
@@ -97,17 +102,20 @@ impl ShardServer {
     }
 
     async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
-        // Coordinators are unloaded first. They would take the refused appends for a failure, and load their partitions again.
-        for moving in moves {
-            self.coordinators.unload(moving.id, moving.number - 1);
+        // Coordinators are unloaded first. Otherwise they would take the appends that a sealed partition refuses for a
+        // failure, and would load it again.
+        for &PartitionMove { id, number, .. } in moves {
+            let previous_move = number - 1;
+            self.coordinators.unload(id, previous_move);
         }
 
         let results = self.logs.seal(shard, moves).await;
-        for (moving, result) in moves.iter().zip(&results) {
+        for (&PartitionMove { id, number, .. }, result) in moves.iter().zip(&results) {
+            let previous_move = number - 1;
             match result {
-                Ok(()) => self.coordinators.release(moving.id, shard.number(), moving.number),
+                Ok(()) => self.coordinators.release(id, shard.number(), number),
                 // The partition is still open here, so its coordinator serves it again.
-                Err(_) if self.logs.get(moving.id).is_ok() => self.coordinators.load(moving.id, moving.number - 1),
+                Err(_) if self.logs.get(id).is_ok() => self.coordinators.load(id, previous_move),
                 Err(_) => {}
             }
         }
@@ -117,7 +125,8 @@ impl ShardServer {
     async fn import(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
         let results = shard.import(moves).await;
         // If a topic was deleted during the import, the shard's task may have missed the imported partitions.
-        self.delete_leftovers(shard, &self.catalog.image(), moves.iter().map(|moving| moving.id).collect()).await;
+        let imported_ids = moves.iter().map(|partition_move| partition_move.id).collect();
+        self.delete_leftovers(shard, &self.catalog.image(), imported_ids).await;
         results
     }
 }
