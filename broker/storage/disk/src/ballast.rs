@@ -1,5 +1,7 @@
-//! A file of zeros that the store shortens when another program has filled the volume: a start, retention and the deletion of a
-//! topic have to write a little before they free anything.
+//! The *ballast* is a file of zeros that holds disk space for an emergency.
+//!
+//! Another program may fill the volume. A start, retention and the deletion of a topic then still have to write a little before
+//! they can free anything. The store shortens the ballast to make room for these writes, and refills it when space is free again.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,13 +14,17 @@ use super::fs::{FileSystem, Volume};
 
 const BALLAST_FILE: &str = "ballast";
 const BALLAST_BYTES: u64 = 8 << 20;
-/// Bytes that are released at a time. They are few, because the other program may take what is left over.
+/// The ballast is shortened by this many bytes at a time. The step is small, because the other program may take any space that the
+/// store does not use at once.
 const STEP_BYTES: u64 = 512 << 10;
+/// With less free space than this, the volume counts as full.
+const MIN_FREE_BYTES: u64 = STEP_BYTES / 2;
 
 pub(super) struct Ballast {
     fs: Arc<dyn FileSystem>,
     volume: Arc<dyn Volume>,
     path: PathBuf,
+    /// Client records are refused when less space than this is free.
     reserve_bytes: u64,
     /// Length of the file; locked while it changes.
     len: Mutex<u64>,
@@ -31,7 +37,9 @@ impl Ballast {
         Self { fs, volume, path, reserve_bytes, len }
     }
 
-    /// Fills the file up if there is space. A store with a small reserve has no ballast: records would use up what it releases.
+    /// Grows the file to its full size, if the volume has twice that much free space.
+    ///
+    /// A store whose reserve is smaller than the ballast keeps no ballast, because client records could take the released space.
     pub(super) fn fill(&self) {
         let mut len = self.len.lock();
         if *len >= BALLAST_BYTES || self.reserve_bytes < BALLAST_BYTES {
@@ -61,12 +69,17 @@ impl Ballast {
         file.sync_data()
     }
 
-    /// Repeats a change that fails on a full volume, while there is space to release.
+    /// Runs `change`. For as long as it fails on a full volume, shortens the ballast and runs it again.
     pub(super) fn with_room(&self, change: impl Fn() -> Result<(), StoreError>) -> Result<(), StoreError> {
         loop {
-            match change() {
-                Err(StoreError::Full(_)) if self.make_room() => {}
-                result => return result,
+            let result = change();
+            if !matches!(result, Err(StoreError::Full(_))) {
+                return result;
+            }
+
+            let has_freed_space = self.make_room();
+            if !has_freed_space {
+                return result;
             }
         }
     }
@@ -74,16 +87,20 @@ impl Ballast {
     /// Frees some space if the volume is full. Returns whether it did.
     pub(super) fn make_room(&self) -> bool {
         let mut len = self.len.lock();
-        if *len == 0 || !self.volume.space().is_ok_and(|space| space.free < STEP_BYTES / 2) {
+        if *len == 0 {
+            return false;
+        }
+        let is_volume_full = self.volume.space().is_ok_and(|space| space.free < MIN_FREE_BYTES);
+        if !is_volume_full {
             return false;
         }
 
         *len = len.saturating_sub(STEP_BYTES);
-        let released = self.shorten(*len);
-        match &released {
+        let result = self.shorten(*len);
+        match &result {
             Ok(()) => tracing::warn!(left_bytes = *len, "data volume full: ballast file shortened"),
             Err(error) => tracing::warn!(%error, "data volume full: ballast file not shortened"),
         }
-        released.is_ok()
+        result.is_ok()
     }
 }

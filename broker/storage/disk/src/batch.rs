@@ -15,8 +15,11 @@ pub(super) struct HeaderScanner<'a> {
     file: &'a dyn DataFile,
     /// Bytes from here on are ignored.
     end: u64,
+    /// Whether reads return `WouldBlock` if the bytes are not in the page cache.
     cached: bool,
+    /// The bytes of the last read. Only the first `window_len` are valid.
     window: [u8; WINDOW_BYTES],
+    /// The position in the file at which `window` starts.
     window_at: u64,
     window_len: usize,
 }
@@ -32,11 +35,11 @@ impl<'a> HeaderScanner<'a> {
             return Ok(None);
         }
 
-        let inside =
+        let is_in_window =
             position >= self.window_at && position + HEADER_LEN as u64 <= self.window_at + self.window_len as u64;
-        if !inside {
-            let wanted = (self.end - position).min(WINDOW_BYTES as u64) as usize;
-            self.window_len = self.file.read_at(position, &mut self.window[..wanted], self.cached)?;
+        if !is_in_window {
+            let read_len = (self.end - position).min(WINDOW_BYTES as u64) as usize;
+            self.window_len = self.file.read_at(position, &mut self.window[..read_len], self.cached)?;
             self.window_at = position;
         }
 
@@ -49,8 +52,10 @@ impl<'a> HeaderScanner<'a> {
 /// Reads whole batches and checks them, for recovery and scrubbing.
 pub(super) struct BatchScanner<'a> {
     file: &'a dyn ReadFile,
+    /// Bytes from here on are ignored.
     end: u64,
     buffer: Vec<u8>,
+    /// The position in the file at which `buffer` starts.
     buffer_at: u64,
 }
 
@@ -62,10 +67,12 @@ impl<'a> BatchScanner<'a> {
         Self { file, end, buffer: Vec::new(), buffer_at: 0 }
     }
 
+    /// Returns `len` bytes at `position`. Refills the buffer if it does not have all of them.
     fn bytes(&mut self, position: u64, len: u64) -> io::Result<&[u8]> {
-        let held = self.buffer_at..self.buffer_at + self.buffer.len() as u64;
-        if position < held.start || position + len > held.end {
-            self.buffer.resize(len.max(Self::READ_BYTES.min(self.end - position)) as usize, 0);
+        let buffered_range = self.buffer_at..self.buffer_at + self.buffer.len() as u64;
+        if position < buffered_range.start || position + len > buffered_range.end {
+            let read_ahead_len = Self::READ_BYTES.min(self.end - position);
+            self.buffer.resize(len.max(read_ahead_len) as usize, 0);
             self.buffer_at = position;
             read_exact_at(self.file, position, &mut self.buffer)?;
         }

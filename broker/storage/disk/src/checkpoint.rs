@@ -1,9 +1,11 @@
 //! Checkpoints, trims and the clean close of a partition.
 //!
 //! The *checkpoint* is the position in the `state` file up to which the log is known to be durable. Recovery scans from there.
+//! The same file has the log start offset, and the *state entries* that the layer above stores, such as its producers' state.
+//! A *trim* advances the log start offset, and deletes the segments below it.
 //!
-//! Everything here blocks, and holds the partition's `structure` lock. The lock outlives handles, so an earlier handle cannot
-//! change files while a new one is opened.
+//! Everything here blocks, and runs under the partition's `structure` lock. A [`LocalPartition`] is the *handle* of one opening of
+//! a partition. All handles of a partition share that lock, so an old handle cannot change files while a new one is opened.
 
 use std::io;
 use std::path::Path;
@@ -20,8 +22,8 @@ use super::{rejected, unknown};
 pub(super) const STATE_FILE: &str = "state";
 /// The indexes of the active segment at the last clean stop, with its base offset and the bytes that they cover.
 pub(super) const ACTIVE_INDEX_FILE: &str = "active-index";
-/// A clean stop leaves this much of a partition without index and checkpoint (bytes). Reading it at the next start takes no longer
-/// than writing a file now.
+/// At a clean stop, up to this many bytes at the end of a log may lie beyond the stored index and checkpoint. Scanning them at the
+/// next start takes no longer than writing those files now.
 const MAX_LEFT_FOR_START: u64 = 128 << 10;
 
 /// Reads the `state` file, which exists since the partition was created.
@@ -40,12 +42,25 @@ pub(super) fn read_state(fs: &dyn FileSystem, folder: &Path) -> Result<Partition
 }
 
 impl LocalPartition {
+    /// Writes missing index files, and moves the stored checkpoint to the synced end of the log.
+    pub(super) fn advance_checkpoint(&self) -> Result<(), StoreError> {
+        let _structure = self.entry.structure.lock();
+        self.advance_checkpoint_locked()
+    }
+
+    /// Like [`Self::advance_checkpoint`], for a caller that holds the `structure` lock.
+    pub(super) fn advance_checkpoint_locked(&self) -> Result<(), StoreError> {
+        // Every update of the state advances the checkpoint. Nothing else has to change.
+        self.update_state_locked(|_| {})
+    }
+
     /// Writes the `state` file with the latest checkpoint and the changes by `change`.
     pub(super) fn update_state(&self, change: impl FnOnce(&mut PartitionState)) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.update_state_locked(change)
     }
 
+    /// Like [`Self::update_state`], for a caller that holds the `structure` lock.
     pub(super) fn update_state_locked(&self, change: impl FnOnce(&mut PartitionState)) -> Result<(), StoreError> {
         self.check_usable()?;
         let state = read_state(&*self.shared.fs, self.folder())?;
@@ -53,31 +68,31 @@ impl LocalPartition {
     }
 
     fn write_state(&self, mut state: PartitionState, change: impl FnOnce(&mut PartitionState)) -> io::Result<()> {
-        let before = state.encode();
+        let old_bytes = state.encode();
         state.checkpoint = self.checkpoint_mark()?;
         change(&mut state);
         self.write_indexes(state.checkpoint.offset)?;
 
         // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
-        let after = state.encode();
+        let new_bytes = state.encode();
         let was_durable = std::mem::replace(&mut self.stored.lock().durable, false);
-        if after != before || !was_durable {
-            write_checksummed(&*self.shared.fs, &self.folder().join(STATE_FILE), &after)?;
+        if new_bytes != old_bytes || !was_durable {
+            write_checksummed(&*self.shared.fs, &self.folder().join(STATE_FILE), &new_bytes)?;
             self.sync_folder()?;
         }
 
-        let mut stored = self.stored.lock();
-        *stored = CheckpointStatus {
+        let mut status = self.stored.lock();
+        *status = CheckpointStatus {
             checkpoint: state.checkpoint,
             state_end: state.state_end,
             durable: true,
-            indexed: stored.indexed,
+            indexed: status.indexed,
         };
         Ok(())
     }
 
-    /// The error for an incomplete change of files. The handle survives a lack of space or file descriptors. After other errors a
-    /// later sync may succeed although data is lost, so the handle ends.
+    /// Converts the error of an incomplete change of files, and fails the handle unless space or file descriptors ran out.
+    /// After any other error, a later sync could report success although data was lost.
     fn change_error(&self, operation: &str, error: &io::Error) -> StoreError {
         match write_error(operation, self.folder(), error) {
             StoreError::Full(text) => StoreError::Full(text),
@@ -92,46 +107,49 @@ impl LocalPartition {
     /// The position for a new checkpoint: the synced end of the log. If another segment starts at that offset, the checkpoint
     /// moves to the start of that segment, after the segment's file name has been made durable.
     fn checkpoint_mark(&self) -> io::Result<LogPosition> {
-        let mark = *self.synced.borrow();
+        let synced_end = *self.synced.borrow();
         let starts_next_segment = {
             let view = self.view.read();
             let mut bases = view.closed.iter().map(|segment| segment.base).chain([view.active.base]);
-            bases.any(|base| base == mark.offset && base != mark.base)
+            bases.any(|base| base == synced_end.offset && base != synced_end.base)
         };
         if !starts_next_segment {
-            return Ok(mark);
+            return Ok(synced_end);
         }
 
         self.sync_folder()?;
-        Ok(LogPosition { offset: mark.offset, base: mark.offset, position: 0 })
+        Ok(LogPosition { offset: synced_end.offset, base: synced_end.offset, position: 0 })
     }
 
     /// Writes missing index files of closed segments before `checkpoint`. They have to be durable before the checkpoint is stored,
     /// because recovery trusts them.
     fn write_indexes(&self, checkpoint: Offset) -> io::Result<()> {
-        let closed = self.view.read().closed.clone();
-        let mut written = Vec::new();
-        for segment in closed.iter().filter(|segment| segment.end <= checkpoint) {
+        let closed_segments = self.view.read().closed.clone();
+        let mut indexed_segments = Vec::new();
+        for segment in closed_segments.iter().filter(|segment| segment.end <= checkpoint) {
             if let Some(index) = segment.unwritten_index() {
                 let (offsets, times) = index.encode();
                 let fs = &*self.shared.fs;
                 replace_file(fs, &file_path(segment.folder(), segment.base, INDEX_EXTENSION), [&offsets, &[]])?;
                 replace_file(fs, &file_path(segment.folder(), segment.base, TIME_INDEX_EXTENSION), [&times, &[]])?;
-                written.push(segment);
+                indexed_segments.push(segment);
             }
         }
 
-        if !written.is_empty() {
+        if !indexed_segments.is_empty() {
             self.sync_folder()?;
-            for segment in &written {
+            for segment in &indexed_segments {
                 segment.index_is_written();
             }
         }
         Ok(())
     }
 
+    /// Stores the state entries, which reflect the records below `end`, with a new checkpoint. Entries without a value are dropped.
     pub(super) fn checkpoint_blocking(&self, end: Offset, mut entries: Vec<StateEntry>) -> Result<(), StoreError> {
+        // Checkpoints recur, so they are also the occasion to take back emergency space that was released on a full volume.
         self.shared.ballast.fill();
+
         entries.retain(|entry| !entry.value.is_empty());
         self.update_state(|state| {
             state.entries = entries;
@@ -139,6 +157,7 @@ impl LocalPartition {
         })
     }
 
+    /// Stores the new log start offset, and then deletes the segments that lie wholly below it.
     pub(super) fn trim_blocking(&self, log_start: Offset) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
@@ -147,6 +166,7 @@ impl LocalPartition {
         }
         debug_assert!(log_start <= self.synced.borrow().offset, "the log start does not pass the flushed end");
 
+        // Only closed segments are deleted. So the active one is closed if all of its records are trimmed.
         {
             let mut writer = self.writer.lock();
             if writer.end == log_start && writer.len > 0 {
@@ -157,14 +177,14 @@ impl LocalPartition {
 
         // This also syncs the folder, so that the name of the last segment is durable before others are removed.
         self.update_state_locked(|state| state.log_start = log_start)?;
-        let removed: Vec<_> = {
+        let trimmed_segments: Vec<_> = {
             let mut view = self.view.write();
             debug_assert!(view.log_start < log_start, "the log start only grows");
             view.log_start = log_start;
             let trimmed_count = view.closed.partition_point(|segment| segment.end <= log_start);
             view.closed.drain(..trimmed_count).collect()
         };
-        for segment in removed {
+        for segment in trimmed_segments {
             remove_segment(&*self.shared.fs, self.folder(), segment.base);
         }
         Ok(())
@@ -178,17 +198,19 @@ impl LocalPartition {
         self.check_usable()?;
 
         let synced_end = *self.synced.borrow();
-        let stored = *self.stored.lock();
-        let index_is_old = synced_end.position - stored.indexed(synced_end.base) > MAX_LEFT_FOR_START;
+        let status = *self.stored.lock();
+        let unindexed_bytes = synced_end.position - status.indexed(synced_end.base);
+        let index_is_old = unindexed_bytes > MAX_LEFT_FOR_START;
         if index_is_old {
             self.write_active_index().map_err(|error| self.change_error("writing the index", &error))?;
         }
 
-        let checkpoint_is_old = stored.checkpoint.base != synced_end.base
-            || synced_end.position - stored.checkpoint.position > MAX_LEFT_FOR_START;
+        let checkpoint_is_old = status.checkpoint.base != synced_end.base
+            || synced_end.position - status.checkpoint.position > MAX_LEFT_FOR_START;
+        let last_write_failed = !status.durable;
         // A new index needs a new checkpoint, because recovery ignores an index that reaches beyond the checkpoint.
-        if index_is_old || checkpoint_is_old || !stored.durable || self.has_unwritten_index() {
-            self.update_state_locked(|_| {})?;
+        if index_is_old || checkpoint_is_old || last_write_failed || self.has_unwritten_index() {
+            self.advance_checkpoint_locked()?;
         }
 
         self.finish_close();

@@ -1,20 +1,28 @@
 //! Group commit: one flush at a time makes the appends of all partitions durable.
 //!
-//! Small appends go to the write-ahead log, with one write for all partitions. For large ones, the partitions' files are
-//! flushed.
+//! An append only writes to the page cache, and queues its partition with [`Flusher::request`]. A *round* then flushes all queued
+//! partitions, and appends that arrive meanwhile wait for the next round. A round has these steps:
 //!
-//! A *round* flushes all partitions that have changed. The first request starts one at once, and appends during a round
-//! wait for the next. If rounds are brief, the requesting thread runs the round itself (*inline*), because the hand-over to
-//! the flusher thread and back would take as long. [`super::worker_calls`] keeps other requests going if that thread stalls.
+//! 1. Take each partition's [`FlushWork`], which includes the current end of its log.
+//! 2. Copy small appends to the write-ahead log, with one write for all partitions.
+//! 3. Sync the files of the other partitions: in parallel if they are few, or else with one sync of the whole volume.
 //!
-//! Invariant: a partition's new durable end is determined before its flush starts.
+//! As soon as a partition's bytes are durable, its *durable end* advances to the end that step 1 took, and producers are answered.
+//! That end has to be taken before the flush starts, because the flush may miss later appends.
+//!
+//! # Threads
+//!
+//! - The *flusher thread* runs rounds when they are due.
+//! - If rounds are brief, a producer's async worker runs the round itself (*inline*), because the hand-over to the flusher thread
+//!   and back would take as long. [`super::worker_calls`] keeps other requests going if that worker stalls.
+//! - The *checkpoint thread* writes index files and a checkpoint for partitions that have closed a segment.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::StoreContext;
@@ -24,62 +32,64 @@ use super::fs::DataFile;
 use super::partition::{LocalPartition, LoggedFile};
 use super::state::LogPosition;
 
-/// Maximum time without a flush for records that no producer waits for. It adds to the latency of consumers, who see
-/// records only afterwards. With a much shorter time, a stream of acks=0 appends would flush permanently.
+/// Maximum time without a flush for records that no producer waits for (acks=0). Consumers see records only after their flush,
+/// so a longer time adds to their latency. With a much shorter time, a stream of such appends would keep the disk flushing.
 const SOON_DELAY: Duration = Duration::from_millis(10);
 /// Maximum time without a flush when the page cache counts as durable. It limits only what a power failure can lose.
 const BACKGROUND_DELAY: Duration = Duration::from_secs(1);
 /// From this number of changed partitions on, one syncfs is cheaper than a flush for each.
 const MIN_PARTITIONS_FOR_VOLUME_SYNC: usize = 17;
 
-/// Flushes below this duration count as brief. An async worker that flushes cannot serve other requests meanwhile, so
-/// this is about the cost of two hand-overs between threads on a busy machine. When a disk becomes slow, the flusher
-/// thread takes over at once.
+/// Rounds run inline only while their average duration is below this. An inline round blocks an async worker, so it should cost no
+/// more than it saves: two hand-overs between threads, which take about this long on a busy machine.
 const BRIEF_FLUSH: Duration = Duration::from_millis(1);
 /// From this average duration of a round on, the disk counts as slow.
 const SLOW_FLUSH: Duration = Duration::from_millis(5);
 /// The newest round contributes one part in this many to the moving average of durations.
 const AVERAGED_ROUNDS: u64 = 8;
-/// With more changed partitions, the flusher thread flushes.
+/// A round with more partitions than this never runs inline.
 const MAX_INLINE_PARTITIONS: usize = 64;
 
 /// How soon a partition needs a flush, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FlushUrgency {
+    /// No flush is requested.
     None,
-    /// A producer is going to wait and to call `flush`.
+    /// No round is scheduled yet: the producer starts one with [`Flusher::flush_now`] when it has appended all its batches.
     Awaited,
     /// Within [`BACKGROUND_DELAY`].
     Background,
     /// Within [`SOON_DELAY`].
     Soon,
-    /// An operation waits until the partition's own files are flushed.
+    /// At once, and by a sync of the partition's own files instead of the write-ahead log. A trim or a checkpoint waits for this.
     Files,
 }
 
 /// What a flush of one partition includes.
 pub(super) struct FlushWork {
+    /// The segment files that were written since the previous flush.
     pub(super) files: Vec<Arc<dyn DataFile>>,
-    /// A file with bytes that only the write-ahead log has made durable.
+    /// The segment file that earlier rounds left unsynced, because they copied its new bytes to the write-ahead log.
     pub(super) logged: Option<LoggedFile>,
-    /// The active segment.
+    /// The file of the active segment.
     pub(super) active: Arc<dyn DataFile>,
     /// End of the log at the previous flush.
     pub(super) from: LogPosition,
-    /// New segment files were created, so the folder needs a sync.
+    /// Whether the folder needs a sync, because segment files were created.
     pub(super) folder: bool,
     /// End of the log, which is durable after the flush.
     pub(super) mark: LogPosition,
-    /// Segments were closed since the last flush, so index files have to be written.
+    /// Whether a segment was closed since the previous flush, so that its index files have to be written.
     pub(super) rolled: bool,
-    /// The files have to be flushed, also if the write-ahead log has their bytes.
+    /// Whether the request had [`FlushUrgency::Files`], so that the write-ahead log must not be used.
     pub(super) sync: bool,
 }
 
 impl FlushWork {
     /// Whether there is nothing to flush. That happens if a partition was queued again just before the previous round took its work.
     fn is_done(&self) -> bool {
-        self.files.is_empty() && !self.folder && !self.rolled && !self.sync
+        let needs_flush = !self.files.is_empty() || self.folder || self.rolled || self.sync;
+        !needs_flush
     }
 }
 
@@ -91,11 +101,13 @@ pub(super) struct PartitionFlush {
 
 #[derive(Default)]
 struct FlushQueue {
+    /// The partitions that the next round flushes.
     dirty: Vec<Arc<LocalPartition>>,
     /// Partitions with closed segments that need index files and a new checkpoint.
     checkpoints: Vec<Arc<LocalPartition>>,
     /// When the next round should start. `None` if none is scheduled.
     due: Option<Instant>,
+    /// Decides whether a due round waits a little for more producers.
     batching: FlushBatching,
     /// A round is running.
     flushing: bool,
@@ -114,7 +126,9 @@ impl FlushQueue {
 #[derive(Default)]
 pub(super) struct Flusher {
     queue: Mutex<FlushQueue>,
+    /// Wakes the flusher thread.
     wake: Condvar,
+    /// Wakes the checkpoint thread.
     wake_checkpoints: Condvar,
     /// The threads that help in rounds with more than one partition.
     pub(super) workers: FlushWorkers<PartitionFlush>,
@@ -164,9 +178,11 @@ impl Flusher {
     fn set_due_now(&self, queue: &mut FlushQueue) {
         let now = Instant::now();
         let is_already_due = queue.due.is_some_and(|due| due <= now);
-        let can_start = !queue.flushing && queue.batching.wait_deadline(now).is_none();
+        let expects_more_producers = queue.batching.wait_deadline(now).is_some();
+        let can_start = !queue.flushing && !expects_more_producers;
         if is_already_due && can_start {
-            // The flusher thread may be delaying the round for more producers, of which this was the last.
+            // The flusher thread may still be waiting for more producers, although all have arrived.
+            // `set_due` would not wake it, because the due time does not change.
             self.wake.notify_one();
         } else {
             self.set_due(queue, now);
@@ -178,27 +194,31 @@ impl Flusher {
     pub(super) fn flush_now(&self, shared: &StoreContext) {
         let mut queue = self.queue.lock();
         queue.batching.add_request();
-        // If no partition is queued, another thread is about to add its partition.
+
+        // The queue can be empty if another thread has marked the partition as queued, but has not yet added it. An inline round
+        // would miss that partition, so this case is left to the flusher thread.
         let has_few_partitions = (1..=MAX_INLINE_PARTITIONS).contains(&queue.dirty.len());
         let is_idle = !queue.flushing && !queue.stopped;
         let runs_inline = is_idle && has_few_partitions && self.can_flush_inline();
         if !runs_inline {
-            return self.set_due_now(&mut queue);
+            self.set_due_now(&mut queue);
+            return;
         }
 
-        let round = std::mem::take(&mut queue.dirty);
+        let partitions = std::mem::take(&mut queue.dirty);
         queue.begin_round();
         drop(queue);
-        shared.worker_calls.call(|| self.run_round(shared, &round));
+        shared.worker_calls.call(|| self.run_round(shared, &partitions));
         self.end_round();
     }
 
+    /// Whether rounds are brief, and the runtime is multi-threaded, so that other threads can serve requests during the round.
     fn can_flush_inline(&self) -> bool {
         self.average_round() < BRIEF_FLUSH
             && Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
     }
 
-    /// Whether the number of flushes matters more than their size.
+    /// Whether rounds take at least [`SLOW_FLUSH`] on average.
     pub(super) fn is_disk_slow(&self) -> bool {
         self.average_round() >= SLOW_FLUSH
     }
@@ -207,28 +227,30 @@ impl Flusher {
         Duration::from_nanos(self.average_round_ns.load(Ordering::Relaxed))
     }
 
-    fn run_round(&self, shared: &StoreContext, round: &[Arc<LocalPartition>]) {
-        let started = Instant::now();
-        self.flush(shared, round);
-        let took = started.elapsed();
+    /// Flushes the partitions, and records how long that took.
+    fn run_round(&self, shared: &StoreContext, partitions: &[Arc<LocalPartition>]) {
+        let started_at = Instant::now();
+        self.flush(shared, partitions);
+        let duration = started_at.elapsed();
 
         // Only one round runs at a time, so no other thread changes the average meanwhile.
         let old_average_ns = self.average_round_ns.load(Ordering::Relaxed);
-        let new_average_ns = (old_average_ns * (AVERAGED_ROUNDS - 1) + took.as_nanos() as u64) / AVERAGED_ROUNDS;
+        let new_average_ns = (old_average_ns * (AVERAGED_ROUNDS - 1) + duration.as_nanos() as u64) / AVERAGED_ROUNDS;
         self.average_round_ns.store(new_average_ns, Ordering::Relaxed);
         if let Some(observer) = self.observer.get() {
-            observer(took);
+            observer(duration);
         }
     }
 
+    /// Allows the next round to start, and wakes the flusher thread if one was scheduled meanwhile.
     fn end_round(&self) {
-        // Waiting for more producers only helps if flushes are slow.
+        // Waiting for more producers does not pay if rounds are brief. `None` turns the wait off.
         let average = self.average_round();
-        let slow_average = if average >= BRIEF_FLUSH { Some(average) } else { None };
+        let average_unless_brief = if average < BRIEF_FLUSH { None } else { Some(average) };
 
         let mut queue = self.queue.lock();
         queue.flushing = false;
-        queue.batching.end_round(Instant::now(), slow_average);
+        queue.batching.end_round(Instant::now(), average_unless_brief);
         if queue.due.is_some() || queue.stopped {
             self.wake.notify_one();
         }
@@ -238,14 +260,14 @@ impl Flusher {
     pub(super) fn stop(&self) {
         let mut queue = self.queue.lock();
         queue.stopped = true;
-        let unflushed: Vec<_> = queue.dirty.drain(..).collect();
+        let unflushed_partitions: Vec<_> = queue.dirty.drain(..).collect();
         queue.checkpoints.clear();
         self.wake.notify_all();
         self.wake_checkpoints.notify_all();
         drop(queue);
 
         self.workers.stop();
-        for partition in &unflushed {
+        for partition in &unflushed_partitions {
             partition.fail("the store is closed");
         }
     }
@@ -257,21 +279,27 @@ impl Flusher {
 
     /// Runs the flusher thread.
     pub(super) fn run(&self, shared: &StoreContext) {
-        let mut round = Vec::new();
-        while self.next_round(&mut round) {
-            self.run_round(shared, &round);
-            round.clear();
+        // This list and the queue's are swapped in each round, so that their memory is reused.
+        let mut partitions = Vec::new();
+        while let Some(mut queue) = self.next_round() {
+            queue.begin_round();
+            std::mem::swap(&mut queue.dirty, &mut partitions);
+            drop(queue);
+
+            self.run_round(shared, &partitions);
+            partitions.clear();
             self.end_round();
         }
     }
 
-    /// Waits until a round is due, and takes all changed partitions. Returns false after `stop`.
-    fn next_round(&self, round: &mut Vec<Arc<LocalPartition>>) -> bool {
+    /// Waits until the next round may start, and returns the locked queue. Returns `None` after `stop`.
+    fn next_round(&self) -> Option<MutexGuard<'_, FlushQueue>> {
         let mut queue = self.queue.lock();
         loop {
             if queue.stopped {
-                return false;
+                return None;
             }
+            // An inline round has to end first.
             if queue.flushing {
                 self.wake.wait(&mut queue);
                 continue;
@@ -289,31 +317,38 @@ impl Flusher {
                 // The round is due, but more producers are expected to join it.
                 self.wake.wait_until(&mut queue, deadline);
             } else {
-                break;
+                return Some(queue);
             }
         }
-
-        queue.begin_round();
-        std::mem::swap(&mut queue.dirty, round);
-        true
     }
 
-    fn flush(&self, shared: &StoreContext, round: &[Arc<LocalPartition>]) {
-        let flushes = round
+    /// Runs the three steps of a round.
+    fn flush(&self, shared: &StoreContext, partitions: &[Arc<LocalPartition>]) {
+        let flushes = partitions
             .iter()
             .map(|partition| PartitionFlush { partition: partition.clone(), work: partition.take_flush_work() })
             .filter(|flush| !flush.work.is_done())
             .collect();
 
-        // The write-ahead log takes the small appends. The files of the other partitions are flushed.
-        let flushes = shared.wal.write(flushes);
-        if flushes.len() < MIN_PARTITIONS_FOR_VOLUME_SYNC {
-            return self.workers.run_all(flushes, |flush| self.flush_one(flush));
+        // The write-ahead log makes the small appends durable, and returns the flushes that it did not take.
+        let file_flushes = shared.wal.write(flushes);
+        if file_flushes.len() < MIN_PARTITIONS_FOR_VOLUME_SYNC {
+            self.workers.run_all(file_flushes, |flush| self.flush_one(flush));
+        } else {
+            self.flush_volume(shared, &file_flushes, partitions);
         }
+    }
 
+    /// Completes `flushes` with one sync of the whole volume.
+    fn flush_volume(
+        &self,
+        shared: &StoreContext,
+        flushes: &[PartitionFlush],
+        round_partitions: &[Arc<LocalPartition>],
+    ) {
         match shared.volume.sync() {
             Ok(()) => {
-                for flush in &flushes {
+                for flush in flushes {
                     self.finish_flush(flush);
                 }
             }
@@ -321,8 +356,8 @@ impl Flusher {
                 // The kernel reports an error only once, and it may concern any file. So all partitions with unflushed
                 // bytes fail.
                 let reason = format!("flushing the data volume failed: {error}");
-                let queued: Vec<_> = self.queue.lock().dirty.clone();
-                for partition in round.iter().chain(&queued) {
+                let queued_partitions = self.queue.lock().dirty.clone();
+                for partition in round_partitions.iter().chain(&queued_partitions) {
                     partition.fail(&reason);
                 }
             }
@@ -340,17 +375,28 @@ impl Flusher {
         }
     }
 
+    /// Advances a partition's durable end after its files were synced.
     fn finish_flush(&self, PartitionFlush { partition, work }: &PartitionFlush) {
         partition.finish_flush(work.mark);
-        if let Some(logged) = &work.logged {
-            partition.release_logged(logged);
+        if let Some(logged_file) = &work.logged {
+            // This file was synced too, so the write-ahead log no longer has to keep a copy of its bytes.
+            partition.release_logged(logged_file);
         }
         if work.rolled {
-            let mut queue = self.queue.lock();
-            if !queue.stopped && !queue.checkpoints.iter().any(|queued| Arc::ptr_eq(queued, partition)) {
-                queue.checkpoints.push(partition.clone());
-                self.wake_checkpoints.notify_one();
-            }
+            self.request_checkpoint(partition);
+        }
+    }
+
+    fn request_checkpoint(&self, partition: &Arc<LocalPartition>) {
+        let mut queue = self.queue.lock();
+        if queue.stopped {
+            return;
+        }
+
+        let is_queued = queue.checkpoints.iter().any(|other| Arc::ptr_eq(other, partition));
+        if !is_queued {
+            queue.checkpoints.push(partition.clone());
+            self.wake_checkpoints.notify_one();
         }
     }
 
@@ -362,8 +408,7 @@ impl Flusher {
                 continue;
             }
 
-            // Even an update that changes nothing writes the index files and the checkpoint.
-            if let Err(error) = partition.update_state(|_| {}) {
+            if let Err(error) = partition.advance_checkpoint() {
                 tracing::warn!(folder = %partition.folder().display(), %error, "partition checkpoint failed");
             }
         }
@@ -386,11 +431,12 @@ fn sync_files(partition: &LocalPartition, work: &FlushWork) -> io::Result<()> {
     for file in &work.files {
         file.sync_data()?;
     }
-    // The file with logged bytes is usually one of `files`, and is then synced only once.
-    if let Some(logged) = &work.logged
-        && !work.files.iter().any(|file| Arc::ptr_eq(file, &logged.file))
-    {
-        logged.file.sync_data()?;
+
+    if let Some(logged_file) = &work.logged {
+        let is_synced_already = work.files.iter().any(|file| Arc::ptr_eq(file, &logged_file.file));
+        if !is_synced_already {
+            logged_file.file.sync_data()?;
+        }
     }
 
     if work.folder {

@@ -2,12 +2,15 @@
 //!
 //! A producer whose append was just flushed usually sends its next batch at once. Without the delay, producers split
 //! into two groups that take turns, and each flush serves only half of them.
+//!
+//! A *round* is one flush of all changed partitions. After each round, the next one waits until the same producers have requested
+//! a flush again, or until a deadline. If they do not all come, waiting is paused for some rounds.
 
 use std::time::{Duration, Instant};
 
 /// A round of flushes is delayed by at most the average duration of a round divided by this.
 const WAIT_DIVISOR: u32 = 4;
-/// Rounds without a wait, after a wait in which not all expected producers came.
+/// The number of rounds that start without a wait, after a wait in which not all expected producers came.
 const ROUNDS_WITHOUT_WAIT: u32 = 16;
 
 /// Counts flush requests per round.
@@ -32,12 +35,14 @@ impl FlushBatching {
 
     /// The time until which the next round waits, or `None` if it starts at once.
     pub(super) fn wait_deadline(&self, now: Instant) -> Option<Instant> {
-        self.until.filter(|until| self.requested < self.expected && now < *until)
+        let deadline = self.until?;
+        let expects_more_requests = self.requested < self.expected;
+        if expects_more_requests && now < deadline { Some(deadline) } else { None }
     }
 
     pub(super) fn begin_round(&mut self) {
-        let waited_in_vain = self.until.is_some() && self.requested < self.expected;
-        self.paused = if waited_in_vain { ROUNDS_WITHOUT_WAIT } else { self.paused.saturating_sub(1) };
+        let wait_timed_out = self.until.is_some() && self.requested < self.expected;
+        self.paused = if wait_timed_out { ROUNDS_WITHOUT_WAIT } else { self.paused.saturating_sub(1) };
         self.until = None;
         self.served = std::mem::take(&mut self.requested);
     }

@@ -9,8 +9,9 @@ use parking_lot::{Condvar, Mutex};
 pub(super) const FLUSH_WORKERS: usize = 7;
 
 struct WorkQueue<T> {
+    /// The tasks that no thread has taken yet.
     waiting: Vec<T>,
-    /// Tasks that are running.
+    /// The number of tasks that are running.
     working: usize,
     stopped: bool,
 }
@@ -18,7 +19,9 @@ struct WorkQueue<T> {
 /// The tasks of the current round, and the threads that run them.
 pub(super) struct FlushWorkers<T> {
     queue: Mutex<WorkQueue<T>>,
+    /// Wakes worker threads when there are new tasks.
     wake: Condvar,
+    /// Wakes the caller of `run_all` when the last task has ended.
     ended: Condvar,
 }
 
@@ -71,12 +74,13 @@ impl<T> FlushWorkers<T> {
         }
     }
 
-    /// Ends the worker threads. The rest of a running round is done by its own thread.
+    /// Ends the worker threads. The caller of a running `run_all` does the remaining tasks alone.
     pub(super) fn stop(&self) {
         self.queue.lock().stopped = true;
         self.wake.notify_all();
     }
 
+    /// Takes a waiting task, and counts it as running until `finish_task`.
     fn take(&self) -> Option<T> {
         let mut queue = self.queue.lock();
         let task = queue.waiting.pop()?;

@@ -1,4 +1,9 @@
 //! Folders of the store and its partitions: creating, preparing, opening, moving and deleting them.
+//!
+//! Preparing and opening also assign *leader epochs*. Each opening of a partition needs a larger epoch than the one before. One
+//! file has the latest epoch of all partitions. It is raised at each start, and when a partition that already had it is reopened.
+//!
+//! In this file, `data` is the path of the data folder, and a *handle* is the [`LocalPartition`] of one opening.
 
 use std::io;
 use std::path::Path;
@@ -20,16 +25,17 @@ use super::{
     is_temporary_folder, rejected, unknown,
 };
 
-/// Leader epochs are at least the seconds since 2026-01-01, so that a restored folder repeats none (s since 1970).
+/// 2026-01-01, in seconds since 1970. After a restart, the leader epoch is at least the number of seconds since then. So a data
+/// folder that was restored from a backup does not repeat the epochs that were used after the backup.
 const EPOCH_ORIGIN_S: i64 = 1_767_225_600;
-/// A later clock is ignored, so that a wrong one does not use up the epochs.
+/// The largest epoch that is taken from the clock. A clock that is wrongly far ahead would otherwise use up the range of epochs.
 const MAX_CLOCK_EPOCH: i64 = 1 << 30;
 
 /// The latest leader epoch of all partitions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoredEpoch {
     pub(super) number: i32,
-    /// Whether partition files may lack what the write-ahead log has, so that it is needed after a crash.
+    /// Whether some records may be durable only in the write-ahead log, which then has to be replayed after a crash.
     pub(super) needs_wal: bool,
 }
 
@@ -60,11 +66,15 @@ impl StoredEpoch {
     }
 }
 
-/// The leader epoch of a start. `stored` is 0 at the first one.
-fn next_epoch(stored: i32, now_ms: i64) -> Option<i32> {
-    let seconds = now_ms / 1_000 - EPOCH_ORIGIN_S;
-    let by_clock = if stored > 0 && (0..=MAX_CLOCK_EPOCH).contains(&seconds) { seconds as i32 } else { 0 };
-    Some(stored.checked_add(1)?.max(by_clock))
+/// The leader epoch for this start, or `None` on overflow. `previous_epoch` is 0 at the first start, which ignores the clock.
+fn next_epoch(previous_epoch: i32, now_ms: i64) -> Option<i32> {
+    let incremented_epoch = previous_epoch.checked_add(1)?;
+
+    let clock_epoch = now_ms / 1_000 - EPOCH_ORIGIN_S;
+    let is_restart = previous_epoch > 0;
+    let is_clock_plausible = (0..=MAX_CLOCK_EPOCH).contains(&clock_epoch);
+    let min_epoch = if is_restart && is_clock_plausible { clock_epoch as i32 } else { 0 };
+    Some(incremented_epoch.max(min_epoch))
 }
 
 /// What a start has found in the data folder.
@@ -84,57 +94,63 @@ pub(super) fn prepare_data_folder(
 ) -> Result<PreparedFolder, StoreError> {
     let failed = |error: io::Error| unknown(format_args!("the data folder {}: {error}", data.display()));
     let names = fs.read_dir(data).map_err(failed)?;
-    let has = |name: &str| names.iter().any(|there| there == name);
-    let clean = has(CLEAN_SHUTDOWN_FILE);
-    // The epoch file is created before the folder of partitions. Without that folder, this is the first start.
-    let is_first_start = !has(PARTITIONS_FOLDER);
+    let started_clean = names.iter().any(|name| name == CLEAN_SHUTDOWN_FILE);
+    // The first start creates the epoch file and then the folder of partitions. So the file may be missing only if that folder is.
+    let is_first_start = !names.iter().any(|name| name == PARTITIONS_FOLDER);
 
     let file = data.join(LEADER_EPOCH_FILE);
     let advice = "restore it, or write a file with a higher number, before starting again";
-    let epoch = match read_checksummed(fs, &file) {
-        Ok(Some(bytes)) => StoredEpoch::parse(&bytes),
-        Ok(None) if is_first_start => Some(StoredEpoch { number: 0, needs_wal: false }),
-        Ok(None) => None,
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+    let damaged = || StoreError::Corrupt(format!("{} is missing or damaged; {advice}", file.display()).into());
+    let previous_epoch = match read_checksummed(fs, &file) {
+        Ok(Some(bytes)) => StoredEpoch::parse(&bytes).ok_or_else(damaged)?,
+        Ok(None) if is_first_start => StoredEpoch { number: 0, needs_wal: false },
+        Ok(None) => return Err(damaged()),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(damaged()),
         Err(error) => return Err(failed(error)),
     };
-    let damaged = || StoreError::Corrupt(format!("{} is missing or damaged; {advice}", file.display()).into());
-    let stored = epoch.ok_or_else(damaged)?;
-    let number = next_epoch(stored.number, now_ms).ok_or_else(damaged)?;
+    let epoch_number = next_epoch(previous_epoch.number, now_ms).ok_or_else(damaged)?;
 
-    if clean {
+    if started_clean {
         fs.remove_file(&data.join(CLEAN_SHUTDOWN_FILE)).map_err(failed)?;
     } else {
-        replay(fs, data, None)?;
+        let partition_filter = None;
+        replay(fs, data, partition_filter)?;
         // A killed process leaves bytes and names in the page cache. They become durable here, before recovery depends
         // on them.
         volume.sync().map_err(failed)?;
     }
 
-    let leader_epoch = replace_epoch(fs, data, stored, number).map_err(failed)?;
+    let leader_epoch = replace_epoch(fs, data, previous_epoch, epoch_number).map_err(failed)?;
+    // The partitions' files have all records now, so the files of the write-ahead log can be reused.
     release_segments(fs, data).map_err(failed)?;
     if is_first_start {
         create_partitions_folder(fs, data).map_err(failed)?;
     }
     remove_temporary_folders(fs, data).map_err(failed)?;
-    Ok(PreparedFolder { started_clean: clean, leader_epoch })
+    Ok(PreparedFolder { started_clean, leader_epoch })
 }
 
 /// Stores the leader epoch `number`. If the volume has no room for a new file, the old one is overwritten in place.
-fn replace_epoch(fs: &dyn FileSystem, data: &Path, stored: StoredEpoch, number: i32) -> io::Result<StoredEpoch> {
+fn replace_epoch(
+    fs: &dyn FileSystem,
+    data: &Path,
+    previous_epoch: StoredEpoch,
+    number: i32,
+) -> io::Result<StoredEpoch> {
     let epoch = StoredEpoch { number, needs_wal: false };
     let Err(error) = epoch.write(fs, data) else { return Ok(epoch) };
 
-    // The volume is still full if the ballast is used up, or if what it frees is reserved for root.
+    // The start has tried to free space (see `ballast`), but none may have been left, or only root may use it.
+    // Overwriting needs no space, provided that the previous file is still there.
     let file = data.join(LEADER_EPOCH_FILE);
     let may_overwrite = error.kind() == io::ErrorKind::StorageFull
-        && read_checksummed(fs, &file).is_ok_and(|bytes| bytes == Some(stored.encode()));
+        && read_checksummed(fs, &file).is_ok_and(|bytes| bytes == Some(previous_epoch.encode()));
     if !may_overwrite {
         return Err(error);
     }
 
-    // Keeping `needs_wal` keeps the length of the file.
-    let epoch = StoredEpoch { number, needs_wal: stored.needs_wal };
+    // The length of the file must not change, and it depends on `needs_wal`.
+    let epoch = StoredEpoch { number, needs_wal: previous_epoch.needs_wal };
     overwrite_checksummed(fs, &file, &epoch.encode())?;
     fs.sync_dir(data)?;
     Ok(epoch)
@@ -178,24 +194,26 @@ pub(super) fn create_partition_folder(fs: &dyn FileSystem, folder: &Path) -> Res
 }
 
 fn build_and_rename(fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
-    let beside = folder.with_added_extension(&NEW_EXTENSION[1..]);
-    if fs.read_dir(&beside).is_ok() {
-        remove_folder(fs, &beside)?;
+    let temporary_folder = folder.with_added_extension(NEW_EXTENSION.trim_start_matches('.'));
+    // An earlier attempt may have left the temporary folder.
+    if fs.read_dir(&temporary_folder).is_ok() {
+        remove_folder(fs, &temporary_folder)?;
     }
 
-    fs.create_dir(&beside)?;
-    fs.create(&file_path(&beside, 0, LOG_EXTENSION))?;
-    write_checksummed(fs, &beside.join(STATE_FILE), &PartitionState::default().encode())?;
-    fs.sync_dir(&beside)?;
-    fs.rename(&beside, folder)
+    fs.create_dir(&temporary_folder)?;
+    fs.create(&file_path(&temporary_folder, 0, LOG_EXTENSION))?;
+    write_checksummed(fs, &temporary_folder.join(STATE_FILE), &PartitionState::default().encode())?;
+    fs.sync_dir(&temporary_folder)?;
+    fs.rename(&temporary_folder, folder)
 }
 
 fn exists(fs: &dyn FileSystem, folder: &Path) -> Result<bool, StoreError> {
     is_found(folder, fs.read_dir(folder))
 }
 
-fn is_found(folder: &Path, names: io::Result<Vec<String>>) -> Result<bool, StoreError> {
-    match names {
+/// Tells from the result of listing `folder` whether it exists.
+fn is_found(folder: &Path, listing: io::Result<Vec<String>>) -> Result<bool, StoreError> {
+    match listing {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(unknown(format_args!("{}: {error}", folder.display()))),
@@ -203,11 +221,10 @@ fn is_found(folder: &Path, names: io::Result<Vec<String>>) -> Result<bool, Store
 }
 
 impl StoreContext {
-    /// Returns a leader epoch that is larger than `last`, the one of the partition's last opening by this process. It
-    /// is durable.
-    fn epoch_above(&self, last: i32) -> Result<i32, StoreError> {
+    /// Returns a leader epoch that is larger than `previous_epoch`. If necessary, it first raises the stored epoch, durably.
+    fn epoch_above(&self, previous_epoch: i32) -> Result<i32, StoreError> {
         let mut epoch = self.leader_epoch.lock();
-        if last >= epoch.number {
+        if previous_epoch >= epoch.number {
             *epoch =
                 self.raise_epoch(*epoch).map_err(|error| unknown(format_args!("raising the leader epoch: {error}")))?;
         }
@@ -221,7 +238,7 @@ impl StoreContext {
         Ok(next)
     }
 
-    /// Notes, durably, whether partition files lack what the write-ahead log has.
+    /// Stores [`StoredEpoch::needs_wal`] durably.
     pub(super) fn note_wal(&self, needs_wal: bool) -> io::Result<()> {
         let mut epoch = self.leader_epoch.lock();
         if epoch.needs_wal != needs_wal {
@@ -246,19 +263,23 @@ pub(super) fn open_partition(
         return Err(StoreError::NotFound);
     }
 
-    let (trust, last) = {
-        let mut opened = entry.opened.lock();
-        let trust = match opened.handle.take() {
+    let (trust, previous_epoch) = {
+        let mut last_opening = entry.opened.lock();
+        let trust = match last_opening.handle.take() {
             Some(handle) => fence(&handle),
-            None if opened.leader_epoch > 0 => FileTrust::Nothing,
+            None if last_opening.is_broken() => FileTrust::Nothing,
+            // In the other cases, this process opens the partition for the first time.
             None if shared.started_clean => FileTrust::Clean,
             None => FileTrust::Synced,
         };
-        (trust, opened.leader_epoch)
+        (trust, last_opening.leader_epoch)
     };
 
-    let leader_epoch = shared.epoch_above(last)?;
-    debug_assert!(last == 0 || last < leader_epoch, "each opening of a partition has a larger leader epoch");
+    let leader_epoch = shared.epoch_above(previous_epoch)?;
+    debug_assert!(
+        previous_epoch == 0 || previous_epoch < leader_epoch,
+        "each opening of a partition has a larger leader epoch"
+    );
     entry.opened.lock().leader_epoch = leader_epoch;
 
     if trust == FileTrust::Nothing {
@@ -266,26 +287,27 @@ pub(super) fn open_partition(
         shared.wal.finish_write();
         replay(&*shared.fs, &shared.data, Some(id))?;
     }
-    let (found, state) = recover(&*shared.fs, &folder, trust)?;
+    let (recovered_log, state) = recover(&*shared.fs, &folder, trust)?;
     shared.wal.forget(id);
 
-    let loaded = LoadedLog {
-        log_start: found.log_start,
-        end: found.end,
+    let loaded_log = LoadedLog {
+        log_start: recovered_log.log_start,
+        end: recovered_log.end,
         leader_epoch,
         state: state.entries,
         state_end: state.state_end,
     };
-    let first_append = first_append_ms(&found.active, shared.clock.now_ms());
-    let handle = LocalPartition::new(id, shared, entry.clone(), folder, options, found, first_append);
+    let first_append = first_append_ms(&recovered_log.active, shared.clock.now_ms());
+    let handle = LocalPartition::new(id, shared, entry.clone(), folder, options, recovered_log, first_append);
     entry.opened.lock().handle = Some(handle.clone());
-    Ok((handle, loaded))
+    Ok((handle, loaded_log))
 }
 
 /// Ends a handle, and returns how far its files can be trusted.
 fn fence(handle: &LocalPartition) -> FileTrust {
-    let trust =
-        if handle.check_usable().is_ok() || handle.is_closed() { FileTrust::Unsynced } else { FileTrust::Nothing };
+    // A cleanly closed handle is unusable too, but none of its writes has failed.
+    let has_failed = handle.check_usable().is_err() && !handle.is_closed();
+    let trust = if has_failed { FileTrust::Nothing } else { FileTrust::Unsynced };
     handle.fail("the partition was reopened");
     trust
 }
@@ -293,24 +315,29 @@ fn fence(handle: &LocalPartition) -> FileTrust {
 /// Whether a partition never had a record.
 pub(super) fn is_unused(fs: &dyn FileSystem, folder: &Path) -> Result<bool, StoreError> {
     let names = fs.read_dir(folder).map_err(|error| unknown(format_args!("{}: {error}", folder.display())))?;
-    let logs: Vec<_> = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).collect();
+    let segment_bases: Vec<_> = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).collect();
     let state = read_state(fs, folder)?;
-    if logs != [0] || state.log_start != 0 || state.checkpoint.offset != 0 {
+    let is_at_offset_zero = segment_bases == [0] && state.log_start == 0 && state.checkpoint.offset == 0;
+    if !is_at_offset_zero {
         return Ok(false);
     }
 
     let path = file_path(folder, 0, LOG_EXTENSION);
-    let size = fs.open(&path).and_then(|file| file.size());
-    Ok(size.map_err(|error| unknown(format_args!("{}: {error}", path.display())))? == 0)
+    let size = fs
+        .open(&path)
+        .and_then(|file| file.size())
+        .map_err(|error| unknown(format_args!("{}: {error}", path.display())))?;
+    Ok(size == 0)
 }
 
-/// Moves a partition's folder, and syncs `parents` in this order.
+/// Moves a partition's folder from `old_parent` to the path `to` in `new_parent`, durably.
 pub(super) fn move_folder(
     fs: &dyn FileSystem,
     entry: &PartitionEntry,
     folder: &Path,
     to: &Path,
-    parents: [&Path; 2],
+    new_parent: &Path,
+    old_parent: &Path,
 ) -> Result<(), StoreError> {
     let _structure = entry.structure.lock();
     // Ends the handle first, so that its files are closed even if the move fails.
@@ -319,13 +346,14 @@ pub(super) fn move_folder(
         handle.fail("the partition was deleted or set aside");
     }
 
-    if !is_found(folder, retry_while_exhausted(|| fs.read_dir(folder)))? {
+    let listing = retry_while_exhausted(|| fs.read_dir(folder));
+    if !is_found(folder, listing)? {
         return Err(StoreError::NotFound);
     }
 
     let failed = |error: io::Error| unknown(format_args!("moving {} to {}: {error}", folder.display(), to.display()));
     fs.rename(folder, to).map_err(failed)?;
-    for parent in parents {
+    for parent in [new_parent, old_parent] {
         retry_while_exhausted(|| fs.sync_dir(parent)).map_err(failed)?;
     }
     Ok(())

@@ -130,18 +130,8 @@ impl FileSystem for RealFs {
     }
 
     fn open_durable(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
-        static ZEROS: AlignedBlock = AlignedBlock([0; 4096]);
-        let open = |flags: OFlags| -> io::Result<Arc<dyn DataFile>> {
-            // On Linux, rustix's `OFlags::DSYNC` is `O_SYNC`, with which each write waits for the file system's journal.
-            let flags = flags.bits() as i32 | libc::O_DSYNC;
-            let file = OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?;
-            let file = RealFile(Arc::new(file.into()));
-            file.write_at(0, [&ZEROS.0, &[]])?;
-            Ok(Arc::new(file))
-        };
-
         // Some file systems refuse direct access when a file is opened, others at the first write.
-        open(linux::DIRECT).or_else(|_| open(OFlags::empty()))
+        open_with_dsync(path, linux::DIRECT).or_else(|_| open_with_dsync(path, OFlags::empty()))
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn ReadFile>> {
@@ -175,9 +165,23 @@ impl FileSystem for RealFs {
     }
 }
 
+/// Opens a file with `O_DSYNC` and `flags`. Writes zeros to its first block, to find out whether writes work with these flags.
+fn open_with_dsync(path: &Path, flags: OFlags) -> io::Result<Arc<dyn DataFile>> {
+    static ZEROS: AlignedBlock = AlignedBlock([0; 4096]);
+
+    // The flag comes from libc, because on Linux rustix's `OFlags::DSYNC` is really `O_SYNC`. With that, each write would wait for
+    // the file system's journal.
+    let flags = flags.bits() as i32 | libc::O_DSYNC;
+    let file = OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?;
+    let file = RealFile(Arc::new(file.into()));
+    file.write_at(0, [&ZEROS.0, &[]])?;
+    Ok(Arc::new(file))
+}
+
 struct RealVolume {
     /// Opened before the first write: syncfs reports only errors after its descriptor was opened.
     folder: File,
+    /// The locked `.lock` file. Closing it releases the lock.
     lock: Mutex<Option<File>>,
 }
 
@@ -200,7 +204,8 @@ struct RealFile(Arc<StoredFile>);
 
 impl RealFile {
     fn new(file: File) -> Self {
-        // A read of cached bytes would otherwise wait for the file system's journal. Only the file's owner may set this.
+        // Turn off updates of the access time, which make even cached reads wait for the file system's journal.
+        // An error is ignored, because only the file's owner may set this flag.
         _ = rustix::fs::fcntl_setfl(&file, linux::NO_ACCESS_TIME);
         Self(Arc::new(file.into()))
     }
@@ -234,16 +239,17 @@ impl ReadFile for RealFile {
 impl DataFile for RealFile {
     fn write_at(&self, position: u64, parts: [&[u8]; 2]) -> io::Result<()> {
         let [head, rest] = parts;
-        let total = head.len() + rest.len();
+        let total_len = head.len() + rest.len();
 
-        let mut done = 0;
-        while done < total {
-            let at = position + done as u64;
-            let rest = &rest[done.saturating_sub(head.len())..];
-            let head = head.get(done..).unwrap_or(&[]);
-            match rustix::io::pwritev(&*self.0, &[IoSlice::new(head), IoSlice::new(rest)], at) {
+        let mut written_len = 0;
+        while written_len < total_len {
+            // A short write may have ended in either part.
+            let unwritten_head = head.get(written_len..).unwrap_or(&[]);
+            let unwritten_rest = &rest[written_len.saturating_sub(head.len())..];
+            let slices = [IoSlice::new(unwritten_head), IoSlice::new(unwritten_rest)];
+            match rustix::io::pwritev(&*self.0, &slices, position + written_len as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => done += written,
+                Ok(len) => written_len += len,
                 Err(Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
             }

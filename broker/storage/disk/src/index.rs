@@ -74,8 +74,8 @@ impl SegmentIndex {
             self.max = TimeEntry { timestamp: header.max_timestamp, relative };
         }
 
-        let due = self.offsets.last().is_none_or(|last| position - u64::from(last.position) >= INTERVAL_BYTES);
-        if due {
+        let needs_entry = self.offsets.last().is_none_or(|last| position - u64::from(last.position) >= INTERVAL_BYTES);
+        if needs_entry {
             self.offsets.push(OffsetEntry { relative, position: position as u32 });
             self.add_time_entry();
         }
@@ -94,18 +94,21 @@ impl SegmentIndex {
 
     /// The last entry for which `before` holds. It has to hold for all entries before that one, too.
     pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool) -> Option<OffsetEntry> {
-        self.offsets[..self.offsets.partition_point(|entry| before(*entry))].last().copied()
+        let matching_count = self.offsets.partition_point(|entry| before(*entry));
+        self.offsets[..matching_count].last().copied()
     }
 
     /// The first entry after this byte.
     pub(super) fn next_after(&self, position: u64) -> Option<OffsetEntry> {
-        self.offsets.get(self.offsets.partition_point(|entry| u64::from(entry.position) <= position)).copied()
+        let next_index = self.offsets.partition_point(|entry| u64::from(entry.position) <= position);
+        self.offsets.get(next_index).copied()
     }
 
     /// Offset at which a search for the first batch at or after `timestamp` starts.
     pub(super) fn time_floor(&self, timestamp: i64) -> Offset {
-        let before = self.times.partition_point(|entry| entry.timestamp < timestamp);
-        self.base + self.times[..before].last().map_or(0, |entry| i64::from(entry.relative))
+        let earlier_count = self.times.partition_point(|entry| entry.timestamp < timestamp);
+        let relative_offset = self.times[..earlier_count].last().map_or(0, |entry| entry.relative);
+        self.base + i64::from(relative_offset)
     }
 
     /// Content of the `.index` and `.timeindex` files.
@@ -140,13 +143,13 @@ impl SegmentIndex {
             offsets.is_sorted_by(|entry, next| entry.relative < next.relative && entry.position < next.position);
         let times_ascend =
             times.is_sorted_by(|entry, next| entry.timestamp < next.timestamp && entry.relative < next.relative);
-        let ordered = offsets_ascend && times_ascend;
-        // A segment that is not empty has an entry for its first batch.
-        let complete = match offsets.first() {
+        // The entries have to start at the first batch, and stay within the segment. Only an empty segment has none.
+        let matches_segment = match offsets.first() {
             Some(first) => first.position == 0 && u64::from(offsets[offsets.len() - 1].position) < len,
             None => len == 0 && times.is_empty(),
         };
-        if !ordered || !complete {
+        let is_valid = offsets_ascend && times_ascend && matches_segment;
+        if !is_valid {
             return None;
         }
 
@@ -171,8 +174,10 @@ fn time_entry(bytes: &[u8]) -> TimeEntry {
 pub(super) struct IndexFiles {
     base: Offset,
     offsets: Arc<dyn DataFile>,
+    /// The number of entries in `offsets`.
     offset_entries: usize,
     times: Arc<dyn DataFile>,
+    /// The number of entries in `times`.
     time_entries: usize,
 }
 
@@ -215,6 +220,7 @@ impl IndexFiles {
         if count == 0 { Ok(None) } else { read(count - 1).map(Some) }
     }
 
+    /// Like [`SegmentIndex::next_after`].
     pub(super) fn next_after(&self, position: u64) -> io::Result<Option<OffsetEntry>> {
         let cached_only = false;
         let read = |at: usize| self.offset_entry(at, cached_only);
@@ -222,6 +228,7 @@ impl IndexFiles {
         if count < self.offset_entries { read(count).map(Some) } else { Ok(None) }
     }
 
+    /// Like [`SegmentIndex::time_floor`].
     pub(super) fn time_floor(&self, timestamp: i64) -> io::Result<Offset> {
         let count = partition_point(self.time_entries, |at| Ok(self.time_entry(at)?.timestamp < timestamp))?;
         let relative = if count == 0 { 0 } else { self.time_entry(count - 1)?.relative };

@@ -4,7 +4,7 @@
 //! <data>/.lock                 held while a process uses the folder
 //! <data>/leader-epoch          raised once per start
 //! <data>/clean-shutdown        only between a clean stop and the next start
-//! <data>/ballast               space for a full volume; can be deleted
+//! <data>/ballast               zeros, which are cut off to free space on a full volume; can be deleted
 //! <data>/wal/                  write-ahead log for small appends
 //! <data>/partitions/<topic uuid>-<index>/
 //!     <base offset>.log        record batches, verbatim
@@ -15,6 +15,9 @@
 //! <data>/strays/               partitions that the catalog does not know
 //! <data>/scrub                 progress of the check of closed segments; can be deleted
 //! ```
+//!
+//! [`LocalStore`] creates, opens and deletes partitions. Each opening recovers the partition's files, and returns a new *handle*
+//! for appends and reads. The previous handle of that partition stops working.
 
 mod ballast;
 mod batch;
@@ -120,6 +123,7 @@ pub struct LocalSettings {
 
 /// What the store, its partitions and its threads share.
 struct StoreContext {
+    /// The path of the data folder.
     data: PathBuf,
     fs: Arc<dyn FileSystem>,
     volume: Arc<dyn Volume>,
@@ -132,6 +136,7 @@ struct StoreContext {
     segment_cache: OpenSegmentCache,
     leader_epoch: Mutex<StoredEpoch>,
     wal: WriteAheadLog,
+    /// Whether the previous process stopped cleanly.
     started_clean: bool,
 }
 
@@ -143,6 +148,7 @@ struct PartitionEntry {
     opened: AppendLock<LastOpening>,
 }
 
+/// The result of the latest attempt to open a partition.
 #[derive(Default)]
 struct LastOpening {
     handle: Option<Arc<LocalPartition>>,
@@ -221,6 +227,7 @@ impl LocalStore {
             _ => failed(error),
         })?;
 
+        // Preparing the folder writes files. On a full volume, the ballast lends the space for them.
         let ballast = Ballast::new(fs.clone(), volume.clone(), &path, reserve_bytes);
         ballast.make_room();
         let PreparedFolder { started_clean, leader_epoch } =
@@ -278,6 +285,7 @@ impl LocalStore {
         self.shared.worker_calls.stop();
     }
 
+    /// The folder that contains the folders of all partitions.
     fn partitions(&self) -> PathBuf {
         self.shared.data.join(PARTITIONS_FOLDER)
     }
@@ -288,11 +296,13 @@ impl LocalStore {
 
     /// Forgets a partition whose folder is gone.
     fn forget(&self, id: PartitionId) {
-        // A flush holds the write-ahead log's lock while it waits for an append.
+        // This may block for as long as a disk write: it needs the write-ahead log's lock, which a flush holds while it waits for
+        // an append. So it runs through `worker_calls`.
         self.shared.worker_calls.call(|| self.shared.wal.forget(id));
         self.table.lock().remove(&id);
     }
 
+    /// Returns the partition's entry in the table, and adds one if there is none.
     fn entry(&self, id: PartitionId) -> Arc<PartitionEntry> {
         self.table.lock().entry(id).or_default().clone()
     }
@@ -323,15 +333,56 @@ fn prepare_stray_place(fs: &dyn FileSystem, data: &Path, strays: &Path, id: Part
     fs.create_dir(strays)?;
     fs.sync_dir(data)?;
 
-    let taken = fs.read_dir(strays)?;
-    let free = (0..).map(|count| format!("{}.{count}", folder_name(id))).find(|name| !taken.contains(name));
-    Ok(strays.join(free.expect("one of infinitely many names is unused")))
+    let used_names = fs.read_dir(strays)?;
+    let free_name = (0..).map(|count| format!("{}.{count}", folder_name(id))).find(|name| !used_names.contains(name));
+    Ok(strays.join(free_name.expect("one of infinitely many names is unused")))
+}
+
+/// Deletes a partition's folder in `partitions`. The folder is renamed first, so that a crash leaves no incomplete partition.
+fn delete_partition_folder(
+    shared: &StoreContext,
+    entry: &PartitionEntry,
+    folder: &Path,
+    partitions: &Path,
+) -> Result<(), StoreError> {
+    let renamed_folder = folder.with_added_extension(DELETED_EXTENSION.trim_start_matches('.'));
+    // Even the rename needs free space, if the longer name does not fit into the parent folder's blocks.
+    shared.ballast.make_room();
+    move_folder(&*shared.fs, entry, folder, &renamed_folder, partitions, partitions)?;
+
+    if let Err(error) = remove_folder(&*shared.fs, &renamed_folder) {
+        tracing::warn!(
+            folder = %renamed_folder.display(),
+            %error,
+            "deleted partition folder not removed: it is removed at the next start"
+        );
+    }
+    Ok(())
+}
+
+/// Closes all open partitions concurrently. Returns the first reason why the shutdown is not clean, if there is one.
+async fn close_partitions(entries: &[Arc<PartitionEntry>]) -> Result<(), StoreError> {
+    let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
+    // After a failed opening, the next start has to check the partition.
+    let mut result = if entries.iter().any(|entry| entry.opened.lock().is_broken()) {
+        Err(unknown("a partition could not be opened, so the shutdown is not clean"))
+    } else {
+        Ok(())
+    };
+
+    let open_handles = handles.iter().filter(|handle| !handle.is_closed());
+    let close_results = futures_util::future::join_all(open_handles.map(|handle| handle.close())).await;
+    for close_result in close_results {
+        result = result.and(close_result);
+    }
+    result
 }
 
 /// Tells the next start that the partitions' files are complete.
 fn mark_clean_shutdown(shared: &StoreContext) -> Result<(), StoreError> {
     let data = &shared.data;
-    shared.note_wal(false).map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
+    let needs_wal = false;
+    shared.note_wal(needs_wal).map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
 
     let marker = data.join(CLEAN_SHUTDOWN_FILE);
     let failed = |error: io::Error| unknown(format_args!("{}: {error}", marker.display()));
@@ -388,26 +439,11 @@ impl Store for LocalStore {
         let folder = self.folder(id);
         async move {
             let partitions = self.partitions();
-            let deleted = run_blocking(move || {
-                let away = folder.with_added_extension(&DELETED_EXTENSION[1..]);
-                // The longer name may need another block.
-                shared.ballast.make_room();
-                move_folder(&*shared.fs, &entry, &folder, &away, [&partitions, &partitions])?;
-                if let Err(error) = remove_folder(&*shared.fs, &away) {
-                    tracing::warn!(
-                        folder = %away.display(),
-                        %error,
-                        "deleted partition folder not removed: it is removed at the next start"
-                    );
-                }
-                Ok(())
-            })
-            .await;
-
-            if matches!(deleted, Ok(()) | Err(StoreError::NotFound)) {
+            let result = run_blocking(move || delete_partition_folder(&shared, &entry, &folder, &partitions)).await;
+            if matches!(result, Ok(()) | Err(StoreError::NotFound)) {
                 self.forget(id);
             }
-            deleted
+            result
         }
         .boxed()
     }
@@ -435,7 +471,7 @@ impl Store for LocalStore {
 
         async move {
             let place = run_blocking(move || {
-                // The write-ahead log applies only to partitions in their folders.
+                // A replay of the write-ahead log would not find the moved folder, so its files have to be synced first.
                 let handle = entry.opened.lock().handle.clone();
                 if let Some(handle) = &handle {
                     handle.sync_logged();
@@ -443,7 +479,7 @@ impl Store for LocalStore {
 
                 let place = prepare_stray_place(&*fs, &data, &strays, id)
                     .map_err(|error| unknown(format_args!("{}: {error}", strays.display())))?;
-                move_folder(&*fs, &entry, &folder, &place, [&strays, &partitions])?;
+                move_folder(&*fs, &entry, &folder, &place, &strays, &partitions)?;
                 Ok(place.display().to_string())
             })
             .await?;
@@ -470,17 +506,7 @@ impl Store for LocalStore {
     fn close(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
             let entries: Vec<_> = self.table.lock().values().cloned().collect();
-            let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
-            // After a failed opening, the next start has to check the partition.
-            let mut result = if entries.iter().any(|entry| entry.opened.lock().is_broken()) {
-                Err(unknown("a partition could not be opened, so the shutdown is not clean"))
-            } else {
-                Ok(())
-            };
-            let open = handles.iter().filter(|handle| !handle.is_closed());
-            for closed in futures_util::future::join_all(open.map(|handle| handle.close())).await {
-                result = result.and(closed);
-            }
+            let close_result = close_partitions(&entries).await;
 
             let shared = self.shared.clone();
             let threads = std::mem::take(&mut *self.threads.lock());
@@ -489,14 +515,14 @@ impl Store for LocalStore {
                 for thread in threads {
                     let _ = thread.join();
                 }
-                // Waits for running changes of files.
+                // Taking each lock once waits for running changes of files.
                 for entry in &entries {
                     drop(entry.structure.lock());
                 }
 
-                let marked = result.and_then(|()| mark_clean_shutdown(&shared));
+                let result = close_result.and_then(|()| mark_clean_shutdown(&shared));
                 shared.volume.unlock();
-                marked
+                result
             })
             .await
         }

@@ -1,8 +1,18 @@
 //! The handle of an open partition, which the log uses to append and read. Changes of files other than appends are in
 //! [`super::checkpoint`] and [`super::replace`].
 //!
-//! The *durable end* is the offset up to which appends may be acknowledged. The *synced* end is how far the partition's own
-//! files are flushed. It lags behind if the write-ahead log has made appends durable, or if the page cache counts as durable.
+//! The log is a list of segment files, each named by its *base*, the offset at which it starts. Batches are appended to the last,
+//! *active* segment. To *roll* is to close the active segment and start a new one.
+//!
+//! An appended batch passes three ends, each of which is the offset after a last record:
+//!
+//! 1. The *log end*: the batch is in the page cache of the active segment's file.
+//! 2. The *durable end*: the batch may be acknowledged. A round of [`super::flush`] has synced the file, or has copied the batch to
+//!    the write-ahead log. With [`Durability::PageCache`], the append itself advances this end.
+//! 3. The *synced end*: the segment's own file is synced. Trims, checkpoints and compaction wait for this end.
+//!
+//! A handle *fails* when the outcome of a write is unknown, and also when the partition is closed, deleted or reopened.
+//! It then refuses all further changes.
 //!
 //! Invariant: bytes below the durable end never change in place.
 
@@ -38,30 +48,37 @@ use super::{Durability, PartitionEntry, StoreContext, rejected, run_blocking, un
 const MAX_RECENT_BATCHES: usize = 64;
 
 pub(super) struct LocalPartition {
+    /// Lets methods with `&self` pass the handle to other threads.
     weak_self: Weak<LocalPartition>,
     pub(super) id: PartitionId,
     pub(super) shared: Arc<StoreContext>,
+    /// What all handles of this partition share.
     pub(super) entry: Arc<PartitionEntry>,
     folder: PathBuf,
+    /// Where both are needed, this lock is taken before `view`.
     pub(super) writer: AppendLock<LogWriter>,
     pub(super) view: RwLock<LogView>,
-    /// End of the flushed log, also when the page cache counts as durable.
+    /// The synced end.
     pub(super) synced: watch::Sender<LogPosition>,
+    /// The durable end, and the reason if the handle has failed.
     pub(super) durable: watch::Sender<DurableEnd>,
-    /// What the files beside the log contain. It changes only under the `structure` lock.
+    /// What the checkpoint files contain. It changes only under the lock [`PartitionEntry::structure`].
     pub(super) stored: Mutex<CheckpointStatus>,
-    /// This lock is held during a flush of files until its result is noted: of two flushes at the same time, the kernel
-    /// reports an error to only one.
+    /// Allows one sync of this partition's files at a time, until its result is recorded. Of two concurrent syncs, the kernel
+    /// would report an error to only one, and the other would take lost bytes for durable.
     pub(super) syncing: Mutex<()>,
+    /// Whether [`PartitionStore::close`] has succeeded.
     closed: AtomicBool,
-    /// The [`FlushUrgency`] of the pending flush request.
+    /// The [`FlushUrgency`] of the pending flush request, as a number. It is `FlushUrgency::None` if there is no request.
     queued: AtomicU8,
 }
 
 /// What the `state` and `active-index` files contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CheckpointStatus {
+    /// The position from which recovery scans the log.
     pub(super) checkpoint: LogPosition,
+    /// The stored [`StateEntry`] values reflect the records below this offset.
     pub(super) state_end: Offset,
     /// Whether the last write of the `state` file is durable.
     pub(super) durable: bool,
@@ -88,23 +105,28 @@ impl CheckpointStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RollDecision {
     No,
-    /// `segment.bytes` or `segment.ms` is reached. The new segment can wait.
+    /// `segment.bytes` or `segment.ms` is reached. The roll is put off if file descriptors are scarce.
     Wanted,
     /// The batch does not fit into the active segment.
     Needed,
 }
 
-/// The end of the log, for appends, new segments and flushes.
+/// The write side of the log: where the next batch goes, and what the next flush has to include.
 pub(super) struct LogWriter {
     pub(super) options: PartitionOptions,
     /// Why the handle no longer works.
     pub(super) failure: Option<Arc<str>>,
     /// [`PartitionStore::close`] is running. It would not flush further appends, so they are refused.
     closing: bool,
+    /// The file of the active segment.
     file: Arc<dyn DataFile>,
+    /// The base offset of the active segment.
     base: Offset,
+    /// The size of the active segment (bytes).
     pub(super) len: u64,
+    /// The log end, which is the base offset of the next batch.
     pub(super) end: Offset,
+    /// When the active segment got its first batch. `None` while it is empty.
     first_append_ms: Option<i64>,
     /// The files that were written since the last flush began.
     unsynced: Vec<Arc<dyn DataFile>>,
@@ -114,8 +136,9 @@ pub(super) struct LogWriter {
     folder_unsynced: bool,
     /// A segment was closed since the last flush began.
     rolled: bool,
-    /// The end of the log when the last flush took its work.
+    /// The log end when the last flush began. The next flush covers the bytes from here on.
     taken: LogPosition,
+    /// The file that still needs a sync, because flushes have only copied its new bytes to the write-ahead log.
     pub(super) logged: Option<LoggedFile>,
 }
 
@@ -125,7 +148,7 @@ pub(super) struct LoggedFile {
     pub(super) file: Arc<dyn DataFile>,
     /// The sequence number of the write-ahead log's last entry with bytes of this file.
     pub(super) sequence: u64,
-    /// End of these bytes.
+    /// The position up to which the write-ahead log has this file's bytes.
     pub(super) mark: LogPosition,
 }
 
@@ -144,8 +167,14 @@ pub(super) struct ActiveSegment {
     pub(super) file: Arc<dyn DataFile>,
     pub(super) len: u64,
     pub(super) index: SegmentIndex,
-    /// The header and the byte position of each of the newest batches, oldest first.
-    recent: VecDeque<(StoredBatchHeader, u64)>,
+    /// The newest batches, oldest first.
+    recent: VecDeque<RecentBatch>,
+}
+
+struct RecentBatch {
+    header: StoredBatchHeader,
+    /// The byte at which the batch starts in the segment's file.
+    position: u64,
 }
 
 impl ActiveSegment {
@@ -158,24 +187,27 @@ impl ActiveSegment {
         if self.recent.len() == MAX_RECENT_BATCHES {
             self.recent.pop_front();
         }
-        self.recent.push_back((header, self.len));
+        self.recent.push_back(RecentBatch { header, position: self.len });
         self.len += header.size;
     }
 
-    /// Finds batches by their positions in memory. `None` if `from` is before them.
+    /// Finds the batches of a read from the offset `from` on, without reading the file.
+    /// Returns `None` if `from` is not among the recent batches; the caller then has to search the file.
     pub(super) fn read_recent(&self, read: &ReadRange, from: Offset) -> Option<SearchResult> {
-        let (oldest, _) = self.recent.front()?;
-        if from < oldest.base_offset {
+        let oldest_batch = self.recent.front()?;
+        if from < oldest_batch.header.base_offset {
             return None;
         }
-        let first = self.recent.partition_point(|(header, _)| header.last_offset < from);
-        let (_, position) = *self.recent.get(first)?;
+        let first_index = self.recent.partition_point(|batch| batch.header.last_offset < from);
+        let position = self.recent.get(first_index)?.position;
 
         let mut len = 0;
         let mut next_offset = from;
-        for (header, _) in self.recent.range(first..) {
-            let fits = len + header.size <= read.max_bytes as u64 || (len == 0 && read.at_least_one);
-            if header.last_offset >= read.until || !fits {
+        for RecentBatch { header, .. } in self.recent.range(first_index..) {
+            let is_first_batch = len == 0;
+            let may_exceed_limit = is_first_batch && read.at_least_one;
+            let is_too_large = len + header.size > read.max_bytes as u64 && !may_exceed_limit;
+            if header.last_offset >= read.until || is_too_large {
                 break;
             }
             len += header.size;
@@ -186,6 +218,17 @@ impl ActiveSegment {
             0 => SearchResult::Nothing,
             len => SearchResult::Batches { position, len: len as usize, next_offset },
         })
+    }
+
+    /// The size of the batches from `offset` on, counted from the last index entry at or before it.
+    fn bytes_from(&self, offset: Offset) -> u64 {
+        if offset <= self.base {
+            return self.len;
+        }
+
+        let start_entry = self.index.floor(|entry| self.base + i64::from(entry.relative) <= offset);
+        let start_position = start_entry.map_or(0, |entry| u64::from(entry.position));
+        self.len - start_position
     }
 }
 
@@ -209,7 +252,7 @@ impl LocalPartition {
         first_append_ms: Option<i64>,
     ) -> Arc<Self> {
         let RecoveredLog { log_start, end, closed, active, stored } = recovered;
-        let synced = LogPosition { offset: end, base: active.base, position: active.len };
+        let synced_end = LogPosition { offset: end, base: active.base, position: active.len };
         let writer = LogWriter {
             options,
             failure: None,
@@ -223,7 +266,7 @@ impl LocalPartition {
             dirty: false,
             folder_unsynced: false,
             rolled: false,
-            taken: synced,
+            taken: synced_end,
             logged: None,
         };
 
@@ -235,7 +278,7 @@ impl LocalPartition {
             folder,
             writer: AppendLock::new(writer),
             view: RwLock::new(LogView { log_start, end, closed, active }),
-            synced: watch::Sender::new(synced),
+            synced: watch::Sender::new(synced_end),
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
             stored: Mutex::new(stored),
             syncing: Mutex::default(),
@@ -256,7 +299,7 @@ impl LocalPartition {
         retry_while_exhausted(|| self.shared.fs.sync_dir(&self.folder))
     }
 
-    /// Ends the handle. Nothing more is written or becomes durable through it.
+    /// Fails the handle: nothing more is written or becomes durable through it. Only the first reason is kept.
     pub(super) fn fail(&self, reason: &str) {
         let reason: Arc<str> = reason.into();
         self.writer.lock().failure.get_or_insert_with(|| reason.clone());
@@ -267,7 +310,11 @@ impl LocalPartition {
             durable.failed = Some(reason);
             true
         });
-        // This wakes `wait_synced`, which then finds the failure.
+        self.wake_sync_waiters();
+    }
+
+    /// Wakes the callers of [`Self::wait_synced`] without moving the synced end, so that they check for a failure.
+    fn wake_sync_waiters(&self) {
         self.synced.send_modify(|_| {});
     }
 
@@ -286,11 +333,11 @@ impl LocalPartition {
         self.writer.lock().check_usable()
     }
 
+    /// Queues this partition for a flush, or raises the urgency of its pending request.
     pub(super) fn request_flush(&self, urgency: FlushUrgency) {
-        let before = self.queued.fetch_max(urgency as u8, Ordering::AcqRel);
-        // The flusher hears only of the first request of a round, and of more urgent ones.
-        if before < urgency as u8 {
-            let newly_queued = before == FlushUrgency::None as u8;
+        let previous_urgency = self.queued.fetch_max(urgency as u8, Ordering::AcqRel);
+        if previous_urgency < urgency as u8 {
+            let newly_queued = previous_urgency == FlushUrgency::None as u8;
             self.shared.flusher.request(&self.to_arc(), newly_queued, urgency);
         }
     }
@@ -300,14 +347,17 @@ impl LocalPartition {
         let urgency = self.queued.swap(FlushUrgency::None as u8, Ordering::AcqRel);
         let mut writer = self.writer.lock();
         writer.dirty = false;
-        let mark = LogPosition { offset: writer.end, base: writer.base, position: writer.len };
+        let log_end = LogPosition { offset: writer.end, base: writer.base, position: writer.len };
+        let previous_flush_end = writer.taken;
+        writer.taken = log_end;
+
         FlushWork {
             files: std::mem::take(&mut writer.unsynced),
             logged: writer.logged.clone(),
             active: writer.file.clone(),
-            from: std::mem::replace(&mut writer.taken, mark),
+            from: previous_flush_end,
             folder: std::mem::take(&mut writer.folder_unsynced),
-            mark,
+            mark: log_end,
             rolled: std::mem::take(&mut writer.rolled),
             sync: urgency == FlushUrgency::Files as u8,
         }
@@ -324,36 +374,40 @@ impl LocalPartition {
         });
     }
 
-    /// Notes a successful flush that started after `mark` was taken.
-    pub(super) fn finish_flush(&self, mark: LogPosition) {
-        self.advance_durable_end(mark.offset);
-        self.advance_synced(mark);
+    /// Advances the durable end and the synced end, after the files were synced up to `flushed_end`.
+    pub(super) fn finish_flush(&self, flushed_end: LogPosition) {
+        self.advance_durable_end(flushed_end.offset);
+        self.advance_synced(flushed_end);
     }
 
-    pub(super) fn advance_synced(&self, mark: LogPosition) {
-        if self.durable.borrow().failed.is_none() {
-            // A flush in the background may end later than a newer one, and must not move the position back.
-            self.synced.send_if_modified(|synced| {
-                // At the same offset, the position in a newly started segment is the later one.
-                let advances = mark.offset > synced.offset || (mark.offset == synced.offset && mark.base > synced.base);
-                if advances {
-                    *synced = mark;
-                }
-                advances
-            });
+    /// Advances the synced end. It never moves back, although a sync in the background may finish after a newer one.
+    pub(super) fn advance_synced(&self, new_end: LogPosition) {
+        let has_failed = self.durable.borrow().failed.is_some();
+        if has_failed {
+            return;
         }
+
+        self.synced.send_if_modified(|synced_end| {
+            // A roll moves the end to a new segment without changing its offset.
+            let has_only_rolled = new_end.offset == synced_end.offset && new_end.base > synced_end.base;
+            let advances = new_end.offset > synced_end.offset || has_only_rolled;
+            if advances {
+                *synced_end = new_end;
+            }
+            advances
+        });
     }
 
-    /// Waits until all records below `end` are flushed, also when the page cache counts as durable.
+    /// Requests syncs of the partition's files, and waits until the synced end has reached `end`.
     pub(super) async fn wait_synced(&self, end: Offset) -> Result<(), StoreError> {
-        let mut synced = self.synced.subscribe();
+        let mut synced_end = self.synced.subscribe();
         loop {
             self.check_usable()?;
-            if synced.borrow_and_update().offset >= end {
+            if synced_end.borrow_and_update().offset >= end {
                 return Ok(());
             }
             self.request_flush(FlushUrgency::Files);
-            if synced.changed().await.is_err() {
+            if synced_end.changed().await.is_err() {
                 return Err(unknown("the partition was closed"));
             }
         }
@@ -363,9 +417,9 @@ impl LocalPartition {
     pub(super) fn roll_locked(&self, writer: &mut LogWriter) -> io::Result<()> {
         let file = self.shared.fs.create(&file_path(&self.folder, writer.end, LOG_EXTENSION))?;
         let mut view = self.view.write();
-        let active = ActiveSegment::new(file.clone(), 0, SegmentIndex::new(writer.end));
-        let old = std::mem::replace(&mut view.active, active);
-        let segment = LocalSegment::closed(&self.folder, writer.end, old.len, Arc::new(old.index));
+        let new_active = ActiveSegment::new(file.clone(), 0, SegmentIndex::new(writer.end));
+        let old_active = std::mem::replace(&mut view.active, new_active);
+        let segment = LocalSegment::closed(&self.folder, writer.end, old_active.len, Arc::new(old_active.index));
         view.closed.push(Arc::new(segment));
 
         writer.file = file;
@@ -378,41 +432,45 @@ impl LocalPartition {
         Ok(())
     }
 
+    /// Writes a batch to the page cache. On a full volume, only the catalog may use the emergency space of [`super::ballast`],
+    /// which it needs to record the deletion of a topic. Other partitions would use that space up.
+    fn write_batch(&self, batch: &NewBatch<'_>) -> Result<(), StoreError> {
+        if self.id == CATALOG_PARTITION {
+            self.shared.ballast.with_room(|| self.append_locked(&mut self.writer.lock(), batch))
+        } else {
+            self.append_locked(&mut self.writer.lock(), batch)
+        }
+    }
+
+    /// Checks the batch, rolls if that is due, writes the batch, and advances the log end.
     fn append_locked(&self, writer: &mut LogWriter, batch: &NewBatch<'_>) -> Result<(), StoreError> {
         writer.check_open()?;
-        let size = (batch.parts[0].len() + batch.parts[1].len()) as u64;
-        let follows = batch.base_offset == writer.end && (writer.end..Offset::MAX).contains(&batch.last_offset);
-        if !follows || size > MAX_BATCH_BYTES {
+        let size: u64 = batch.parts.iter().map(|part| part.len() as u64).sum();
+        let continues_log = batch.base_offset == writer.end && (writer.end..Offset::MAX).contains(&batch.last_offset);
+        if !continues_log || size > MAX_BATCH_BYTES {
             return Err(rejected(format_args!(
                 "a batch of {size} bytes at {}..={} cannot follow the log end {}",
                 batch.base_offset, batch.last_offset, writer.end
             )));
         }
+        // The reserve of free space is kept for internal partitions.
         if !writer.options.internal {
             self.shared.reserve.check(&*self.shared.volume, size)?;
         }
 
         let now = self.shared.clock.now_ms();
-        let rolls = match writer.roll(size, batch.last_offset, now) {
+        let should_roll = match writer.roll(size, batch.last_offset, now) {
             RollDecision::No => false,
             // The old file stays open until its flush, so a new segment needs one more file descriptor.
             RollDecision::Wanted => self.shared.fs.allows_open(DescriptorPurpose::Segment),
             RollDecision::Needed => true,
         };
-        if rolls {
+        if should_roll {
             self.roll_locked(writer).map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
         }
 
         if let Err(error) = writer.file.write_at(writer.len, batch.parts) {
-            // A part of the batch may have been written. The handle stays usable only if that part can be cut off.
-            return Err(match writer.file.set_len(writer.len) {
-                Ok(()) => write_error("appending to the log", &self.folder, &error),
-                Err(again) => {
-                    let reason = format!("appending failed ({error}), and so did the rollback ({again})");
-                    writer.failure = Some(reason.as_str().into());
-                    unknown(reason)
-                }
-            });
+            return Err(self.undo_failed_append(writer, &error));
         }
 
         let NewBatch { base_offset, last_offset, max_timestamp, .. } = *batch;
@@ -429,6 +487,19 @@ impl LocalPartition {
         view.active.add(StoredBatchHeader { base_offset, last_offset, max_timestamp, size });
         view.end = writer.end;
         Ok(())
+    }
+
+    /// Cuts off what a failed write may have left of its batch, and returns the error for the append.
+    /// If the file cannot be cut, the writer becomes unusable.
+    fn undo_failed_append(&self, writer: &mut LogWriter, error: &io::Error) -> StoreError {
+        match writer.file.set_len(writer.len) {
+            Ok(()) => write_error("appending to the log", &self.folder, error),
+            Err(rollback_error) => {
+                let reason = format!("appending failed ({error}), and so did the rollback ({rollback_error})");
+                writer.failure = Some(reason.as_str().into());
+                unknown(reason)
+            }
+        }
     }
 }
 
@@ -448,6 +519,7 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Decides whether a batch of `size` bytes should go to a new segment. It does not roll.
     fn roll(&self, size: u64, last_offset: Offset, now_ms: i64) -> RollDecision {
         if self.len == 0 {
             return RollDecision::No;
@@ -466,8 +538,8 @@ impl LogWriter {
 }
 
 /// The error for a failed write that changed nothing. `Full` if there is too little space, or too few file descriptors.
-pub(super) fn write_error(doing: &str, folder: &Path, error: &io::Error) -> StoreError {
-    let text = format!("{doing} in {} failed: {error}", folder.display()).into();
+pub(super) fn write_error(operation: &str, folder: &Path, error: &io::Error) -> StoreError {
+    let text = format!("{operation} in {} failed: {error}", folder.display()).into();
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::Full(text),
         _ if are_exhausted(error) => StoreError::Full(text),
@@ -477,29 +549,21 @@ pub(super) fn write_error(doing: &str, folder: &Path, error: &io::Error) -> Stor
 
 impl PartitionStore for LocalPartition {
     fn append(&self, batch: NewBatch<'_>, flush: FlushTiming) -> Result<(), StoreError> {
-        let append = || self.append_locked(&mut self.writer.lock(), &batch);
-        // Only the catalog may use the ballast. Committed offsets would use it up, and leave nothing for the deletion of a topic.
-        let may_use_ballast = self.id == CATALOG_PARTITION;
-        let result = self
-            .shared
-            .worker_calls
-            .call(|| if may_use_ballast { self.shared.ballast.with_room(append) } else { append() });
-        match result {
-            Ok(()) => {}
-            Err(StoreError::Unknown(reason)) => {
-                self.fail(&reason);
-                return Err(StoreError::Unknown(reason));
+        if let Err(error) = self.shared.worker_calls.call(|| self.write_batch(&batch)) {
+            if let StoreError::Unknown(reason) = &error {
+                self.fail(reason);
             }
-            Err(other) => return Err(other),
+            return Err(error);
+        }
+
+        if self.shared.durability == Durability::PageCache {
+            self.durable.send_modify(|durable| durable.end = durable.end.max(batch.last_offset + 1));
         }
 
         let urgency = match (self.shared.durability, flush) {
             (Durability::Fsync, FlushTiming::Now) => FlushUrgency::Awaited,
             (Durability::Fsync, FlushTiming::Soon) => FlushUrgency::Soon,
-            (Durability::PageCache, _) => {
-                self.durable.send_modify(|durable| durable.end = durable.end.max(batch.last_offset + 1));
-                FlushUrgency::Background
-            }
+            (Durability::PageCache, _) => FlushUrgency::Background,
         };
         self.request_flush(urgency);
         Ok(())
@@ -511,8 +575,9 @@ impl PartitionStore for LocalPartition {
         if self.shared.durability == Durability::PageCache {
             return;
         }
-        // Without a pending request, all appends are durable, or part of the running round.
-        if self.queued.load(Ordering::Acquire) != FlushUrgency::None as u8 {
+
+        let has_pending_request = self.queued.load(Ordering::Acquire) != FlushUrgency::None as u8;
+        if has_pending_request {
             self.shared.flusher.flush_now(&self.shared);
         }
     }
@@ -539,22 +604,17 @@ impl PartitionStore for LocalPartition {
         run_blocking(move || partition.seek_blocking(timestamp).map_err(read_error)).boxed()
     }
 
+    /// Estimates the size of the batches that are newer than the stored state entries. Closed segments count as a whole.
     fn replay_bytes(&self) -> u64 {
-        let from = self.stored.lock().state_end;
+        let state_end = self.stored.lock().state_end;
         let view = self.view.read();
-        if from >= view.end {
+        if state_end >= view.end {
             return 0;
         }
 
-        let closed = view.closed.iter().rev().take_while(|segment| segment.end > from);
-        let active_bytes = if view.active.base >= from {
-            view.active.len
-        } else {
-            let base = view.active.base;
-            let start = view.active.index.floor(|entry| base + i64::from(entry.relative) <= from);
-            view.active.len - start.map_or(0, |entry| u64::from(entry.position))
-        };
-        active_bytes + closed.map(|segment| segment.len).sum::<u64>()
+        let newer_segments = view.closed.iter().rev().take_while(|segment| segment.end > state_end);
+        let closed_bytes: u64 = newer_segments.map(|segment| segment.len).sum();
+        closed_bytes + view.active.bytes_from(state_end)
     }
 
     fn segments(&self) -> Vec<LogSegment> {
@@ -578,8 +638,10 @@ impl PartitionStore for LocalPartition {
         let mut writer = self.writer.lock();
         writer.check_open()?;
         if writer.len > 0 {
-            let rolled = self.shared.worker_calls.call(|| self.roll_locked(&mut writer));
-            rolled.map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
+            self.shared
+                .worker_calls
+                .call(|| self.roll_locked(&mut writer))
+                .map_err(|error| write_error("starting a new segment", &self.folder, &error))?;
             drop(writer);
             self.request_flush(FlushUrgency::Soon);
         }
@@ -594,6 +656,8 @@ impl PartitionStore for LocalPartition {
                 return Err(rejected(format_args!("the log start cannot move to {log_start}, beyond the end {end}")));
             }
             partition.wait_synced(log_start).await?;
+
+            // A trim writes the `state` file before it frees anything, so on a full volume it needs emergency space.
             run_blocking(move || partition.shared.ballast.with_room(|| partition.trim_blocking(log_start))).await
         }
         .boxed()
@@ -635,12 +699,13 @@ impl PartitionStore for LocalPartition {
             };
             partition.wait_synced(end).await?;
 
-            let closing = partition.clone();
-            let closed = run_blocking(move || closing.close_blocking()).await;
-            if closed.is_err() {
+            let handle = partition.clone();
+            let result = run_blocking(move || handle.close_blocking()).await;
+            if result.is_err() {
+                // The partition stays open, so it accepts appends again unless the handle has failed.
                 partition.writer.lock().closing = false;
             }
-            closed
+            result
         }
         .boxed()
     }

@@ -1,4 +1,9 @@
 //! Finds batches in an open partition by offset and by time.
+//!
+//! A read by offset picks a segment, and looks up two byte positions in its sparse index: the `start`, at or before the first
+//! wanted batch, and the `hint`, near the last one. [`locate`] then reads batch headers from there to find the exact range.
+//!
+//! With `cached`, a function returns `WouldBlock` instead of waiting for the disk.
 
 use std::io;
 use std::sync::Arc;
@@ -78,8 +83,8 @@ impl LocalPartition {
             let SegmentSearch { file, found, end } = if from >= view.active.base {
                 search_active(view, read, from, cached)?
             } else {
-                let at = view.closed.partition_point(|segment| segment.end <= from);
-                let Some(segment) = view.closed.get(at).cloned() else {
+                let segment_index = view.closed.partition_point(|segment| segment.end <= from);
+                let Some(segment) = view.closed.get(segment_index).cloned() else {
                     return Err(damage_error(format_args!("no segment holds offset {from}")));
                 };
                 drop(view);
@@ -104,18 +109,18 @@ impl LocalPartition {
         from: Offset,
         cached: bool,
     ) -> io::Result<SegmentSearch> {
-        let open = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached)?;
+        let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached)?;
         let LocalSegment { base, len, end, .. } = *segment;
-        let start = open.floor(|entry| base + i64::from(entry.relative) <= from, cached)?;
-        let hint = open.floor(|entry| is_within_limits(entry, read, base, start), cached)?;
+        let start = open_segment.floor(|entry| base + i64::from(entry.relative) <= from, cached)?;
+        let hint = open_segment.floor(|entry| is_within_limits(entry, read, base, start), cached)?;
 
-        let found = locate(&SearchSpan { file: &*open.file, len, end, start, hint }, read, from, cached)?;
-        Ok(SegmentSearch { file: open.file.clone(), found, end })
+        let found = locate(&SearchSpan { file: &*open_segment.file, len, end, start, hint }, read, from, cached)?;
+        Ok(SegmentSearch { file: open_segment.file.clone(), found, end })
     }
 
     /// The offset at which a search for the first record at or after `timestamp` starts, if there is such a record.
     pub(super) fn seek_blocking(&self, timestamp: i64) -> io::Result<Option<Offset>> {
-        let (log_start, closed, offset_in_active) = {
+        let (log_start, closed_segments, offset_in_active) = {
             let view = self.view.read();
             let index = &view.active.index;
             let offset_in_active =
@@ -123,13 +128,14 @@ impl LocalPartition {
             (view.log_start, view.closed.clone(), offset_in_active)
         };
 
-        let segment = closed.iter().find(|segment| segment.max_timestamp >= timestamp && segment.end > log_start);
+        let segment =
+            closed_segments.iter().find(|segment| segment.max_timestamp >= timestamp && segment.end > log_start);
         let offset = match segment {
             None => offset_in_active,
             Some(segment) => {
                 let cached_only = false;
-                let open = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached_only)?;
-                Some(open.time_floor(timestamp)?)
+                let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached_only)?;
+                Some(open_segment.time_floor(timestamp)?)
             }
         };
         Ok(offset.map(|offset| offset.max(log_start)))

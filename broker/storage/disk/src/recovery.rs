@@ -30,7 +30,7 @@ const VERIFIED_BYTES_BELOW_CHECKPOINT: u64 = 1 << 20;
 const MAX_CUT_FILES: usize = 8;
 /// Largest valid `active-index` file (bytes).
 const MAX_ACTIVE_INDEX: usize = 128 << 20;
-/// A cut end is copied in pieces of this size.
+/// Bytes are copied to a `.cut` file in pieces of this size.
 const COPY_BYTES: u64 = 1 << 20;
 
 /// How far the files of a partition can be trusted.
@@ -59,7 +59,7 @@ struct PartitionRecovery<'a> {
     folder: &'a Path,
     trust: FileTrust,
     state: PartitionState,
-    /// Files were cut, removed or renamed.
+    /// Whether files were created, cut, removed or renamed, so that the folder needs a sync.
     changed: bool,
     /// The part of the log that the `active-index` file covers.
     indexed: IndexedPart,
@@ -85,38 +85,44 @@ pub(super) fn recover(
     let state = read_state(fs, folder)?;
 
     let mut recovery = PartitionRecovery { fs, folder, trust, state, changed: false, indexed: IndexedPart::default() };
-    let opened = recovery.run().map_err(|error| match error.kind() {
+    let recovered_log = recovery.run().map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
             StoreError::Corrupt(format!("{}: {error}", folder.display()).into())
         }
         _ => unknown(format_args!("opening {}: {error}", folder.display())),
     })?;
-    Ok((opened, recovery.state))
+    Ok((recovered_log, recovery.state))
 }
 
+/// Completes an interrupted replacement of segments if its `swap` file has committed it, and discards it otherwise.
 fn complete_swap(fs: &dyn FileSystem, folder: &Path) -> Result<(), StoreError> {
-    let failed = |error: &dyn std::fmt::Display| unknown(format_args!("{}: {error}", folder.join(SWAP_FILE).display()));
-    let broken = |error: &dyn std::fmt::Display| {
-        StoreError::Corrupt(format!("{}: {error}; set the partition aside", folder.join(SWAP_FILE).display()).into())
-    };
+    let path = folder.join(SWAP_FILE);
+    let io_error = |error: io::Error| unknown(format_args!("{}: {error}", path.display()));
+    let corrupt_error =
+        |reason: &str| StoreError::Corrupt(format!("{}: {reason}; set the partition aside", path.display()).into());
 
-    match read_checksummed(fs, &folder.join(SWAP_FILE)) {
+    match read_checksummed(fs, &path) {
         Ok(Some(bytes)) => {
-            let swap = SegmentSwap::decode(&bytes).ok_or_else(|| broken(&"unknown layout"))?;
-            finish_swap(fs, folder, &swap).map_err(|error| failed(&error))
+            let swap = SegmentSwap::decode(&bytes).ok_or_else(|| corrupt_error("unknown layout"))?;
+            finish_swap(fs, folder, &swap).map_err(io_error)
         }
         Ok(None) => {
             remove_cleaned(fs, folder);
             Ok(())
         }
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(broken(&error)),
-        Err(error) => Err(failed(&error)),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(corrupt_error(&error.to_string())),
+        Err(error) => Err(io_error(error)),
     }
 }
 
 impl PartitionRecovery<'_> {
     fn run(&mut self) -> io::Result<RecoveredLog> {
-        let bases = self.bases()?;
+        let names = self.fs.read_dir(self.folder)?;
+        let mut bases = Self::bases(&names);
+        self.remove_trimmed_segments(&mut bases);
+        self.remove_temporary_files(&names)?;
+        self.remove_old_cuts(names);
+
         let checkpoint = self.state.checkpoint;
         let Some(checkpoint_index) = bases.iter().position(|base| *base == checkpoint.base) else {
             return Err(damage_error(format_args!(
@@ -134,27 +140,32 @@ impl PartitionRecovery<'_> {
         }
 
         // Later segments are kept for as long as each continues the one before it.
-        let mut last = self.scan_from_checkpoint()?;
+        let mut last_segment = self.scan_from_checkpoint()?;
         let mut later_bases = bases[checkpoint_index + 1..].iter().peekable();
-        while let Some(&base) = later_bases.next_if(|base| **base == last.end) {
+        while let Some(&base) = later_bases.next_if(|base| **base == last_segment.end) {
             let start = LogPosition { offset: base, base, position: 0 };
-            let next = self.scan(start, SegmentIndex::new(base))?;
-            let full = std::mem::replace(&mut last, next);
-            closed.push(Arc::new(LocalSegment::closed(self.folder, full.end, full.len, Arc::new(full.index))));
+            let next_segment = self.scan(start, SegmentIndex::new(base))?;
+            let closed_segment =
+                LocalSegment::closed(self.folder, last_segment.end, last_segment.len, Arc::new(last_segment.index));
+            closed.push(Arc::new(closed_segment));
+            last_segment = next_segment;
         }
 
         for base in later_bases {
             self.set_segment_aside(*base)?;
         }
-        self.finish(closed, last)
+        self.finish(closed, last_segment)
     }
 
-    /// Base offsets of the segments, oldest first. Removes segments that a trim has left below the log start.
-    fn bases(&mut self) -> io::Result<Vec<Offset>> {
-        let names = self.fs.read_dir(self.folder)?;
+    /// The base offsets of the segments among these file names, oldest first.
+    fn bases(names: &[String]) -> Vec<Offset> {
         let mut bases: Vec<_> = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).collect();
         bases.sort_unstable();
+        bases
+    }
 
+    /// Deletes the segments that an interrupted trim has left below the log start, and removes them from `bases`.
+    fn remove_trimmed_segments(&self, bases: &mut Vec<Offset>) {
         // A segment ends at the base of the next one. The segment with the checkpoint always stays.
         let ends = bases.iter().skip(1);
         let trimmed_count = bases
@@ -165,12 +176,13 @@ impl PartitionRecovery<'_> {
         for base in bases.drain(..trimmed_count) {
             remove_segment(self.fs, self.folder, base);
         }
+    }
 
+    fn remove_temporary_files(&self, names: &[String]) -> io::Result<()> {
         for name in names.iter().filter(|name| name.ends_with(".tmp")) {
             self.fs.remove_file(&self.folder.join(name))?;
         }
-        self.remove_old_cuts(names);
-        Ok(bases)
+        Ok(())
     }
 
     fn remove_old_cuts(&self, names: Vec<String>) {
@@ -178,12 +190,13 @@ impl PartitionRecovery<'_> {
         cuts.sort_unstable();
         let surplus = cuts.len().saturating_sub(MAX_CUT_FILES);
         for name in &cuts[..surplus] {
-            // Cut files only help investigations. The next opening tries again.
+            // An error is ignored: a surplus file only takes space, and the next opening tries again.
             _ = self.fs.remove_file(&self.folder.join(name));
         }
     }
 
-    /// Opens a segment. Unless the stop was clean, reads from `position` on then come from the disk, not from the page cache.
+    /// Opens a segment's file. Unless the stop was clean, it drops the cached pages from `position` on, so that the scan sees what
+    /// the disk really has.
     fn open(&self, base: Offset, position: u64) -> io::Result<Arc<dyn DataFile>> {
         let file = self.fs.open(&file_path(self.folder, base, LOG_EXTENSION))?;
         if self.trust.needs_sync() {
@@ -208,12 +221,12 @@ impl PartitionRecovery<'_> {
             )));
         }
 
-        let (mut index, mut position) = match self.active_index(checkpoint.base, checkpoint.position) {
-            Some((index, covered)) => (index, covered),
-            None => (SegmentIndex::new(checkpoint.base), 0),
-        };
-        self.indexed = IndexedPart { base: checkpoint.base, bytes: position };
-        extend_index(&mut index, &*file, &mut position, checkpoint.position)?;
+        // Start with the stored index, if there is one, and index the remaining batches up to the checkpoint.
+        let (mut index, indexed_bytes) = self
+            .active_index(checkpoint.base, checkpoint.position)
+            .unwrap_or_else(|| (SegmentIndex::new(checkpoint.base), 0));
+        self.indexed = IndexedPart { base: checkpoint.base, bytes: indexed_bytes };
+        extend_index(&mut index, &*file, indexed_bytes, checkpoint.position)?;
 
         if self.trust == FileTrust::Clean && len == checkpoint.position {
             return Ok(ScannedSegment { index, end: checkpoint.offset, len, file });
@@ -257,7 +270,7 @@ impl PartitionRecovery<'_> {
                 break;
             }
             if self.trust == FileTrust::Nothing {
-                // Marks the pages as changed, so that the following sync writes them to the disk.
+                // Writing the same bytes again marks their pages as dirty, so that the sync below writes them to the disk.
                 file.write_at(position, [bytes, &[]])?;
             }
             index.add(&header, position);
@@ -282,7 +295,8 @@ impl PartitionRecovery<'_> {
         Ok(ScannedSegment { index, end, len: position, file })
     }
 
-    /// Copies the bytes that will be cut to a separate file. If that fails, they are cut without a copy.
+    /// Copies the bytes `from..len` of a segment to a `.cut` file, which is named by the segment's `base` and new `end` offset.
+    /// If that fails, they are cut without a copy.
     fn save_cut_tail(&self, file: &dyn DataFile, base: Offset, end: Offset, from: u64, len: u64) {
         let path = file_path(self.folder, base, &format!("{end:020}.cut"));
         tracing::warn!(
@@ -319,21 +333,23 @@ impl PartitionRecovery<'_> {
 
     /// Reads the index of the active segment that the last clean stop has stored, and the number of bytes that it
     /// covers.
-    fn active_index(&self, base: Offset, checkpoint: u64) -> Option<(SegmentIndex, u64)> {
+    fn active_index(&self, base: Offset, checkpoint_position: u64) -> Option<(SegmentIndex, u64)> {
         // After any failure, the index is built again from the log.
-        let bytes = read_checksummed(self.fs, &self.folder.join(ACTIVE_INDEX_FILE)).ok()??;
+        let Ok(Some(bytes)) = read_checksummed(self.fs, &self.folder.join(ACTIVE_INDEX_FILE)) else { return None };
         let mut rest = &bytes[..];
         let stored_base = rest.try_get_i64().ok()?;
-        let covered = rest.try_get_u64().ok()?;
+        let indexed_bytes = rest.try_get_u64().ok()?;
         let offsets_len = rest.try_get_u64().ok()? as usize;
-        if stored_base != base || covered > checkpoint || bytes.len() > MAX_ACTIVE_INDEX {
+        if stored_base != base || indexed_bytes > checkpoint_position || bytes.len() > MAX_ACTIVE_INDEX {
             return None;
         }
 
         let (offsets, times) = rest.split_at_checked(offsets_len)?;
-        Some((SegmentIndex::decode(base, offsets, times, covered)?, covered))
+        let index = SegmentIndex::decode(base, offsets, times, indexed_bytes)?;
+        Some((index, indexed_bytes))
     }
 
+    /// Makes `last` the active segment, and syncs the folder if necessary.
     fn finish(&mut self, mut closed: Vec<Arc<LocalSegment>>, last: ScannedSegment) -> io::Result<RecoveredLog> {
         let log_start = self.state.log_start;
         let ScannedSegment { index, mut end, len, file } = last;
@@ -360,7 +376,8 @@ impl PartitionRecovery<'_> {
 /// Time of the first append to the active segment, estimated by the timestamp of its first batch.
 pub(super) fn first_append_ms(active: &ActiveSegment, now_ms: i64) -> Option<i64> {
     let cached_only = false;
-    let header = HeaderScanner::new(&*active.file, active.len, cached_only).header(0).ok()??;
+    let mut scanner = HeaderScanner::new(&*active.file, active.len, cached_only);
+    let Ok(Some(header)) = scanner.header(0) else { return None };
     let is_plausible = (0..=now_ms).contains(&header.max_timestamp);
     Some(if is_plausible { header.max_timestamp } else { now_ms })
 }

@@ -29,10 +29,11 @@ const CLEANED_EXTENSION: &str = "cleaned";
 pub(super) type Batches = Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>;
 
 impl LocalPartition {
+    /// Replaces the closed segments that span exactly `offsets` by new segments with `batches`.
     pub(super) fn replace_blocking(&self, offsets: Range<Offset>, batches: Batches) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
-        let old: Vec<_> = {
+        let old_segments: Vec<_> = {
             let view = self.view.read();
             view.closed
                 .iter()
@@ -40,19 +41,26 @@ impl LocalPartition {
                 .cloned()
                 .collect()
         };
-        let covers = old.first().map(|first| first.base) == Some(offsets.start)
-            && old.last().map(|last| last.end) == Some(offsets.end);
-        if !covers {
+        let matches_bounds = old_segments.first().is_some_and(|first| first.base == offsets.start)
+            && old_segments.last().is_some_and(|last| last.end == offsets.end);
+        if !matches_bounds {
             return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
         }
 
-        // An update without changes still advances the checkpoint, which must not stay in a replaced segment.
-        self.update_state_locked(|_| {})?;
-        let fs = &*self.shared.fs;
-        let (put, segments) =
-            self.write_replacement(&offsets, batches).inspect_err(|_| remove_cleaned(fs, self.folder()))?;
+        // The checkpoint is a byte position, so it must not stay in a segment that is replaced.
+        self.advance_checkpoint_locked()?;
+        let new_segments = match self.write_replacement(&offsets, batches) {
+            Ok(segments) => segments,
+            Err(error) => {
+                remove_cleaned(&*self.shared.fs, self.folder());
+                return Err(error);
+            }
+        };
 
-        let swap = SegmentSwap { remove: old.iter().map(|segment| segment.base).collect(), put };
+        let swap = SegmentSwap {
+            remove: old_segments.iter().map(|segment| segment.base).collect(),
+            put: new_segments.iter().map(|segment| segment.base).collect(),
+        };
         if let Err(error) = self.commit_swap(&swap) {
             // The `swap` file may or may not be durable. The next opening finds out.
             let text = format!("replacing segments in {}: {error}", self.folder().display());
@@ -62,7 +70,7 @@ impl LocalPartition {
 
         let mut view = self.view.write();
         let first = view.closed.partition_point(|segment| segment.base < offsets.start);
-        view.closed.splice(first..first + old.len(), segments.into_iter().map(Arc::new));
+        view.closed.splice(first..first + old_segments.len(), new_segments.into_iter().map(Arc::new));
         Ok(())
     }
 
@@ -75,53 +83,50 @@ impl LocalPartition {
         finish_swap(fs, self.folder(), swap)
     }
 
-    /// Writes the new segments beside the old ones, durably. Returns their base offsets and the segments.
-    fn write_replacement(
-        &self,
-        offsets: &Range<Offset>,
-        batches: Batches,
-    ) -> Result<(Vec<Offset>, Vec<LocalSegment>), StoreError> {
-        let limit = self.writer.lock().options.segment_bytes.min(MAX_SEGMENT_BYTES);
+    /// Writes the new segments beside the old ones, durably.
+    fn write_replacement(&self, offsets: &Range<Offset>, batches: Batches) -> Result<Vec<LocalSegment>, StoreError> {
+        let max_segment_bytes = self.writer.lock().options.segment_bytes.min(MAX_SEGMENT_BYTES);
         let fs = &*self.shared.fs;
-        let io = |error: io::Error| write_error("writing replaced segments", self.folder(), &error);
+        let io_error = |error: io::Error| write_error("writing replaced segments", self.folder(), &error);
 
-        let mut done: Vec<ReplacementSegment> = Vec::new();
-        let mut current = ReplacementSegment::start(fs, self.folder(), offsets.start).map_err(io)?;
-        let mut next = offsets.start;
+        let mut replacements = Vec::new();
+        let mut current = ReplacementSegment::start(fs, self.folder(), offsets.start).map_err(io_error)?;
+        let mut next_offset = offsets.start;
         for batch in batches {
             let batch = batch?;
             let header = StoredBatchHeader::parse(&batch)
                 .filter(|header| header.size == batch.len() as u64 && crc_matches(&batch))
-                .filter(|header| header.base_offset >= next && header.last_offset < offsets.end)
+                .filter(|header| header.base_offset >= next_offset && header.last_offset < offsets.end)
                 .ok_or_else(|| {
-                    rejected(format_args!("a batch for {offsets:?} is damaged or out of order, after {next}"))
+                    rejected(format_args!("a batch for {offsets:?} is damaged or out of order, after {next_offset}"))
                 })?;
-            next = header.last_offset + 1;
+            next_offset = header.last_offset + 1;
 
-            let is_full = current.len + header.size > limit;
+            let is_full = current.len + header.size > max_segment_bytes;
             // The index stores offsets relative to the segment's base, in 32 bits.
             let overflows_index = header.last_offset - current.base > i64::from(i32::MAX);
             if current.len > 0 && (is_full || overflows_index) {
-                let following = ReplacementSegment::start(fs, self.folder(), header.base_offset).map_err(io)?;
-                done.push(std::mem::replace(&mut current, following));
+                replacements.push(current);
+                current = ReplacementSegment::start(fs, self.folder(), header.base_offset).map_err(io_error)?;
             }
-            current.file.write_at(current.len, [&batch, &[]]).map_err(io)?;
+
+            current.file.write_at(current.len, [&batch, &[]]).map_err(io_error)?;
             current.index.add(&header, current.len);
             current.len += header.size;
         }
-        done.push(current);
+        replacements.push(current);
 
         // Each segment ends at the base of the next, and the last one at the end of the replaced range.
-        let ends: Vec<_> = done.iter().skip(1).map(|next| next.base).chain([offsets.end]).collect();
+        let ends: Vec<_> = replacements.iter().skip(1).map(|next| next.base).chain([offsets.end]).collect();
         let mut segments = Vec::new();
-        for (replacement, end) in done.iter().zip(ends) {
-            replacement.finish(fs, self.folder()).map_err(io)?;
+        for (replacement, end) in replacements.iter().zip(ends) {
+            replacement.finish(fs, self.folder()).map_err(io_error)?;
             let segment =
                 LocalSegment::closed(self.folder(), end, replacement.len, Arc::new(replacement.index.clone()));
             segment.index_is_written();
             segments.push(segment);
         }
-        Ok((done.iter().map(|replacement| replacement.base).collect(), segments))
+        Ok(segments)
     }
 }
 
@@ -139,6 +144,7 @@ impl ReplacementSegment {
         Ok(Self { base, file, len: 0, index: SegmentIndex::new(base) })
     }
 
+    /// Syncs the segment's file, and writes its index files.
     fn finish(&self, fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
         self.file.sync_data()?;
         let (offsets, times) = self.index.encode();

@@ -17,23 +17,28 @@ const MAX_WRITTEN: u64 = 16 << 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct SpaceReserve {
+    /// The size of the reserve. 0 turns it off.
     bytes: u64,
+    /// The last reading of the free space. It saves most appends a system call.
     seen: Mutex<Option<SpaceReading>>,
+    /// When a full volume was last logged.
     logged_at: Mutex<Option<Instant>>,
 }
 
 struct SpaceReading {
     at: Instant,
+    /// The free bytes at the time of the reading.
     free: u64,
+    /// The bytes of the appends that were admitted since.
     written: u64,
 }
 
 impl SpaceReading {
     /// Whether the reading is still good enough for an append of `size` bytes.
     fn is_fresh(&self, reserve_bytes: u64, size: u64) -> bool {
-        let left = self.free.saturating_sub(reserve_bytes);
-        // Near the reserve, every append reads the free space.
-        self.written + size <= MAX_WRITTEN.min(left / 2) && self.at.elapsed() < MAX_AGE
+        // A reading serves for at most half of the usable space, so readings become more frequent near the reserve.
+        let usable_bytes = self.free.saturating_sub(reserve_bytes);
+        self.written + size <= MAX_WRITTEN.min(usable_bytes / 2) && self.at.elapsed() < MAX_AGE
     }
 }
 
@@ -54,28 +59,30 @@ impl SpaceReserve {
         ))
     }
 
-    /// Returns `Full` if `size` more bytes would use the reserve.
+    /// Admits an append of `size` bytes, and counts them as written. Returns `Full` if they would use the reserve.
     pub(super) fn check(&self, volume: &dyn Volume, size: u64) -> Result<(), StoreError> {
         if self.bytes == 0 {
             return Ok(());
         }
 
-        let mut seen = self.seen.lock();
-        if !seen.as_ref().is_some_and(|seen| seen.is_fresh(self.bytes, size)) {
-            let space = volume
-                .space()
-                .map_err(|error| StoreError::Rejected(format!("reading the free space failed: {error}").into()))?;
-            *seen = Some(SpaceReading { at: Instant::now(), free: space.free, written: 0 });
-        }
+        let mut last_reading = self.seen.lock();
+        let reading = match last_reading.as_mut() {
+            Some(reading) if reading.is_fresh(self.bytes, size) => reading,
+            _ => {
+                let space = volume
+                    .space()
+                    .map_err(|error| StoreError::Rejected(format!("reading the free space failed: {error}").into()))?;
+                last_reading.insert(SpaceReading { at: Instant::now(), free: space.free, written: 0 })
+            }
+        };
 
-        let Some(seen) = seen.as_mut() else { return Ok(()) };
-        if seen.free < self.bytes + seen.written + size {
-            self.log_full_volume(seen.free);
+        if reading.free < self.bytes + reading.written + size {
+            self.log_full_volume(reading.free);
             return Err(StoreError::Full(
-                format!("{} bytes are free, and {} of them are kept in reserve", seen.free, self.bytes).into(),
+                format!("{} bytes are free, and {} of them are kept in reserve", reading.free, self.bytes).into(),
             ));
         }
-        seen.written += size;
+        reading.written += size;
         Ok(())
     }
 

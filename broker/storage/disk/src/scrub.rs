@@ -30,6 +30,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_DAMAGED_SEGMENTS: usize = 10_000;
 /// Smaller reads count as this size (bytes), because many small files cost a disk as much as a few large ones.
 const MIN_COUNTED_BYTES: u64 = 64 << 10;
+/// Where a new round starts: no segment has a smaller id.
 const FIRST_SEGMENT: SegmentId = (PartitionId { topic: Uuid::nil(), index: 0 }, 0);
 
 /// The store is being closed.
@@ -38,20 +39,28 @@ struct ScrubStopped;
 /// Result of reading one segment.
 enum ScrubResult {
     Intact,
-    Damaged {
-        /// First unreadable offset, and the position of its batch.
-        from: Offset,
-        position: u64,
-        reason: String,
-    },
+    Damaged(BadBatch),
     /// The segment was not read, because too many files are open.
     Unread,
+}
+
+/// The first batch of a segment that cannot be read.
+struct BadBatch {
+    /// The first unreadable offset.
+    from: Offset,
+    /// The byte at which the batch starts.
+    position: u64,
+    reason: String,
 }
 
 impl ScrubResult {
     /// Classifies an error at the batch with the offset `from` and the byte `position`.
     fn from_error(error: &io::Error, from: Offset, position: u64) -> Self {
-        if are_exhausted(error) { Self::Unread } else { Self::Damaged { from, position, reason: error.to_string() } }
+        if are_exhausted(error) {
+            Self::Unread
+        } else {
+            Self::Damaged(BadBatch { from, position, reason: error.to_string() })
+        }
     }
 }
 
@@ -68,14 +77,16 @@ pub(super) struct Scrubber {
 
 impl Scrubber {
     pub(super) fn new(shared: &StoreContext, bytes_per_second: NonZeroU64) -> Self {
-        // If the file is missing or damaged, a new round starts.
-        let never = ScrubRound { began_ms: i64::MIN, ..ScrubRound::default() };
-        let stored = read_checksummed(&*shared.fs, &shared.data.join(SCRUB_FILE)).ok().flatten();
+        let file_bytes = read_checksummed(&*shared.fs, &shared.data.join(SCRUB_FILE)).ok().flatten();
+        let stored_round = file_bytes.and_then(|bytes| ScrubRound::decode(&bytes));
+        // If the file is missing or damaged, the last round counts as long ago, so that a new one is due at once.
+        let round = stored_round.unwrap_or(ScrubRound { began_ms: i64::MIN, ..ScrubRound::default() });
+
         Self {
             bytes_per_second,
             stopped: Mutex::new(false),
             wake: Condvar::new(),
-            round: Mutex::new(stored.and_then(|bytes| ScrubRound::decode(&bytes)).unwrap_or(never)),
+            round: Mutex::new(round),
             stored_at: Mutex::new(Instant::now()),
             read: AtomicU64::new(0),
         }
@@ -145,7 +156,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Returns the segment where the current round continues, or waits until a new round is due.
+    /// Returns the segment where the current round continues. If that round is complete, waits until a new one is due, and starts it.
     fn next_segment(&self, shared: &StoreContext, table: &PartitionTable) -> Result<SegmentId, ScrubStopped> {
         loop {
             let now = shared.clock.now_ms();
@@ -166,6 +177,7 @@ impl Scrubber {
         }
     }
 
+    /// Checks one segment, and updates the list of damaged segments.
     fn scrub_segment(
         &self,
         shared: &StoreContext,
@@ -173,43 +185,56 @@ impl Scrubber {
         id: PartitionId,
         segment: &LocalSegment,
     ) -> Result<(), ScrubStopped> {
-        let found = self.read_segment(shared, segment)?;
-        let is_this_segment = |damage: &DamagedSegment| damage.id == id && damage.base == segment.base;
-        let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
-
-        match found {
+        match self.read_segment(shared, segment)? {
             ScrubResult::Unread => {}
-            ScrubResult::Intact => {
-                let mut round = self.round.lock();
-                let before = round.damaged.len();
-                round.damaged.retain(|damage| !is_this_segment(damage));
-                if round.damaged.len() < before {
-                    tracing::info!(segment = %path.display(), "damaged segment repaired");
-                }
-            }
-            ScrubResult::Damaged { from, position, reason } => {
-                let damage = DamagedSegment { id, base: segment.base, end: segment.end, len: segment.len };
-                // Retention or compaction may have removed the segment during the read.
-                if !is_stored_now(table, &damage) {
-                    return Ok(());
-                }
-
-                let until = self.next_readable_offset(shared, segment, position);
-                let mut round = self.round.lock();
-                if round.damaged.iter().any(is_this_segment) || round.damaged.len() >= MAX_DAMAGED_SEGMENTS {
-                    return Ok(());
-                }
-                round.damaged.push(damage);
-                drop(round);
-
-                tracing::error!(
-                    topic = %id.topic, partition = id.index, segment = %path.display(), byte = position, from, until, reason,
-                    "segment damaged: consumers cannot read the offsets from `from` to before `until`"
-                );
-                self.store_progress(shared);
-            }
+            ScrubResult::Intact => self.forget_damage(id, segment),
+            ScrubResult::Damaged(bad_batch) => self.record_damage(shared, table, id, segment, bad_batch),
         }
         Ok(())
+    }
+
+    /// Removes an intact segment from the list of damaged segments, if it is listed.
+    fn forget_damage(&self, id: PartitionId, segment: &LocalSegment) {
+        let mut round = self.round.lock();
+        let previous_count = round.damaged.len();
+        round.damaged.retain(|damage| damage.segment_id() != (id, segment.base));
+        if round.damaged.len() < previous_count {
+            let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
+            tracing::info!(segment = %path.display(), "damaged segment repaired");
+        }
+    }
+
+    /// Adds a segment to the list of damaged segments and logs the damage, unless it is listed already or the list is full.
+    fn record_damage(
+        &self,
+        shared: &StoreContext,
+        table: &PartitionTable,
+        id: PartitionId,
+        segment: &LocalSegment,
+        bad_batch: BadBatch,
+    ) {
+        let damage = DamagedSegment { id, base: segment.base, end: segment.end, len: segment.len };
+        // Retention or compaction may have removed the segment during the read.
+        if !is_stored_now(table, &damage) {
+            return;
+        }
+
+        let BadBatch { from, position, reason } = bad_batch;
+        let until = self.next_readable_offset(shared, segment, position);
+        let mut round = self.round.lock();
+        let is_listed = round.damaged.iter().any(|other| other.segment_id() == damage.segment_id());
+        if is_listed || round.damaged.len() >= MAX_DAMAGED_SEGMENTS {
+            return;
+        }
+        round.damaged.push(damage);
+        drop(round);
+
+        let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
+        tracing::error!(
+            topic = %id.topic, partition = id.index, segment = %path.display(), byte = position, from, until, reason,
+            "segment damaged: consumers cannot read the offsets from `from` to before `until`"
+        );
+        self.store_progress(shared);
     }
 
     /// Reads and checks a whole segment.
@@ -229,6 +254,7 @@ impl Scrubber {
                     position += header.size;
                     from = header.last_offset + 1;
                 }
+                // The batch is incomplete or damaged, or its offsets are out of order.
                 Ok(_) => {
                     return Ok(ScrubResult::from_error(&io::Error::other("no valid record batch"), from, position));
                 }
@@ -242,8 +268,10 @@ impl Scrubber {
     /// First offset after a damaged batch at which the index has an entry, so that reads can continue there.
     fn next_readable_offset(&self, shared: &StoreContext, segment: &LocalSegment, position: u64) -> Offset {
         let cached_only = false;
-        let open = segment.open(&*shared.fs, &shared.segment_cache, cached_only);
-        match open.and_then(|open| open.next_after(position)) {
+        let Ok(open_segment) = segment.open(&*shared.fs, &shared.segment_cache, cached_only) else {
+            return segment.end;
+        };
+        match open_segment.next_after(position) {
             Ok(Some(entry)) => segment.base + i64::from(entry.relative),
             Ok(None) | Err(_) => segment.end,
         }
@@ -308,11 +336,12 @@ impl ReadFile for ThrottledFile<'_> {
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize> {
-        let read = self.file.read_at(position, buffer, cached)?;
-        self.scrubber.read.fetch_add(read as u64, Ordering::Relaxed);
-        let counted = (read as u64).max(MIN_COUNTED_BYTES);
-        let time = Duration::from_secs_f64(counted as f64 / self.scrubber.bytes_per_second.get() as f64);
-        self.scrubber.wait(time).map_err(|ScrubStopped| io::Error::other("the store is being closed"))?;
-        Ok(read)
+        let read_len = self.file.read_at(position, buffer, cached)?;
+        self.scrubber.read.fetch_add(read_len as u64, Ordering::Relaxed);
+
+        let counted_bytes = (read_len as u64).max(MIN_COUNTED_BYTES);
+        let pause = Duration::from_secs_f64(counted_bytes as f64 / self.scrubber.bytes_per_second.get() as f64);
+        self.scrubber.wait(pause).map_err(|ScrubStopped| io::Error::other("the store is being closed"))?;
+        Ok(read_len)
     }
 }

@@ -61,6 +61,7 @@ pub(super) struct LocalSegment {
     opened: Mutex<Weak<OpenSegment>>,
 }
 
+/// The open file of a closed segment, and its index.
 pub(super) struct OpenSegment {
     pub(super) file: Arc<dyn DataFile>,
     index: IndexSource,
@@ -91,9 +92,9 @@ impl LocalSegment {
         let len = file.size()?;
 
         // Only the largest timestamp is read now. The files are checked at the first read of the segment.
-        let newest =
+        let stored_timestamp =
             fs.open(&file_path(folder, base, TIME_INDEX_EXTENSION)).and_then(|times| newest_timestamp(&*times));
-        let (memory, max_timestamp) = match newest {
+        let (rebuilt_index, max_timestamp) = match stored_timestamp {
             Ok(timestamp) => (None, timestamp),
             Err(_) => {
                 let index = Arc::new(index_of(&*file, base, len)?);
@@ -101,7 +102,7 @@ impl LocalSegment {
             }
         };
 
-        let memory = Mutex::new(memory);
+        let memory = Mutex::new(rebuilt_index);
         let opened = Mutex::new(Weak::new());
         Ok(Self { base, end, len, max_timestamp, folder: folder.to_owned(), memory, opened })
     }
@@ -113,34 +114,36 @@ impl LocalSegment {
         cache: &OpenSegmentCache,
         cached: bool,
     ) -> io::Result<Arc<OpenSegment>> {
-        // Another reader holds the lock while it opens the files, which may wait for the disk.
-        let mut opened =
+        // Another reader may hold the lock while it waits for the disk, so a `cached` call must not wait for the lock.
+        let mut weak_segment =
             if cached { self.opened.try_lock().ok_or(io::ErrorKind::WouldBlock)? } else { self.opened.lock() };
-        if let Some(open) = opened.upgrade() {
-            return Ok(open);
+        if let Some(open_segment) = weak_segment.upgrade() {
+            return Ok(open_segment);
         }
         if cached {
             return Err(io::ErrorKind::WouldBlock.into());
         }
 
         let file = fs.open(&file_path(&self.folder, self.base, LOG_EXTENSION))?;
-        let memory = self.memory.lock().clone();
-        let index = match memory {
-            Some(index) => IndexSource::Memory(index),
-            None => match open_index(fs, &self.folder, self.base, self.len) {
-                Some(files) => IndexSource::Files(files),
-                None => {
-                    let index = Arc::new(index_of(&*file, self.base, self.len)?);
-                    *self.memory.lock() = Some(index.clone());
-                    IndexSource::Memory(index)
-                }
-            },
-        };
+        let index = self.load_index(fs, &*file)?;
+        let open_segment = Arc::new(OpenSegment { file, index });
+        *weak_segment = Arc::downgrade(&open_segment);
+        cache.keep(open_segment.clone());
+        Ok(open_segment)
+    }
 
-        let open = Arc::new(OpenSegment { file, index });
-        *opened = Arc::downgrade(&open);
-        cache.keep(open.clone());
-        Ok(open)
+    /// Returns the index in memory, or else the index files. If these are unusable, it rebuilds the index and keeps it in memory.
+    fn load_index(&self, fs: &dyn FileSystem, log_file: &dyn DataFile) -> io::Result<IndexSource> {
+        if let Some(index) = self.unwritten_index() {
+            return Ok(IndexSource::Memory(index));
+        }
+        if let Some(files) = open_index(fs, &self.folder, self.base, self.len) {
+            return Ok(IndexSource::Files(files));
+        }
+
+        let index = Arc::new(index_of(log_file, self.base, self.len)?);
+        *self.memory.lock() = Some(index.clone());
+        Ok(IndexSource::Memory(index))
     }
 
     /// The index, if its files are not written yet.
@@ -184,8 +187,8 @@ impl OpenSegment {
     }
 }
 
+/// Opens a segment's index files. Returns `None` if they are missing, unreadable or damaged.
 fn open_index(fs: &dyn FileSystem, folder: &Path, base: Offset, len: u64) -> Option<IndexFiles> {
-    // After any failure, the index is built again from the log.
     let offsets = fs.open(&file_path(folder, base, INDEX_EXTENSION)).ok()?;
     let times = fs.open(&file_path(folder, base, TIME_INDEX_EXTENSION)).ok()?;
     IndexFiles::open(base, offsets, times, len).ok()?
@@ -194,8 +197,7 @@ fn open_index(fs: &dyn FileSystem, folder: &Path, base: Offset, len: u64) -> Opt
 /// Builds an index from batch headers.
 pub(super) fn index_of(file: &dyn DataFile, base: Offset, len: u64) -> io::Result<SegmentIndex> {
     let mut index = SegmentIndex::new(base);
-    let mut position = 0;
-    extend_index(&mut index, file, &mut position, len)?;
+    extend_index(&mut index, file, 0, len)?;
     Ok(index)
 }
 
@@ -203,17 +205,17 @@ pub(super) fn index_of(file: &dyn DataFile, base: Offset, len: u64) -> io::Resul
 pub(super) fn extend_index(
     index: &mut SegmentIndex,
     file: &dyn DataFile,
-    position: &mut u64,
+    mut position: u64,
     len: u64,
 ) -> io::Result<()> {
     let cached_only = false;
     let mut scanner = HeaderScanner::new(file, len, cached_only);
-    while *position < len {
-        let Some(header) = scanner.header(*position)? else {
+    while position < len {
+        let Some(header) = scanner.header(position)? else {
             return Err(damage_error(format_args!("no batch at byte {position} of segment {}", index.base())));
         };
-        index.add(&header, *position);
-        *position += header.size;
+        index.add(&header, position);
+        position += header.size;
     }
     Ok(())
 }
@@ -273,7 +275,7 @@ impl SearchResult {
     }
 }
 
-/// Finds whole batches by their headers. The index limits the number of reads.
+/// Finds the byte range of the whole batches that a read gets from this segment, from the offset `from` on.
 pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cached: bool) -> io::Result<SearchResult> {
     let mut scanner = HeaderScanner::new(span.file, span.len, cached);
     let mut header_at = |position: u64| -> io::Result<StoredBatchHeader> {
@@ -304,7 +306,7 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         return Ok(SearchResult::batches(position, span.len, span.end));
     }
 
-    // Add batches until one exceeds the read's size or range.
+    // Jump ahead to the hint, and from there add batches until one exceeds the read's size or range.
     let mut end_position = (position + first.size).max(span.hint);
     let mut next_offset = first.last_offset + 1;
     while end_position < span.len {
@@ -316,7 +318,7 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         next_offset = header.last_offset + 1;
     }
 
-    // A read that reaches the end of the file continues with the next segment, even if the loop has seen no header.
+    // After the last batch of the file, the next read starts at the next segment. Compaction may have left a gap before that one.
     if end_position == span.len {
         next_offset = next_offset.max(span.end);
     }

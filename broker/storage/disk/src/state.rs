@@ -32,7 +32,9 @@ pub(super) struct PartitionState {
     pub(super) log_start: Offset,
     /// Everything before this position is durable and was complete. Recovery scans from here.
     pub(super) checkpoint: LogPosition,
+    /// `entries` reflect the records below this offset.
     pub(super) state_end: Offset,
+    /// What the layer above stores with the partition, such as its producers' state.
     pub(super) entries: Vec<StateEntry>,
 }
 
@@ -58,6 +60,12 @@ pub(super) struct DamagedSegment {
     pub(super) len: u64,
 }
 
+impl DamagedSegment {
+    pub(super) fn segment_id(&self) -> SegmentId {
+        (self.id, self.base)
+    }
+}
+
 /// Content of the `scrub` file: progress of the check of all closed segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ScrubRound {
@@ -72,6 +80,10 @@ pub(super) struct ScrubRound {
 struct FieldReader<'a>(&'a [u8]);
 
 impl<'a> FieldReader<'a> {
+    fn is_at_end(&self) -> bool {
+        self.0.is_empty()
+    }
+
     fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         let (front, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
@@ -82,6 +94,7 @@ impl<'a> FieldReader<'a> {
         Some(i64::from_be_bytes(self.take(8)?.try_into().ok()?))
     }
 
+    /// Reads a length or count of 32 bits.
     fn len(&mut self) -> Option<usize> {
         Some(u32::from_be_bytes(self.take(4)?.try_into().ok()?) as usize)
     }
@@ -118,7 +131,7 @@ impl ScrubRound {
         let mut out = self.began_ms.to_be_bytes().to_vec();
         out.extend_from_slice(&(self.damaged.len() as u32).to_be_bytes());
         for damage in &self.damaged {
-            put_segment_id(&mut out, &(damage.id, damage.base));
+            put_segment_id(&mut out, &damage.segment_id());
             out.extend_from_slice(&damage.end.to_be_bytes());
             out.extend_from_slice(&damage.len.to_be_bytes());
         }
@@ -133,13 +146,14 @@ impl ScrubRound {
         let began_ms = fields.i64()?;
 
         let mut damaged = Vec::new();
-        for _ in 0..fields.len()? {
+        let damaged_count = fields.len()?;
+        for _ in 0..damaged_count {
             let (id, base) = fields.segment_id()?;
             damaged.push(DamagedSegment { id, base, end: fields.i64()?, len: fields.i64()? as u64 });
         }
 
-        let next = if fields.0.is_empty() { None } else { Some(fields.segment_id()?) };
-        fields.0.is_empty().then_some(Self { began_ms, next, damaged })
+        let next = if fields.is_at_end() { None } else { Some(fields.segment_id()?) };
+        fields.is_at_end().then_some(Self { began_ms, next, damaged })
     }
 }
 
@@ -180,7 +194,7 @@ impl PartitionState {
         }
 
         let checkpoint = LogPosition { offset, base, position };
-        let is_valid = fields.0.is_empty() && (0..=offset).contains(&base);
+        let is_valid = fields.is_at_end() && (0..=offset).contains(&base);
         is_valid.then_some(PartitionState { log_start, checkpoint, state_end, entries })
     }
 }
@@ -200,17 +214,17 @@ impl SegmentSwap {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes);
         let swap = SegmentSwap { remove: fields.offsets()?, put: fields.offsets()? };
-        fields.0.is_empty().then_some(swap)
+        fields.is_at_end().then_some(swap)
     }
 }
 
-/// Replaces a file atomically. The caller syncs the folder to make that durable.
+/// Replaces a file atomically by the concatenation of `parts`. The caller syncs the folder to make that durable.
 pub(super) fn replace_file(fs: &dyn FileSystem, path: &Path, parts: [&[u8]; 2]) -> io::Result<()> {
-    let beside = path.with_added_extension("tmp");
-    let file = fs.create(&beside)?;
+    let temporary_path = path.with_added_extension("tmp");
+    let file = fs.create(&temporary_path)?;
     file.write_at(0, parts)?;
     file.sync_data()?;
-    fs.rename(&beside, path)
+    fs.rename(&temporary_path, path)
 }
 
 /// Replaces a file like [`replace_file`], and adds a checksum for [`read_checksummed`].
@@ -240,8 +254,8 @@ pub(super) fn read_checksummed(fs: &dyn FileSystem, path: &Path) -> io::Result<O
     };
 
     let mut bytes = read_whole(&*file, MAX_FILE_BYTES)?;
-    let whole = bytes.len() >= 8 && bytes[..4] == *MAGIC && bytes[4..8] == crc32c::crc32c(&bytes[8..]).to_be_bytes();
-    if !whole {
+    let is_intact = bytes.split_at_checked(HEAD_LEN).is_some_and(|(head, body)| head == head_of(body));
+    if !is_intact {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the file's checksum does not match"));
     }
     bytes.drain(..HEAD_LEN);

@@ -22,6 +22,7 @@ const BLOCK_BYTES: usize = 4096;
 /// pages are dropped.
 pub(super) struct UncachedFile {
     file: StoredFile,
+    /// Whether reads still bypass the page cache (`O_DIRECT`).
     direct: AtomicBool,
     /// Buffer that all reads reuse.
     blocks: Mutex<Vec<u8>>,
@@ -29,15 +30,20 @@ pub(super) struct UncachedFile {
 
 impl UncachedFile {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let direct = OpenOptions::new().read(true).custom_flags(linux::DIRECT.bits() as i32).open(path);
-        let refused = direct.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput);
-        let file = if refused { File::open(path)? } else { direct? };
-
-        let file = Self { file: file.into(), direct: AtomicBool::new(true), blocks: Mutex::default() };
-        if refused {
-            file.use_cache()?;
+        match OpenOptions::new().read(true).custom_flags(linux::DIRECT.bits() as i32).open(path) {
+            Ok(file) => Ok(Self::new(file)),
+            // The file system does not support direct reads.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                let file = Self::new(File::open(path)?);
+                file.use_cache()?;
+                Ok(file)
+            }
+            Err(error) => Err(error),
         }
-        Ok(file)
+    }
+
+    fn new(file: File) -> Self {
+        Self { file: file.into(), direct: AtomicBool::new(true), blocks: Mutex::default() }
     }
 
     /// Switches to reads through the page cache.
@@ -78,14 +84,15 @@ impl UncachedFile {
     }
 }
 
-/// Reads until the end of the file, which may be within a block.
+/// Fills `blocks`, and returns the number of bytes read. It stops early at the end of the file, which may be within a block.
 fn read_whole_blocks(file: &File, position: u64, blocks: &mut [u8]) -> io::Result<usize> {
     let mut done = 0;
     while done < blocks.len() {
         match file.read_at(&mut blocks[done..], position + done as u64) {
             Ok(read) => {
                 done += read;
-                if read == 0 || !read.is_multiple_of(BLOCK_BYTES) {
+                let is_end_of_file = read == 0 || !read.is_multiple_of(BLOCK_BYTES);
+                if is_end_of_file {
                     break;
                 }
             }

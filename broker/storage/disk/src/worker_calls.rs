@@ -3,8 +3,8 @@
 //! These calls usually take less time than a hand-over to another thread, but any of them may stall for seconds. So:
 //!
 //! - The last free worker hands its other tasks to another thread before such a call.
-//! - A thread wakes a free worker while calls are running. Only one of Tokio's workers waits for sockets and timers. When that
-//!   one runs a task, the others sleep on, and would not notice new requests.
+//! - A *watchdog* thread regularly wakes a free worker while calls are running. Only one of Tokio's workers waits for sockets and
+//!   timers. If that one stalls in a call, the others would sleep on, and not notice new requests.
 
 use std::time::Duration;
 
@@ -17,16 +17,18 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(super) struct WorkerCalls {
     state: Mutex<CallState>,
+    /// Wakes the watchdog.
     wake: Condvar,
 }
 
 #[derive(Default)]
 struct CallState {
     runtime: Option<Handle>,
-    /// Calls that occupy a worker now.
+    /// The number of calls that occupy a worker now.
     running: usize,
-    /// A call began during this interval. Without one, the thread sleeps until the next call.
+    /// Whether a call began during the current [`WAKE_INTERVAL`].
     had_call: bool,
+    /// Whether the watchdog sleeps until the next call, as it does after an interval without calls.
     is_asleep: bool,
     stopped: bool,
 }
@@ -38,7 +40,8 @@ impl WorkerCalls {
             Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => runtime,
             _ => return work(),
         };
-        if !self.occupy_worker(runtime) {
+        let may_block_worker = self.occupy_worker(runtime);
+        if !may_block_worker {
             return tokio::task::block_in_place(work);
         }
 
@@ -47,7 +50,7 @@ impl WorkerCalls {
         result
     }
 
-    /// Counts a call, unless it would leave no worker free.
+    /// Counts a call as running and returns true, unless the call would leave no worker free.
     fn occupy_worker(&self, runtime: Handle) -> bool {
         let workers = runtime.metrics().num_workers();
         let mut state = self.state.lock();
@@ -58,13 +61,14 @@ impl WorkerCalls {
         state.running += 1;
         state.had_call = true;
         state.runtime.get_or_insert(runtime);
-        if std::mem::take(&mut state.is_asleep) {
+        if state.is_asleep {
+            state.is_asleep = false;
             self.wake.notify_one();
         }
         true
     }
 
-    /// Runs the thread that wakes a free worker.
+    /// Runs the watchdog thread.
     pub(super) fn run(&self) {
         let mut state = self.state.lock();
         while !state.stopped {
@@ -79,7 +83,7 @@ impl WorkerCalls {
             if state.running > 0
                 && let Some(runtime) = &state.runtime
             {
-                // The worker that runs this task then takes over the queued tasks, the sockets and the timers.
+                // The empty task wakes a free worker, which then takes over the queued tasks, the sockets and the timers.
                 runtime.spawn(async {});
             }
         }

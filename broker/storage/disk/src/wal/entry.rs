@@ -1,5 +1,7 @@
 //! Entries of the write-ahead log: what one round of flushes made durable, in blocks that can be written without the page cache.
 //!
+//! An entry has one *extent* for each of its partitions: the newly appended bytes, and their place in a segment file.
+//!
 //! | bytes | content |
 //! | --- | --- |
 //! | 4 | `LGW1` |
@@ -22,7 +24,9 @@ use uuid::Uuid;
 /// Positions, lengths and addresses of writes without the page cache are multiples of the disk's block size, which is at most this.
 pub(super) const BLOCK: usize = 4096;
 const MAGIC: &[u8; 4] = b"LGW1";
+/// The length of an entry's fields before its extents.
 const HEADER: usize = 28;
+/// The length of an extent's fields before its bytes.
 const EXTENT_HEADER: usize = 40;
 
 /// Where the fields are in an entry's header.
@@ -41,12 +45,13 @@ pub(super) struct ExtentPlace {
     pub(super) len: usize,
 }
 
-/// Length of an entry with these extents, padded to blocks.
-pub(super) fn entry_len(places: impl Iterator<Item = usize>) -> usize {
-    (HEADER + places.map(|len| EXTENT_HEADER + len).sum::<usize>()).next_multiple_of(BLOCK)
+/// The length of an entry whose extents have these numbers of bytes, padded to blocks.
+pub(super) fn entry_len(extent_lens: impl Iterator<Item = usize>) -> usize {
+    let extents_len: usize = extent_lens.map(|len| EXTENT_HEADER + len).sum();
+    (HEADER + extents_len).next_multiple_of(BLOCK)
 }
 
-/// Builds entries in aligned memory, which is used again.
+/// Builds one entry after the other in the same buffer: `begin`, `add` for each extent, and `finish`.
 #[derive(Default)]
 pub(super) struct EntryWriter {
     buffer: Vec<u8>,
@@ -58,6 +63,7 @@ pub(super) struct EntryWriter {
 impl EntryWriter {
     /// Begins an entry of at most `len` bytes.
     pub(super) fn begin(&mut self, len: usize) {
+        // The buffer has one block to spare, so that the entry can start at an aligned address.
         if self.buffer.len() < len + BLOCK {
             self.buffer = vec![0; (len + BLOCK).next_power_of_two()];
         }
@@ -87,7 +93,7 @@ impl EntryWriter {
         self.end += bytes.len();
     }
 
-    /// The complete entry.
+    /// Fills in the header and the padding, and returns the complete entry.
     pub(super) fn finish(&mut self, log_id: u64, sequence: u64) -> &[u8] {
         let len = self.end - self.start;
         let (entry, after) = self.buffer[self.start..].split_at_mut(len);
@@ -96,7 +102,7 @@ impl EntryWriter {
         entry[SEQUENCE].copy_from_slice(&sequence.to_be_bytes());
         entry[EXTENTS_LEN].copy_from_slice(&((len - HEADER) as u32).to_be_bytes());
 
-        let checksum = crc32c::crc32c(&entry[8..]);
+        let checksum = crc32c::crc32c(&entry[CHECKSUM.end..]);
         entry[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
 
         let padded = len.next_multiple_of(BLOCK);
@@ -128,7 +134,10 @@ impl EntryHeader {
 /// The extents of an entry, whose length has to be that in its header. `None` if the entry is incomplete or damaged.
 pub(super) fn extents(entry: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
     let checksum = entry.get(CHECKSUM)?;
-    if EntryHeader::parse(entry)?.len != entry.len() || crc32c::crc32c(&entry[8..]).to_be_bytes() != checksum {
+    if EntryHeader::parse(entry)?.len != entry.len() {
+        return None;
+    }
+    if crc32c::crc32c(&entry[CHECKSUM.end..]).to_be_bytes() != checksum {
         return None;
     }
     parse_extents(&entry[HEADER..])

@@ -1,4 +1,5 @@
-//! Partitions whose files lack bytes that only the write-ahead log has made durable.
+//! A partition's side of the write-ahead log. Bytes are *logged* while they are durable only in the write-ahead log, because the
+//! partition's own file is not synced yet.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use super::super::partition::{LocalPartition, LoggedFile};
 use super::super::state::LogPosition;
 
 impl LocalPartition {
-    /// Notes that the write-ahead log has all new bytes up to `mark`, which are in `file`. Does not wake waiting requests yet.
+    /// Advances the durable end to `mark`, after the entry `sequence` of the write-ahead log has stored the new bytes of `file`.
     pub(in super::super) fn finish_logged(&self, file: Arc<dyn DataFile>, mark: LogPosition, sequence: u64) {
         debug_assert!(mark.offset <= self.view.read().end, "the durable end is not above the log end");
         self.writer.lock().logged = Some(LoggedFile { file, sequence, mark });
@@ -15,6 +16,7 @@ impl LocalPartition {
             if durable.failed.is_none() {
                 durable.end = durable.end.max(mark.offset);
             }
+            // Report no change, so that waiting requests sleep on until `announce_durable_end`.
             false
         });
     }
@@ -54,7 +56,10 @@ impl LocalPartition {
             if writer.failure.is_some() {
                 return;
             }
-            writer.logged.take_if(|newest| newest.sequence <= logged.sequence);
+            // If more bytes were logged during the sync, the file needs another one.
+            if writer.logged.as_ref().is_some_and(|newest| newest.sequence <= logged.sequence) {
+                writer.logged = None;
+            }
         }
         self.shared.wal.release(self.id, logged.sequence);
     }

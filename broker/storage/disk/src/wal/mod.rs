@@ -5,7 +5,11 @@
 //! read them, and are flushed in the background before their part of the log is used again. After a crash, [`replay()`] writes the
 //! log's bytes to them.
 //!
-//! In this file, a *segment* is one of the write-ahead log's own files, and an *entry* is the appends of one round.
+//! In this file, *the log* is the write-ahead log, and a *segment* is one of its own files. A *round* is one group commit of
+//! [`super::flush`]. An *entry* has the appends of one round, and a sequence number.
+//!
+//! A round never waits for space in the log: if there is none, the round flushes the partitions' files instead. A background thread
+//! provides the space. It allocates segments, and flushes partitions so that their entries can be overwritten.
 //!
 //! ```text
 //! <data>/wal/<log id>-<number>.log   a segment of the log
@@ -54,7 +58,7 @@ const MAX_BYTES_PER_PARTITION: usize = 256 << 10;
 const MAX_ENTRY_BYTES: usize = 4 << 20;
 /// While one segment is written and one is flushed, a third one is free.
 const MAX_SEGMENTS: usize = 3;
-/// Each segment of the log uses at most this fraction of the volume.
+/// A segment has the size of the volume divided by this, within the bounds of [`SEGMENT_BYTES`].
 const VOLUME_PART: u64 = 512;
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=16 << 20;
 /// Partitions are flushed in the background after this number of bytes. With more, writes to the log would wait behind them.
@@ -67,6 +71,8 @@ const FILL_PAUSE: Duration = Duration::from_millis(10);
 /// Every this many bytes count as one more flush towards [`WalSettings::first_flush`], because a slow disk handles the same load
 /// with fewer and larger flushes.
 const BYTES_PER_COUNTED_FLUSH: u64 = 8 << 10;
+/// The default of [`WalSettings::first_flush`].
+const FLUSHES_BEFORE_LOG: u64 = 200;
 /// Threads that help to flush partitions in the background if the disk is slow.
 const SLOW_DISK_HELPERS: usize = 15;
 
@@ -79,9 +85,18 @@ pub(super) struct WalSettings {
 }
 
 impl WalSettings {
+    /// Settings with which the log is never created.
+    const DISABLED: Self = Self { segment_bytes: 0, first_flush: u64::MAX };
+
     pub(super) fn for_volume(total_bytes: u64) -> Self {
-        let part = (total_bytes / VOLUME_PART).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end());
-        Self { segment_bytes: part - part % FILL_BYTES as u64, first_flush: 200 }
+        let wanted_bytes = (total_bytes / VOLUME_PART).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end());
+        // Round down to a multiple of `FILL_BYTES`.
+        let segment_bytes = wanted_bytes - wanted_bytes % FILL_BYTES as u64;
+        Self { segment_bytes, first_flush: FLUSHES_BEFORE_LOG }
+    }
+
+    fn allocates_at_start(&self) -> bool {
+        self.first_flush == 0
     }
 }
 
@@ -95,6 +110,7 @@ struct LoggedPartition {
 
 struct WalSegment {
     file: Arc<dyn DataFile>,
+    /// `None` while the segment is empty.
     entries: Option<Entries>,
 }
 
@@ -125,7 +141,7 @@ struct WalState {
     flush_up_to: Option<u64>,
     /// There will be no more segments until the next start.
     allocation_failed: bool,
-    /// A write failed, or there is no segment.
+    /// The log takes no more entries, because a write failed or the first segment could not be allocated.
     disabled: bool,
     stopped: bool,
 }
@@ -135,6 +151,12 @@ impl WalState {
     fn needs(&self, segment: &WalSegment) -> bool {
         let Some(Entries { first, last }) = segment.entries else { return false };
         self.logged.values().any(|logged| logged.first <= last && logged.last >= first)
+    }
+
+    /// Records that a partition needs the entry `sequence` until its own files are flushed.
+    fn keep_entry_for(&mut self, partition: &Arc<LocalPartition>, sequence: u64) {
+        let first = self.logged.get(&partition.id).map_or(sequence, |logged| logged.first);
+        self.logged.insert(partition.id, LoggedPartition { first, last: sequence, handle: Arc::downgrade(partition) });
     }
 }
 
@@ -149,11 +171,14 @@ struct Reservation {
 pub(super) struct WriteAheadLog {
     settings: WalSettings,
     folder: PathBuf,
+    /// A random number that tells this process's entries from older ones in a reused file.
     id: u64,
     state: Mutex<WalState>,
+    /// Wakes the background thread.
     wake: Condvar,
     /// This lock is held from the reservation of an entry to the end of its write.
     writer: Mutex<EntryWriter>,
+    /// The number of flushes so far, as they count towards [`WalSettings::first_flush`].
     flushes: AtomicU64,
 }
 
@@ -167,7 +192,7 @@ fn log_id_of(name: &str) -> Option<u64> {
     u64::from_str_radix(id, 16).ok()
 }
 
-/// Keeps the files of the last log for the next one. Its content must not be needed any more.
+/// Renames the segments of the previous process to free files, which discards their entries. No partition may still need them.
 pub(super) fn release_segments(fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
     let folder = data.join(WAL_FOLDER);
     let names = match fs.read_dir(&folder) {
@@ -175,12 +200,12 @@ pub(super) fn release_segments(fs: &dyn FileSystem, data: &Path) -> io::Result<(
         names => names?,
     };
 
-    let used: Vec<_> = names.iter().filter(|name| log_id_of(name).is_some()).collect();
-    let free = (0..).map(|number| format!("{number}{FREE_EXTENSION}")).filter(|name| !names.contains(name));
-    for (name, free) in used.iter().zip(free) {
-        fs.rename(&folder.join(name), &folder.join(free))?;
+    let segment_names: Vec<_> = names.iter().filter(|name| log_id_of(name).is_some()).collect();
+    let free_names = (0..).map(|number| format!("{number}{FREE_EXTENSION}")).filter(|name| !names.contains(name));
+    for (old_name, free_name) in segment_names.iter().zip(free_names) {
+        fs.rename(&folder.join(old_name), &folder.join(free_name))?;
     }
-    if used.is_empty() {
+    if segment_names.is_empty() {
         return Ok(());
     }
     fs.sync_dir(&folder)
@@ -190,7 +215,7 @@ impl WriteAheadLog {
     /// Creates a log without segments. `settings` is `None` if the page cache counts as durable.
     pub(super) fn new(settings: Option<WalSettings>, data: &Path) -> Self {
         Self {
-            settings: settings.unwrap_or(WalSettings { segment_bytes: 0, first_flush: u64::MAX }),
+            settings: settings.unwrap_or(WalSettings::DISABLED),
             folder: data.join(WAL_FOLDER),
             id: rand::random(),
             state: Mutex::default(),
@@ -202,7 +227,7 @@ impl WriteAheadLog {
 
     /// Creates all segments at the start, if the settings say so.
     pub(super) fn allocate_at_start(&self, shared: &StoreContext) -> io::Result<()> {
-        if self.settings.first_flush != 0 {
+        if !self.settings.allocates_at_start() {
             return Ok(());
         }
         for number in 0..MAX_SEGMENTS {
@@ -214,52 +239,54 @@ impl WriteAheadLog {
 
     /// Makes small appends durable. Returns the partitions whose files have to be flushed instead.
     pub(super) fn write(&self, flushes: Vec<PartitionFlush>) -> Vec<PartitionFlush> {
-        let (mut small, mut others): (Vec<_>, Vec<_>) =
+        let (mut wal_flushes, mut file_flushes): (Vec<_>, Vec<_>) =
             flushes.into_iter().partition(|flush| flush.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES));
-        let bytes: usize = small.iter().filter_map(PartitionFlush::place).map(|place| place.len).sum();
+        let bytes: usize = extent_lens(&wal_flushes).sum();
+
         let counted_flushes = 1 + bytes as u64 / BYTES_PER_COUNTED_FLUSH;
         let earlier_flushes = self.flushes.fetch_add(counted_flushes, Ordering::Relaxed);
         let is_busy_enough = earlier_flushes >= self.settings.first_flush;
-        let is_worthwhile = is_busy_enough && bytes <= small.len() * MAX_BYTES_PER_PARTITION;
+        let is_worthwhile = is_busy_enough && bytes <= wal_flushes.len() * MAX_BYTES_PER_PARTITION;
 
         let mut writer = self.writer.lock();
-        let reservation = if is_worthwhile { self.reserve(&mut small, &mut others) } else { None };
+        let reservation = if is_worthwhile { self.reserve(&mut wal_flushes, &mut file_flushes) } else { None };
         let Some(reservation) = reservation else {
-            others.append(&mut small);
-            return others;
+            file_flushes.append(&mut wal_flushes);
+            return file_flushes;
         };
 
-        match self.write_entry(&mut writer, &reservation, &small) {
-            Ok(()) => {
-                // All durable ends move before any request is woken. So a request for several partitions, which waits for
-                // one after the other, wakes up only once.
-                for flush in &small {
-                    flush.finish_logged(reservation.sequence);
-                }
-                for flush in &small {
-                    flush.partition.announce_durable_end();
-                }
-            }
-            Err(error) => {
-                self.state.lock().disabled = true;
-                tracing::error!(%error, "write-ahead log failed: partitions are flushed one by one until the next start");
-                let reason = format!("writing the write-ahead log in {} failed: {error}", self.folder.display());
-                for flush in &small {
-                    flush.partition.fail(&reason);
-                }
-            }
+        match self.write_entry(&mut writer, &reservation, &wal_flushes) {
+            Ok(()) => advance_durable_ends(&wal_flushes, reservation.sequence),
+            Err(error) => self.disable(&wal_flushes, &error),
         }
-        others
+        file_flushes
     }
 
-    /// Reserves space for an entry with the appends of `small`. Returns `None` if the log cannot take them now.
+    /// Disables the log after a failed write, and fails the partitions whose appends were in that write.
+    fn disable(&self, flushes: &[PartitionFlush], error: &io::Error) {
+        self.state.lock().disabled = true;
+        tracing::error!(%error, "write-ahead log failed: partitions are flushed one by one until the next start");
+
+        let reason = format!("writing the write-ahead log in {} failed: {error}", self.folder.display());
+        for flush in flushes {
+            flush.partition.fail(&reason);
+        }
+    }
+
+    /// Reserves space for an entry with the appends of `wal_flushes`. Returns `None` if the log cannot take them now.
     ///
-    /// Failed partitions are moved to `others`. They may be reopened soon, and a replay must not overwrite their new appends.
-    fn reserve(&self, small: &mut Vec<PartitionFlush>, others: &mut Vec<PartitionFlush>) -> Option<Reservation> {
+    /// Failed partitions are first moved to `file_flushes`. They may be reopened soon, and a replay of this entry would then
+    /// overwrite their new appends.
+    fn reserve(
+        &self,
+        wal_flushes: &mut Vec<PartitionFlush>,
+        file_flushes: &mut Vec<PartitionFlush>,
+    ) -> Option<Reservation> {
         let mut state = self.state.lock();
-        others.extend(small.extract_if(.., |flush| flush.partition.check_usable().is_err()));
-        let len = entry_len(small.iter().filter_map(PartitionFlush::place).map(|place| place.len));
-        if small.is_empty() || len > MAX_ENTRY_BYTES {
+        file_flushes.extend(wal_flushes.extract_if(.., |flush| flush.partition.check_usable().is_err()));
+
+        let len = entry_len(extent_lens(wal_flushes));
+        if wal_flushes.is_empty() || len > MAX_ENTRY_BYTES {
             return None;
         }
         let has_space = self.find_space(&mut state, len as u64);
@@ -269,12 +296,8 @@ impl WriteAheadLog {
 
         let sequence = state.next_sequence;
         state.next_sequence += 1;
-        for flush in small {
-            let handle = Arc::downgrade(&flush.partition);
-            let logged = state.logged.entry(flush.partition.id);
-            let logged = logged.or_insert(LoggedPartition { first: sequence, last: sequence, handle: Weak::new() });
-            logged.last = sequence;
-            logged.handle = handle;
+        for flush in wal_flushes {
+            state.keep_entry_for(&flush.partition, sequence);
         }
 
         let active = state.active;
@@ -294,6 +317,7 @@ impl WriteAheadLog {
         if state.disabled {
             return false;
         }
+
         let flush_threshold = FLUSH_BYTES.max(state.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
         if state.unflushed_bytes >= flush_threshold {
             // If background flushes cannot keep up, writing the data twice would cost more than it saves.
@@ -307,27 +331,29 @@ impl WriteAheadLog {
             self.request_segment(state);
             return false;
         }
+
         let segment_bytes = self.settings.segment_bytes;
         if state.position + len <= segment_bytes {
-            // The next segment should be there before it is needed.
-            if state.position > segment_bytes / 2 && state.segments.len() < 2 {
+            // Request the second segment when the first is half full, so that it is there in time.
+            if state.position > segment_bytes / 2 && state.segments.len() == 1 {
                 self.request_segment(state);
             }
             return true;
         }
 
-        // The active segment is full. The log continues in one whose entries no partition needs any more.
+        // The active segment is full.
         self.request_flush(state);
-        let Some(next) = state.segments.iter().position(|segment| !state.needs(segment)) else {
+        let Some(free_index) = state.segments.iter().position(|segment| !state.needs(segment)) else {
             if state.segments.len() < MAX_SEGMENTS {
                 self.request_segment(state);
             }
             return false;
         };
 
-        state.active = next;
+        // Continue in the segment whose entries no partition needs any more.
+        state.active = free_index;
         state.position = 0;
-        state.segments[next].entries = None;
+        state.segments[free_index].entries = None;
         len <= segment_bytes
     }
 
@@ -338,7 +364,7 @@ impl WriteAheadLog {
         }
     }
 
-    /// Lets the partitions with entries in the active segment be flushed in the background.
+    /// Asks the background thread to flush all partitions that need an entry up to the active segment's last one.
     fn request_flush(&self, state: &mut WalState) {
         let last_sequence = state.segments[state.active].entries.map(|entries| entries.last);
         let was_requested = state.flush_up_to.is_some();
@@ -350,19 +376,22 @@ impl WriteAheadLog {
         }
     }
 
+    /// Reads the new bytes back from the partitions' files, where they are in the page cache, and writes them as one durable entry.
     fn write_entry(
         &self,
         writer: &mut EntryWriter,
         reservation: &Reservation,
         flushes: &[PartitionFlush],
     ) -> io::Result<()> {
-        writer.begin(entry_len(flushes.iter().filter_map(PartitionFlush::place).map(|place| place.len)));
+        writer.begin(entry_len(extent_lens(flushes)));
         for flush in flushes {
             if let Some(place) = flush.place() {
                 writer.add(&place, |bytes| read_exact_at(&*flush.work.active, place.position, bytes))?;
             }
         }
-        reservation.file.write_at(reservation.position, [writer.finish(self.id, reservation.sequence), &[]])
+
+        let entry = writer.finish(self.id, reservation.sequence);
+        reservation.file.write_at(reservation.position, [entry, &[]])
     }
 
     /// Notes that the files of a partition have all entries up to `sequence`.
@@ -370,14 +399,14 @@ impl WriteAheadLog {
         let mut state = self.state.lock();
         if let Some(logged) = state.logged.get_mut(&id) {
             if logged.last <= sequence {
-                _ = state.logged.remove(&id);
+                state.logged.remove(&id);
             } else {
                 logged.first = logged.first.max(sequence + 1);
             }
         }
     }
 
-    /// Forgets a partition that was deleted.
+    /// Stops keeping entries for a partition that was deleted, set aside or recovered.
     pub(super) fn forget(&self, id: PartitionId) {
         self.state.lock().logged.remove(&id);
     }
@@ -399,13 +428,13 @@ impl WriteAheadLog {
             let wants_segment = std::mem::take(&mut state.wants_segment);
             if wants_segment && !state.disabled {
                 self.add_segment(shared, &mut state);
-            } else if let Some(last) = state.flush_up_to.take() {
-                let old = state.logged.values().filter(|logged| logged.first <= last);
-                let handles: Vec<_> = old.filter_map(|logged| logged.handle.upgrade()).collect();
-                MutexGuard::unlocked(&mut state, || flush_partitions(&handles, shared.flusher.is_disk_slow()));
-                state.is_flushing = state.flush_up_to.is_some();
-            } else {
-                self.wake.wait(&mut state);
+                continue;
+            }
+
+            let requested_sequence = state.flush_up_to.take();
+            match requested_sequence {
+                Some(sequence) => flush_partitions_up_to(shared, &mut state, sequence),
+                None => self.wake.wait(&mut state),
             }
         }
     }
@@ -428,30 +457,36 @@ impl WriteAheadLog {
         }
     }
 
-    /// Creates a segment, or takes one of the last log. Its blocks are written once, so that later writes change no metadata of the
-    /// file system.
+    /// Prepares the segment `number`, from a free file if there is one. A new file is filled with zeros first, so that later writes
+    /// change no metadata of the file system.
     fn allocate(&self, shared: &StoreContext, number: usize) -> io::Result<Arc<dyn DataFile>> {
         let fs = &*shared.fs;
         let bytes = self.settings.segment_bytes;
+        // As much space as the segment takes has to remain for records.
         shared.reserve.check_free(&*shared.volume, bytes * 2)?;
 
         fs.create_dir(&self.folder)?;
         let names = fs.read_dir(&self.folder)?;
-        let free = names.iter().find(|name| name.ends_with(FREE_EXTENSION)).map(|name| self.folder.join(name));
-        let path = free.unwrap_or_else(|| self.folder.join(format!("{number}{FREE_EXTENSION}")));
-        let is_complete = fs.open(&path).and_then(|file| file.size()).is_ok_and(|size| size == bytes);
+        let free_path = match names.iter().find(|name| name.ends_with(FREE_EXTENSION)) {
+            Some(name) => self.folder.join(name),
+            None => self.folder.join(format!("{number}{FREE_EXTENSION}")),
+        };
+        let is_complete = fs.open(&free_path).and_then(|file| file.size()).is_ok_and(|size| size == bytes);
         if !is_complete {
-            self.fill_with_zeros(shared, &path)?;
+            self.fill_with_zeros(shared, &free_path)?;
         }
 
         if number == 0 {
-            shared.note_wal(true)?;
+            // Before the first entry is written, the data folder has to show that it depends on the log.
+            let needs_wal = true;
+            shared.note_wal(needs_wal)?;
         }
-        let name = self.folder.join(segment_name(self.id, number));
-        fs.rename(&path, &name)?;
+
+        let segment_path = self.folder.join(segment_name(self.id, number));
+        fs.rename(&free_path, &segment_path)?;
         fs.sync_dir(&self.folder)?;
         fs.sync_dir(&shared.data)?;
-        fs.open_durable(&name)
+        fs.open_durable(&segment_path)
     }
 
     fn fill_with_zeros(&self, shared: &StoreContext, path: &Path) -> io::Result<()> {
@@ -461,17 +496,52 @@ impl WriteAheadLog {
 
         let mut position = 0;
         while position < bytes {
-            let part = (bytes - position).min(FILL_BYTES as u64);
-            file.write_at(position, [&zeros[..part as usize], &[]])?;
-            position += part;
-            // With a flush for each part, a slow disk would allocate a segment more slowly than producers fill one.
-            if position == bytes || position.is_multiple_of(FLUSH_BYTES) || !shared.flusher.is_disk_slow() {
+            let part_len = (bytes - position).min(FILL_BYTES as u64);
+            file.write_at(position, [&zeros[..part_len as usize], &[]])?;
+            position += part_len;
+
+            // A fast disk syncs each part. A slow one syncs less often, or producers would fill segments faster than they appear.
+            let must_sync = position == bytes || position.is_multiple_of(FLUSH_BYTES);
+            if must_sync || !shared.flusher.is_disk_slow() {
                 file.sync_data()?;
-                thread::sleep(if self.settings.first_flush == 0 { Duration::ZERO } else { FILL_PAUSE });
+                if !self.settings.allocates_at_start() {
+                    thread::sleep(FILL_PAUSE);
+                }
             }
         }
         file.drop_cache(0)
     }
+}
+
+/// The number of new bytes in each of these partitions.
+fn extent_lens(flushes: &[PartitionFlush]) -> impl Iterator<Item = usize> {
+    flushes.iter().filter_map(PartitionFlush::place).map(|place| place.len)
+}
+
+/// Advances the durable ends of the partitions whose appends the entry `sequence` has made durable.
+fn advance_durable_ends(flushes: &[PartitionFlush], sequence: u64) {
+    // All durable ends move before any request is woken. So a request for several partitions, which waits for
+    // one after the other, wakes up only once.
+    for flush in flushes {
+        flush.finish_logged(sequence);
+    }
+    for flush in flushes {
+        flush.partition.announce_durable_end();
+    }
+}
+
+/// Flushes the partitions that need an entry up to `sequence`. The lock is released meanwhile.
+fn flush_partitions_up_to(shared: &StoreContext, state: &mut MutexGuard<'_, WalState>, sequence: u64) {
+    let partitions: Vec<_> = state
+        .logged
+        .values()
+        .filter(|logged| logged.first <= sequence)
+        .filter_map(|logged| logged.handle.upgrade())
+        .collect();
+    MutexGuard::unlocked(state, || flush_partitions(&partitions, shared.flusher.is_disk_slow()));
+
+    // Another flush may have been requested meanwhile.
+    state.is_flushing = state.flush_up_to.is_some();
 }
 
 /// Flushes the files of partitions. On a fast disk they take turns, because writes to the log would wait for all

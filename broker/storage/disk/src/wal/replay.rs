@@ -35,7 +35,7 @@ struct ReplayTarget {
     folder: PathBuf,
     /// The partition's files have everything before this position.
     checkpoint: LogPosition,
-    /// The segment that was written last.
+    /// The segment that the replay wrote to last. It stays open for the next extent.
     open: Option<TargetSegment>,
 }
 
@@ -65,9 +65,10 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
     }
     entries.sort_unstable_by_key(|entry| entry.sequence);
 
-    let mut targets = HashMap::new();
+    // A deleted partition maps to `None`, and its extents are skipped.
+    let mut targets: HashMap<PartitionId, Option<ReplayTarget>> = HashMap::new();
     let mut buffer = Vec::new();
-    let mut bytes = 0;
+    let mut applied_bytes = 0;
     for entry in &entries {
         buffer.resize(entry.len, 0);
         read_exact_at(&*files[entry.file], entry.position, &mut buffer).map_err(failed)?;
@@ -77,12 +78,12 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
             }
             let target = targets.entry(place.id).or_insert_with(|| ReplayTarget::find(fs, data, place.id));
             let Some(target) = target else { continue };
-            bytes += target.apply(fs, &place, extent).map_err(|error| target.write_error(&error))?;
+            applied_bytes += target.apply(fs, &place, extent).map_err(|error| target.write_error(&error))?;
         }
     }
 
-    if bytes > 0 {
-        tracing::info!(partitions = targets.len(), bytes, "write-ahead log applied");
+    if applied_bytes > 0 {
+        tracing::info!(partitions = targets.len(), bytes = applied_bytes, "write-ahead log applied");
     }
     Ok(())
 }
@@ -104,7 +105,8 @@ fn find_entries(file: &dyn DataFile, log_id: u64, file_index: usize, entries: &m
         if let Some(EntryHeader { sequence, len, .. }) = header {
             buffer.resize(len, 0);
             read_exact_at(file, position, &mut buffer)?;
-            if extents(&buffer).is_some() {
+            let is_intact = extents(&buffer).is_some();
+            if is_intact {
                 entries.push(FoundEntry { sequence, file: file_index, position, len });
                 step_bytes = len.next_multiple_of(BLOCK);
             }
@@ -120,8 +122,8 @@ impl ReplayTarget {
         let folder = data.join(PARTITIONS_FOLDER).join(folder_name(id));
         let names = fs.read_dir(&folder).ok()?;
         let checkpoint = read_state(fs, &folder).map(|state| state.checkpoint).unwrap_or_else(|_| {
-            // The partition cannot be opened before its state is restored. Until then, only the last segment certainly
-            // has the same bytes as when the log was written.
+            // Without a readable `state` file, only the last segment is replayed. Compaction may have rewritten earlier ones, so
+            // that the positions of their extents no longer apply.
             let base = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).max().unwrap_or(0);
             LogPosition { offset: base, base, position: 0 }
         });
@@ -157,7 +159,7 @@ impl ReplayTarget {
         }
 
         let Some(TargetSegment { file: Some(file), .. }) = &self.open else { return Ok(0) };
-        // A shorter file was restored from an older backup, and has no place for these records.
+        // A file that ends before the extent's position was restored from an older backup. Writing would leave a hole in it.
         if file.size()? < place.position {
             return Ok(0);
         }
