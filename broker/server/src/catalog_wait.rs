@@ -28,7 +28,7 @@ impl CatalogWait {
         Self { membership, leased_at: watch::Sender::new(None) }
     }
 
-    /// Notices the start of an outage, also while no client connects. Never returns.
+    /// Keeps `leased_at` up to date, so that the start of an outage is known even if no client connects then. Never returns.
     pub(super) async fn monitor(&self) {
         while !self.membership.is_single_broker() {
             if self.membership.is_serving(CATALOG_SHARD) {
@@ -41,10 +41,10 @@ impl CatalogWait {
 
     /// Whether the broker has a lease, or gets one in time.
     pub(super) async fn wait(&self) -> bool {
-        let latest = Instant::now() + CATALOG_WAIT;
+        let own_deadline = Instant::now() + CATALOG_WAIT;
         while !self.membership.confirm_catalog().await {
             let Some(leased_at) = *self.leased_at.borrow() else { return false };
-            let deadline = latest.min(leased_at + CATALOG_OUTAGE);
+            let deadline = own_deadline.min(leased_at + CATALOG_OUTAGE);
             if Instant::now() >= deadline {
                 return false;
             }

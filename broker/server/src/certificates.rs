@@ -88,20 +88,29 @@ impl ServerObserver {
             tracing::warn!(clock, "system clock wrong: clients with a correct clock refuse the broker's certificate");
         }
 
-        let mut logged: Option<Instant> = None;
+        let mut logged_at: Option<Instant> = None;
         loop {
-            let refused =
-                self.services.config.listeners.iter().find_map(|listener| Some((listener, self.refusal(listener)?)));
-            match refused {
-                Some((listener, reason)) if logged.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) => {
-                    tracing::error!(listener = listener.name, reason, "listener certificate invalid");
-                    logged = Some(Instant::now());
+            match self.first_refused_listener() {
+                Some((listener, reason)) => {
+                    if logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
+                        tracing::error!(listener = listener.name, reason, "listener certificate invalid");
+                        logged_at = Some(Instant::now());
+                    }
                 }
-                Some(_) => {}
-                None => logged = None,
+                None => logged_at = None,
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// The first listener whose certificate clients refuse, with the reason.
+    fn first_refused_listener(&self) -> Option<(&ListenerSettings, String)> {
+        for listener in &self.services.config.listeners {
+            if let Some(reason) = self.refusal(listener) {
+                return Some((listener, reason));
+            }
+        }
+        None
     }
 }
 

@@ -53,23 +53,26 @@ pub(super) struct ConnectionLimiter {
 
 impl ConnectionLimiter {
     pub(super) fn new(limit: usize, per_address: usize) -> Self {
-        Self { counts: Arc::default(), refusals: LogLimiter::new(LOG_INTERVAL, usize::MAX).into(), limit, per_address }
+        let max_logged_reasons = usize::MAX;
+        let refusals = Arc::new(LogLimiter::new(LOG_INTERVAL, max_logged_reasons));
+        Self { counts: Arc::default(), refusals, limit, per_address }
     }
 
     /// Admits a connection until the permit is dropped.
     pub(super) fn admit(&self, host: IpAddr) -> Result<ConnectionPermit, ConnectionLimit> {
-        let admitted = self.admit_with(host, &Descriptors::now());
-        if let Err(reason) = &admitted
-            && let Some(omitted) = self.refusals.admit(*reason, Instant::now())
-        {
-            tracing::warn!(%host, %reason, refused = omitted + 1, "connections refused");
-        }
-        admitted
+        self.admit_with(host, &Descriptors::now()).inspect_err(|reason| self.log_refusal(host, *reason))
     }
 
-    /// Admits a connection of a load balancer, whose client is not known yet.
+    /// Logs a refusal, at most once per reason and [`LOG_INTERVAL`]. The message counts the refusals that were not logged.
+    fn log_refusal(&self, host: IpAddr, reason: ConnectionLimit) {
+        let Some(omitted) = self.refusals.admit(reason, Instant::now()) else { return };
+        tracing::warn!(%host, %reason, refused = omitted + 1, "connections refused");
+    }
+
+    /// Admits a connection of a load balancer, whose client is not known yet. It counts for the address 0.0.0.0.
     pub(super) fn admit_unknown(&self) -> Result<ConnectionPermit, ConnectionLimit> {
-        Self { per_address: usize::MAX, ..self.clone() }.admit(Ipv4Addr::UNSPECIFIED.into())
+        let without_address_limit = Self { per_address: usize::MAX, ..self.clone() };
+        without_address_limit.admit(Ipv4Addr::UNSPECIFIED.into())
     }
 
     fn admit_with(&self, host: IpAddr, descriptors: &Descriptors) -> Result<ConnectionPermit, ConnectionLimit> {
@@ -79,10 +82,10 @@ impl ConnectionLimiter {
         // clients, so it counts as holding nothing.
         let held_in_reserve = if host.is_unspecified() { 0 } else { address_counts.in_reserve };
 
-        let cap_by_total = check_limit(self.limit, counts.total, held_in_reserve, ConnectionLimit::Total)?;
-        let cap_by_address =
+        let total_room = check_limit(self.limit, counts.total, held_in_reserve, ConnectionLimit::Total)?;
+        let address_room =
             check_limit(self.per_address, address_counts.all, held_in_reserve, ConnectionLimit::Address)?;
-        let most_held = cap_by_address.or(cap_by_total);
+        let most_held = address_room.max_per_principal().or(total_room.max_per_principal());
         if !descriptors.allow(DescriptorPurpose::Connection) {
             return Err(ConnectionLimit::Descriptors);
         }
@@ -103,21 +106,40 @@ impl ConnectionLimiter {
     }
 }
 
-/// Checks that a limit admits one more connection of a client.
-///
-/// Returns `None` if the connection is within the limit. If it goes into the reserve, the result is the number of
-/// connections that its principal may have.
+/// Where a limit has room for a new connection.
+enum Room {
+    WithinLimit,
+    InReserve { max_per_principal: u64 },
+}
+
+impl Room {
+    /// How many connections the principal may have for this one to stay open; `None` for any number.
+    fn max_per_principal(&self) -> Option<u64> {
+        match self {
+            Self::WithinLimit => None,
+            Self::InReserve { max_per_principal } => Some(*max_per_principal),
+        }
+    }
+}
+
+/// Finds room for one more connection of a client that has `held_in_reserve` connections in the reserve already.
 fn check_limit(
     limit: usize,
-    used: usize,
+    open_connections: usize,
     held_in_reserve: u64,
     reason: ConnectionLimit,
-) -> Result<Option<u64>, ConnectionLimit> {
-    let shared = SharedLimit(limit as u64);
-    if !shared.admits(used as u64, 1, || Some(held_in_reserve)) {
+) -> Result<Room, ConnectionLimit> {
+    let shared_limit = SharedLimit(limit as u64);
+    let new_connections = 1;
+    if !shared_limit.admits(open_connections as u64, new_connections, || Some(held_in_reserve)) {
         return Err(reason);
     }
-    Ok(if used >= limit { Some(shared.little()) } else { None })
+
+    if open_connections < limit {
+        Ok(Room::WithinLimit)
+    } else {
+        Ok(Room::InReserve { max_per_principal: shared_limit.little() })
+    }
 }
 
 /// Counts as a connection until it is dropped.

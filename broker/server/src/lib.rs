@@ -1,7 +1,9 @@
 //! Starts and stops the broker. Owns the listeners and all background tasks.
 //!
-//! The order of both is an invariant: clients are served only after the catalog is complete, and storage closes after the
-//! last connection.
+//! The start binds the sockets, opens the storage, builds the services, starts the background tasks, and then accepts
+//! clients. The stop hands the shards over, closes the connections, ends the background tasks, and then closes the storage.
+//!
+//! Invariants: clients are served only after the catalog is complete, and storage closes after the last connection.
 
 mod catalog_wait;
 mod certificates;
@@ -81,6 +83,7 @@ pub struct Server {
     tasks: TaskTracker,
     /// `None` for a single broker.
     cluster: Option<ClusterRuntime>,
+    /// The time limit for each step of the stop.
     grace: Duration,
 }
 
@@ -98,25 +101,25 @@ impl Server {
         let clock = components.clock.clone();
         let kerberos = kerberos::open(&config, &clock)?;
 
-        let bound = listener::bind_all(&config.listeners)?;
-        let hosts = certificate_names(&config, &bound);
-        let registry = listener::bind_all(config.schema_registry.listener().as_slice())?;
+        let kafka_listeners = listener::bind_all(&config.listeners)?;
+        let hosts = certificate_names(&config, &kafka_listeners);
+        let registry_listeners = listener::bind_all(config.schema_registry.listener().as_slice())?;
         let http = operations::bind(&config.http).await?;
 
         let metrics = Arc::new(Metrics::new(clock.now_ms()));
-        let leave = CancellationToken::new();
+        let leave_cluster = CancellationToken::new();
         let obstacle = components.obstacle.subscribe();
-        let opening = storage::open(&config, components, &bound, metrics.clone(), leave.clone());
+        let open_storage = storage::open(&config, components, &kafka_listeners, metrics.clone(), leave_cluster.clone());
         let storage = match &http {
-            // A bucket may not respond for long, which is no reason to replace the machine.
+            // Opening a bucket can take long. Health checks are answered meanwhile, so that the machine is not replaced.
             Some(http) if config.cluster.url.is_some() => {
-                operations::serve_health_during(http, &config, obstacle, opening).await?
+                operations::serve_health_during(http, &config, obstacle, open_storage).await?
             }
-            _ => opening.await?,
+            _ => open_storage.await?,
         };
 
-        let bound = bound.into_iter().chain(registry).collect();
-        let listeners = secure_listeners(bound, &storage.trust, config.tls_min_version, &clock)?;
+        let bound_listeners = kafka_listeners.into_iter().chain(registry_listeners).collect();
+        let listeners = secure_listeners(bound_listeners, &storage.trust, config.tls_min_version, &clock)?;
         let http_tls = if http.is_some() && config.http.tls {
             let settings = ListenerTlsSettings { min_version: config.tls_min_version, ..Default::default() };
             Some(ListenerTls::new(settings, storage.trust.clone(), clock.clone())?)
@@ -135,13 +138,13 @@ impl Server {
         let services = services::build(&config, &clock, &storage, metrics, tokens.clone(), kerberos, &layers);
         let UpperLayers { schemas, console, mirrors } = layers;
 
-        let purging =
+        let purge_task =
             lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
         let log_retention = storage.log_retention(&config.log);
-        let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave);
+        let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave_cluster);
         server.spawn_background_tasks(tokens);
         server.spawn("mirrors", mirrors.start(server.services.clone(), server.stop_tasks.clone()));
-        server.spawn_until_stopped("purge", purging);
+        server.spawn_until_stopped("purge", purge_task);
 
         // Health checks have to succeed while the broker still waits for its cluster.
         if let Some(http) = http {
@@ -164,14 +167,21 @@ impl Server {
         storage: BrokerStorage,
         listeners: &[SecuredListener],
         http_tls: Option<Arc<ListenerTls>>,
-        leave: CancellationToken,
+        leave_cluster: CancellationToken,
     ) -> Self {
-        let BrokerStorage { trust, store, logs, joined, .. } = storage;
-        let requests = joined.as_ref().map(|joined| joined.requests.clone());
-        let cluster = joined.map(|joined| joined.start(&services, Box::new(services::Relay(services.clone())), leave));
+        let BrokerStorage { trust, store, logs, joined: joined_cluster, .. } = storage;
+        let requests = joined_cluster.as_ref().map(|cluster| cluster.requests.clone());
+        let cluster = joined_cluster.map(|cluster| {
+            let relay = Box::new(services::Relay(services.clone()));
+            cluster.start(&services, relay, leave_cluster)
+        });
 
-        let mut tls: Vec<_> =
-            listeners.iter().filter_map(|(bound, tls)| Some((bound.name.clone(), tls.clone()?))).collect();
+        let mut tls = Vec::new();
+        for (listener, listener_tls) in listeners {
+            if let Some(listener_tls) = listener_tls {
+                tls.push((listener.name.clone(), listener_tls.clone()));
+            }
+        }
         if let Some(http_tls) = http_tls {
             tls.push(("http".into(), http_tls));
         }
@@ -186,7 +196,7 @@ impl Server {
             stage: watch::Sender::new(StartStage::Starting),
             cluster: cluster.as_ref().map(|cluster| cluster.observer.clone()),
             trust: trust.clone(),
-            host: listeners.first().map(|(bound, _)| bound.host().to_owned()).unwrap_or_default(),
+            host: listeners.first().map(|(listener, _)| listener.host().to_owned()).unwrap_or_default(),
         };
 
         Self {
@@ -195,7 +205,7 @@ impl Server {
             logs,
             trust,
             observer: Arc::new(observer),
-            addresses: listeners.iter().map(|(bound, _)| (bound.name.clone(), bound.address)).collect(),
+            addresses: listeners.iter().map(|(listener, _)| (listener.name.clone(), listener.address)).collect(),
             accepting: services.stopping.clone(),
             connections: TaskTracker::new(),
             stop_tasks: CancellationToken::new(),
@@ -232,7 +242,7 @@ impl Server {
 
         self.spawn_until_stopped("schemas", self.schemas.replica.clone().follow(services.clone()));
         self.spawn_until_stopped("usage", lockgate_services::usage::count_namespaces(services.clone()));
-        self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
+        self.connect_console_to_observer();
         self.spawn_until_stopped("history", record_history(self.console.clone(), services.clone()));
 
         let observer = self.observer.clone();
@@ -244,6 +254,11 @@ impl Server {
                 observer.follow_lags()
             );
         });
+    }
+
+    /// Lets the console read the broker's state.
+    fn connect_console_to_observer(&self) {
+        self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
     }
 
     fn spawn(&self, name: &'static str, task: impl Future<Output: Send> + Send + 'static) {
@@ -261,9 +276,10 @@ impl Server {
         let budget = MemoryBudget::new(limits.in_flight_bytes, limits.request_bytes);
         let rate_limiter = ConnectionRateLimiter::new(limits.connection_creation_rate, clock.clone());
 
-        // The registry's listener follows those in `[[listeners]]`.
-        let kafka_listeners = self.services.config.listeners.len();
-        let bootstrap = listener::bootstrap_listeners(listeners[..kafka_listeners].iter().map(|(bound, _)| bound));
+        // The Kafka listeners come first, and the schema registry's listener is the last one.
+        let kafka_listener_count = self.services.config.listeners.len();
+        let kafka_listeners = listeners[..kafka_listener_count].iter().map(|(listener, _)| listener);
+        let bootstrap = listener::bootstrap_listeners(kafka_listeners);
         let bootstrap_addresses: Vec<_> = bootstrap.into_iter().map(BoundListener::advertised_text).collect();
 
         for (index, (bound, tls)) in listeners.into_iter().enumerate() {
@@ -276,12 +292,15 @@ impl Server {
             };
             let task = ListenerTask {
                 forwarder,
-                api: if index < kafka_listeners {
+                api: if index < kafka_listener_count {
                     ListenerApi::Kafka
                 } else {
                     ListenerApi::SchemaRegistry(self.schemas.clone())
                 },
-                rate_limiters: [rate_limiter.clone(), bound.rate_limiter(clock.clone())],
+                rate_limiters: [rate_limiter.clone(), bound.rate_limiter(clock.clone())]
+                    .into_iter()
+                    .flatten()
+                    .collect(),
                 bound,
                 tls,
                 services: self.services.clone(),
@@ -293,13 +312,19 @@ impl Server {
             self.spawn("listener", task.run());
         }
 
-        let Some(cluster) = &self.cluster else {
-            self.trust.publish_bootstrap(&bootstrap_addresses).await?;
-            self.observer.stage.send_replace(StartStage::Started);
-            return Ok(());
-        };
+        match &self.cluster {
+            // The controller publishes the addresses of all brokers, so this broker does not.
+            Some(cluster) => self.spawn_startup_check(cluster),
+            None => {
+                self.trust.publish_bootstrap(&bootstrap_addresses).await?;
+                self.observer.stage.send_replace(StartStage::Started);
+            }
+        }
+        Ok(())
+    }
 
-        // In a cluster, the controller publishes the addresses of all brokers.
+    /// Reports what the cluster still lacks, until the start is complete.
+    fn spawn_startup_check(&self, cluster: &ClusterRuntime) {
         let startup_check = cluster.startup_check.clone();
         let observer = self.observer.clone();
         self.spawn_until_stopped("startup check", async move {
@@ -310,7 +335,6 @@ impl Server {
                 .await;
             observer.stage.send_replace(StartStage::Started);
         });
-        Ok(())
     }
 
     /// Names and bound addresses of the listeners.
@@ -353,7 +377,9 @@ impl Server {
 
     /// Waits until the start is complete, so that clients can use the whole cluster.
     pub async fn started(&self) {
-        let _ = self.observer.stage.subscribe().wait_for(|stage| *stage == StartStage::Started).await;
+        let mut stages = self.observer.stage.subscribe();
+        // The wait cannot fail, because `self` keeps the sender alive.
+        let _ = stages.wait_for(|stage| *stage == StartStage::Started).await;
     }
 
     /// Why the broker is not ready, if so.
@@ -406,25 +432,26 @@ impl Server {
     }
 }
 
+/// Sets up TLS for each listener whose protocol has it.
 fn secure_listeners(
-    bound: Vec<BoundListener>,
+    listeners: Vec<BoundListener>,
     trust: &Arc<ClusterTrust>,
     min_version: lockgate_config::TlsVersion,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<Vec<SecuredListener>> {
-    let mut secured = Vec::new();
-    for listener in bound {
+    let mut secured_listeners = Vec::new();
+    for listener in listeners {
         let tls = listener.tls(trust, min_version, clock.clone())?;
-        secured.push((listener, tls));
+        secured_listeners.push((listener, tls));
     }
-    Ok(secured)
+    Ok(secured_listeners)
 }
 
 /// Hosts for the broker's certificate: those of its listeners and, in a cluster, of the internal listener and the load
 /// balancer.
-fn certificate_names(config: &Config, bound: &[BoundListener]) -> Vec<String> {
+fn certificate_names(config: &Config, listeners: &[BoundListener]) -> Vec<String> {
     let mut names = Vec::new();
-    for listener in bound {
+    for listener in listeners {
         let (advertised_host, _) = &listener.advertised;
         names.push(listener.host().to_owned());
         names.push(advertised_host.as_str().to_owned());

@@ -52,7 +52,8 @@ pub(crate) fn targets(membership: &Membership, http: &HttpSettings, own: Option<
             }
         }
     } else if let Some(address) = &own {
-        found.push(target(membership.id(), "", address));
+        let no_zone = "";
+        found.push(target(membership.id(), no_zone, address));
     }
     serde_json::to_string(&found).unwrap_or_else(|_| "[]".to_owned())
 }

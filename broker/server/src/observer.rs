@@ -53,7 +53,9 @@ pub(super) struct ServerObserver {
     pub(super) trust: Arc<ClusterTrust>,
     /// The host that the first listener advertises.
     pub(super) host: String,
+    /// The newest measurements of the groups' lags.
     pub(super) lag_round: ArcSwap<LagRound>,
+    /// Tells for how long the process has run without a pause.
     pub(super) wakefulness: Wakefulness,
 }
 
@@ -125,7 +127,7 @@ impl ServerObserver {
         targets(&self.services.cluster.membership, http, metrics_address(http, &self.host))
     }
 
-    /// Groups with their lag, and the number of omitted series.
+    /// The individual groups with their lags, and the number of metric series that were omitted to stay within the limit.
     fn single_groups(&self, image: &CatalogImage) -> (Vec<ObservedGroup>, usize) {
         let (groups, omitted) = self.services.groups.series(image, MAX_GROUP_SERIES);
         (groups.into_iter().map(|group| self.observe_group(group, image)).collect(), omitted)
@@ -139,7 +141,7 @@ impl ServerObserver {
             *by_topic.entry(id.topic).or_default() += bytes;
         }
 
-        let counts = self.services.groups.counts();
+        let group_counts = self.services.groups.counts();
         let (single_groups, group_series_omitted) = self.single_groups(&image);
         let space = self.store.space();
         let quotas = &self.services.clients.quotas;
@@ -148,7 +150,7 @@ impl ServerObserver {
         let clock_ms = self.services.clock.now_ms();
         let oldest_start_ms = self.services.transactions.oldest_start_ms().unwrap_or(clock_ms);
         let tokens = self.services.clients.authenticator.tokens();
-        // Finding out who uses up the limits would read much of the catalog.
+        // The usage omits the holders, which are the principals that use up a limit: finding them would read much of the catalog.
         let with_holders = false;
 
         ObservedState {
@@ -161,8 +163,8 @@ impl ServerObserver {
             partitions_offline: self.services.cluster.logs.offline_count(),
             scrubbed_bytes: self.store.scrub_status().bytes,
             damaged_segments: self.store.scrub_status().damaged_segments,
-            groups: counts.by_state.iter().map(|(state, count)| (state.name().to_owned(), *count)).collect(),
-            group_members: counts.members,
+            groups: group_counts.by_state.iter().map(|(state, count)| (state.name().to_owned(), *count)).collect(),
+            group_members: group_counts.members,
             single_groups,
             group_series_omitted: group_series_omitted + self.services.metrics.omitted_share_series(),
             group_memory: self.services.groups.memory_bytes(),
@@ -202,7 +204,7 @@ impl ServerObserver {
         }
     }
 
-    /// Expiry of the certificates for clients and for other brokers.
+    /// The name and the expiry (seconds since 1970) of each certificate for clients and for other brokers.
     fn certificates(&self) -> Vec<(String, i64)> {
         let mut expiries: Vec<_> =
             self.tls.iter().map(|(name, tls)| (name.to_string(), tls.expires_at_ms() / 1000)).collect();

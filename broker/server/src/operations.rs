@@ -32,7 +32,7 @@ pub(super) async fn bind(settings: &config::HttpSettings) -> anyhow::Result<Opti
     Ok(Some(listener))
 }
 
-/// Answers health checks while the broker opens its bucket.
+/// Answers health checks while `opening` opens the bucket. `obstacle` has the reason while that waits for an operator.
 pub(super) async fn serve_health_during<T>(
     http: &OperationsListener,
     config: &config::Config,
@@ -76,13 +76,13 @@ impl Server {
             }
         };
 
-        let metrics = self.observer.clone();
-        let targets = self.observer.clone();
-        let not_ready = self.observer.clone();
+        let metrics_observer = self.observer.clone();
+        let targets_observer = self.observer.clone();
+        let readiness_observer = self.observer.clone();
         let operations = OperationsSources {
-            metrics: Box::new(move || metrics.text()),
-            targets: Box::new(move || targets.targets()),
-            not_ready: Box::new(move || not_ready.not_ready()),
+            metrics: Box::new(move || metrics_observer.text()),
+            targets: Box::new(move || targets_observer.targets()),
+            not_ready: Box::new(move || readiness_observer.not_ready()),
             token,
             console: self.services.config.serves_console().then(|| self.console_route(address, hosts)),
         };
@@ -93,11 +93,12 @@ impl Server {
         Ok(())
     }
 
-    fn console_route(&self, bound: SocketAddr, hosts: Vec<String>) -> ConsoleRoute {
-        let address = if bound.ip().is_unspecified() {
-            format!("{}:{}", self.observer.host, bound.port())
+    /// Creates the console's listener, stores it in the console, and returns the route that passes requests to it.
+    fn console_route(&self, bound_address: SocketAddr, hosts: Vec<String>) -> ConsoleRoute {
+        let address = if bound_address.ip().is_unspecified() {
+            format!("{}:{}", self.observer.host, bound_address.port())
         } else {
-            bound.to_string()
+            bound_address.to_string()
         };
 
         let console = self.console.clone();

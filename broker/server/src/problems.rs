@@ -51,6 +51,7 @@ impl Wakefulness {
         }
     }
 
+    /// Records that the process runs at `now`. After a pause, a new period begins.
     fn check(&self, now: Instant) {
         let mut awake_period = self.0.lock();
         match &mut *awake_period {
@@ -70,18 +71,18 @@ pub(super) struct BucketOutage {
 impl ServerObserver {
     pub(super) fn bucket_outage(&self) -> Option<BucketOutage> {
         let requests = self.requests.as_ref()?;
-        let unanswered = requests.unanswered_for();
-        // After a long wait a shard is released and its pending writes are gone. Then only the bucket's responses
-        // show the problem.
+        // An outage has three signs, and the one that has lasted longest counts. Pending writes alone would not do: they
+        // disappear when their shard is released after a long wait.
+        let silence = requests.unanswered_for();
         let pending_write_age = self.cluster.as_ref().and_then(ClusterObserver::oldest_pending_write);
-        let waited = [unanswered, pending_write_age, requests.writes_failing_for()].into_iter().flatten().max()?;
-        let duration = waited.min(self.wakefulness.awake_for(Instant::now()));
+        let longest_sign = [silence, pending_write_age, requests.writes_failing_for()].into_iter().flatten().max()?;
+        let duration = longest_sign.min(self.wakefulness.awake_for(Instant::now()));
         if duration < BUCKET_TIMEOUT {
             return None;
         }
 
         let error = requests.last_error().unwrap_or_else(|| "no response".to_owned());
-        let message = if unanswered.is_some_and(|unanswered| unanswered >= BUCKET_TIMEOUT) {
+        let message = if silence.is_some_and(|silence| silence >= BUCKET_TIMEOUT) {
             format!("the bucket does not answer or refuses requests: {error}")
         } else {
             format!("writes to the bucket are slow or failing: {error}")
@@ -116,7 +117,8 @@ impl ServerObserver {
             self.wakefulness.check(Instant::now());
             let problems = self.problems();
             for BrokerProblem { kind, message } in &problems {
-                if limiter.admit(message.clone(), Instant::now()).is_some() {
+                let may_log = limiter.admit(message.clone(), Instant::now()).is_some();
+                if may_log {
                     tracing::warn!(kind, reason = message, "broker has a problem");
                 }
             }
@@ -128,24 +130,30 @@ impl ServerObserver {
     /// Logs how many requests have failed in spite of their retries. Never returns.
     pub(super) async fn summarize_bucket_failures(&self) {
         let Some(requests) = &self.requests else { return std::future::pending().await };
-        let mut logged = 0;
+        let mut logged_failures = 0;
         loop {
             sleep_about(SUMMARY_INTERVAL).await;
-            let failed: u64 = RequestKind::ALL.iter().map(|kind| requests.of(*kind).failed).sum();
-            if failed > logged {
-                tracing::warn!(requests = failed - logged, error = requests.last_error(), "bucket requests failed");
-                // This read only probes the bucket: a broker that has lost its shards sends too few requests to tell whether the
-                // outage lasts. If the read fails, the next round logs it and probes again.
-                let _ = self.trust.published_bootstrap().await;
+            let failures: u64 = RequestKind::ALL.iter().map(|kind| requests.of(*kind).failed).sum();
+            if failures > logged_failures {
+                let new_failures = failures - logged_failures;
+                tracing::warn!(requests = new_failures, error = requests.last_error(), "bucket requests failed");
+                self.probe_bucket().await;
             }
-            logged = failed;
+            logged_failures = failures;
         }
+    }
+
+    /// Reads a small object, only so that the request statistics show whether an outage lasts. A broker that has lost its
+    /// shards sends too few requests for that.
+    async fn probe_bucket(&self) {
+        let _ = self.trust.published_bootstrap().await;
     }
 }
 
 /// Tells Lockgate's own client why its new connection is closed. Other clients get nothing, since Kafka has no response for it.
 pub(super) async fn explain_refusal(mut stream: impl AsyncRead + AsyncWrite + Unpin, problem: &str) -> io::Result<()> {
-    let mut request = vec![0; stream.read_u32().await?.min(MAX_FIRST_REQUEST) as usize];
+    let request_bytes = stream.read_u32().await?.min(MAX_FIRST_REQUEST);
+    let mut request = vec![0; request_bytes as usize];
     stream.read_exact(&mut request).await?;
 
     if request.get(CLIENT_ID_POSITION..).is_some_and(|rest| rest.starts_with(OWN_CLIENT_ID)) {

@@ -40,7 +40,7 @@ pub(super) struct BrokerStorage {
     pub(super) catalog: Arc<Catalog>,
     pub(super) logs: Arc<LogManager>,
     pub(super) membership: Arc<Membership>,
-    /// `None` for a single broker.
+    /// The cluster that this broker has joined; `None` for a single broker.
     pub(super) joined: Option<JoinedCluster>,
     /// The bucket for `logs/`. Its requests are not counted, so they do not affect readiness.
     pub(super) bucket: Option<Bucket>,
@@ -50,26 +50,26 @@ pub(super) struct BrokerStorage {
 pub(super) async fn open(
     config: &Config,
     components: Components,
-    bound: &[BoundListener],
+    listeners: &[BoundListener],
     metrics: Arc<Metrics>,
     leave: CancellationToken,
 ) -> anyhow::Result<BrokerStorage> {
     let Components { clock, file_system, bucket, obstacle } = components;
-    let names = certificate_names(config, bound);
+    let names = certificate_names(config, listeners);
     if config.cluster.url.is_none() {
         return BrokerStorage::open_data_folder(config, &names, clock, file_system, metrics).await;
     }
 
     let bootstrap = ClusterBootstrap::open(bucket, config, &names, clock, &obstacle).await?;
-    Ok(BrokerStorage::join_cluster(bootstrap, config, bound, metrics, leave))
+    Ok(BrokerStorage::join_cluster(bootstrap, config, listeners, metrics, leave))
 }
 
 impl BrokerStorage {
-    /// The cluster's time, or `own` for a single broker.
-    pub(super) fn record_clock(&self, own: &Arc<dyn Clock>) -> Arc<dyn Clock> {
+    /// The clock for the timestamps of records: the cluster's clock, or `own_clock` for a single broker.
+    pub(super) fn record_clock(&self, own_clock: &Arc<dyn Clock>) -> Arc<dyn Clock> {
         match &self.joined {
-            Some(joined) => joined.record_clock.clone(),
-            None => own.clone(),
+            Some(cluster) => cluster.record_clock.clone(),
+            None => own_clock.clone(),
         }
     }
 
@@ -120,13 +120,14 @@ impl BrokerStorage {
     fn join_cluster(
         bootstrap: ClusterBootstrap,
         config: &Config,
-        bound: &[BoundListener],
+        listeners: &[BoundListener],
         metrics: Arc<Metrics>,
         leave: CancellationToken,
     ) -> Self {
         let bucket = bootstrap.uncounted_bucket.clone();
         let trust = bootstrap.trust.clone();
-        let advertised = advertised_listeners(bound, bootstrap.host(), metrics_address(&config.http, bootstrap.host()));
+        let advertised =
+            advertised_listeners(listeners, bootstrap.host(), metrics_address(&config.http, bootstrap.host()));
         let joined = bootstrap.join(config, advertised, leave);
         joined.store.observe_flushes(move |took| metrics.flush_seconds.observe(took.as_secs_f64()));
 
@@ -143,14 +144,15 @@ impl BrokerStorage {
 }
 
 /// The addresses that this broker registers. `host` is where other brokers reach this one.
-fn advertised_listeners(bound: &[BoundListener], host: &str, metrics: Option<Address>) -> AdvertisedListeners {
-    let bootstrap = bootstrap_listeners(bound.iter());
+fn advertised_listeners(listeners: &[BoundListener], host: &str, metrics: Option<Address>) -> AdvertisedListeners {
+    let bootstrap = bootstrap_listeners(listeners.iter());
     // A listener with a domain shares one address with all brokers, so it also registers where others forward to it.
-    let shared = bound.iter().filter(|listener| listener.domain().is_some());
-    let direct =
-        shared.map(|listener| direct_address(&listener.name, host.trim_matches(['[', ']']), listener.address.port()));
+    let direct_addresses = listeners
+        .iter()
+        .filter(|listener| listener.domain().is_some())
+        .map(|listener| direct_address(&listener.name, host.trim_matches(['[', ']']), listener.address.port()));
     AdvertisedListeners {
-        listeners: bound.iter().map(BoundListener::listener_address).chain(direct).collect(),
+        listeners: listeners.iter().map(BoundListener::listener_address).chain(direct_addresses).collect(),
         bootstrap_names: bootstrap.iter().map(|listener| listener.name.clone()).collect(),
         bootstrap_addresses: bootstrap.into_iter().map(BoundListener::advertised_text).collect(),
         metrics,
@@ -183,33 +185,34 @@ async fn open_catalog(
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
 ) -> anyhow::Result<(Arc<Catalog>, Arc<LogManager>)> {
-    // Partitions without a catalog come from an incomplete restore, not from a first start.
+    // The catalog is created only in an empty store. If other partitions exist without it, a restore was incomplete.
     let first_start = store.list().await.context("listing the partitions")?.is_empty();
     let logs = LogManager::new(store, clock.clone());
-    let opened = logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), first_start).await;
-    opened.with_context(|| {
+    let catalog_config = Arc::new(PartitionCatalogLog::config());
+    logs.open(CATALOG_PARTITION, catalog_config, first_start).await.with_context(|| {
         format!("opening the catalog (partition {} must exist in the data folder)", CATALOG_PARTITION.topic)
     })?;
 
-    let loaded = Catalog::load(Box::new(PartitionCatalogLog::new(logs.clone(), clock))).await;
-    let catalog = loaded.with_context(|| {
+    let catalog_log = Box::new(PartitionCatalogLog::new(logs.clone(), clock));
+    let catalog = Catalog::load(catalog_log).await.with_context(|| {
         format!("reading the catalog in {} (if it is damaged, restore the folder from a backup)", config.data.display())
     })?;
 
-    let known = known_partitions(&catalog.image(), config);
-    logs.load(known, &[CATALOG_PARTITION]).await.context("opening the partitions")?;
+    let partitions = known_partitions(&catalog.image(), config);
+    logs.load(partitions, &[CATALOG_PARTITION]).await.context("opening the partitions")?;
     Ok((catalog, logs))
 }
 
+/// All partitions that the catalog lists, each with its log's config.
 fn known_partitions(image: &CatalogImage, config: &Config) -> Vec<(PartitionId, Arc<LogConfig>)> {
     let defaults = image.config_defaults(&config.topic_defaults);
-    let mut known = Vec::new();
+    let mut partitions = Vec::new();
     for topic in image.stored_topics() {
         let settings = Arc::new(match CoordinatorKind::from_topic(topic.name.as_str()) {
             Some(kind) => kind.topic().log_config(),
             None => topic.log_config(&defaults),
         });
-        known.extend((0..topic.partitions).map(|index| (topic.partition_id(index), settings.clone())));
+        partitions.extend((0..topic.partitions).map(|index| (topic.partition_id(index), settings.clone())));
     }
-    known
+    partitions
 }

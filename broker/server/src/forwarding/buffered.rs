@@ -10,11 +10,12 @@ use tokio::time::timeout;
 
 const PIECE_BYTES: usize = 32 << 10;
 
+/// Has the interface of the type in `splice.rs`, but needs no pipes.
 #[derive(Default)]
 pub(super) struct Pipes(());
 
 impl Pipes {
-    /// Copies until `from` ends, and passes that on. Fails if `to` takes nothing for the time `stall`.
+    /// Copies until `from` ends, and then shuts down writing to `to`. Fails if `to` takes nothing for the time `stall`.
     pub(super) async fn copy(
         &self,
         from: &TcpStream,
@@ -37,7 +38,7 @@ impl Pipes {
             }
             bytes.inc_by(count as u64);
 
-            // Sockets that are always ready would keep the thread.
+            // Yields now and then, because sockets that are always ready would never let other tasks run.
             tokio::task::coop::consume_budget().await;
         }
     }

@@ -1,4 +1,7 @@
-//! Where a client's address comes from: a header of the PROXY protocol from a trusted load balancer, or one that a broker has signed.
+//! Finds a client's address in the PROXY protocol header at the start of a connection.
+//!
+//! A header is believed in two cases: it comes from the address of a trusted load balancer, or another broker has signed it
+//! when it forwarded the connection. The *peer* is the other end of the TCP connection.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -47,24 +50,32 @@ pub(crate) fn client_of(
         return if is_trusted { Err(invalid("the PROXY header is missing")) } else { Ok((peer, None)) };
     };
 
-    let untrusted = || invalid("a PROXY header from an address that is not in proxy_protocol_from");
-    if let Ok(line) = v1::Header::try_from(header) {
-        if !is_trusted {
-            return Err(untrusted());
-        }
-        let client = match line.addresses {
-            v1::Addresses::Tcp4(addresses) => addresses.source_address.into(),
-            v1::Addresses::Tcp6(addresses) => addresses.source_address.to_canonical(),
-            v1::Addresses::Unknown => peer,
-        };
-        return Ok((client, None));
+    match v1::Header::try_from(header) {
+        // Version 1 is a line of text, which cannot have a signature.
+        Ok(line) if is_trusted => Ok((client_in_version_1(&line, peer), None)),
+        Ok(_) => Err(untrusted_header()),
+        Err(_) => client_in_version_2(header, peer, is_trusted),
     }
+}
 
+fn untrusted_header() -> io::Error {
+    invalid("a PROXY header from an address that is not in proxy_protocol_from")
+}
+
+fn client_in_version_1(line: &v1::Header<'_>, peer: IpAddr) -> IpAddr {
+    match line.addresses {
+        v1::Addresses::Tcp4(addresses) => addresses.source_address.into(),
+        v1::Addresses::Tcp6(addresses) => addresses.source_address.to_canonical(),
+        v1::Addresses::Unknown => peer,
+    }
+}
+
+fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Result<(IpAddr, Option<Signature>)> {
     let header = Header::try_from(header).map_err(|_| invalid("the PROXY header is not valid"))?;
-    let signed = header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == SIGNATURE_TYPE);
-    let signature = signed.and_then(|tlv| tlv.value.as_ref().try_into().ok()).map(Signature);
+    let signature_field = header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == SIGNATURE_TYPE);
+    let signature = signature_field.and_then(|tlv| tlv.value.as_ref().try_into().ok()).map(Signature);
     if signature.is_none() && !is_trusted {
-        return Err(untrusted());
+        return Err(untrusted_header());
     }
 
     let client = match (header.command, header.addresses) {
@@ -85,6 +96,7 @@ pub(super) struct Claim<'a> {
 }
 
 impl Claim<'_> {
+    /// The bytes that are signed.
     fn text(&self, time_ms: i64) -> Vec<u8> {
         [format!("{} {} {} {time_ms} ", self.client, self.target, self.listener).as_bytes(), self.hello].concat()
     }
@@ -108,10 +120,10 @@ impl SigningKey {
         builder.write_tlv(SIGNATURE_TYPE, &signature)?.build()
     }
 
-    pub(super) fn verify(&self, claim: &Claim<'_>, signed: &Signature, now_ms: i64) -> io::Result<()> {
-        let time_ms = signed.time_ms();
-        let verified = hmac::verify(&self.0, &claim.text(time_ms), signed.mac());
-        verified.map_err(|_| invalid("the PROXY header is not signed by a broker of this cluster for this one"))?;
+    pub(super) fn verify(&self, claim: &Claim<'_>, signature: &Signature, now_ms: i64) -> io::Result<()> {
+        let time_ms = signature.time_ms();
+        hmac::verify(&self.0, &claim.text(time_ms), signature.mac())
+            .map_err(|_| invalid("the PROXY header is not signed by a broker of this cluster for this one"))?;
 
         let is_recent = u128::from(now_ms.abs_diff(time_ms)) <= FORWARD_HEADER_AGE.as_millis();
         if is_recent { Ok(()) } else { Err(invalid("the PROXY header of a broker has expired; check the clocks")) }

@@ -1,5 +1,9 @@
 //! One address for all brokers: a connection whose TLS server name is `b<id>.<domain>` is forwarded to that broker, undecrypted.
 //!
+//! The broker that accepts a connection reads the TLS ClientHello to [find the target](Forwarder::route). It then
+//! [forwards](Forwarder::forward) a signed header with the client's address, the ClientHello, and all further bytes. The
+//! target [verifies](Forwarder::verify) the header, and does the TLS handshake with the client.
+//!
 //! Invariants: the target is a registered broker, found by its id, so a name never becomes an address. A connection is forwarded
 //! at most once, to the same listener there, and has its own socket. An id that is not known closes it.
 
@@ -59,6 +63,7 @@ pub(super) struct Forwarder {
 #[derive(Default)]
 pub(super) struct Route {
     pub(super) hello: Vec<u8>,
+    /// `None` if this broker serves the connection itself.
     pub(super) target: Option<BrokerId>,
     /// Another broker has accepted the connection from the client.
     pub(super) is_forwarded: bool,
@@ -84,22 +89,28 @@ impl Forwarder {
     /// Reads the ClientHello of a connection from a client or a load balancer, and finds the broker that its server name selects.
     pub(super) async fn route(&self, stream: &mut TcpStream) -> io::Result<Route> {
         let (hello, name) = read_hello(stream).await?;
-        let named = match name {
+        let named_broker = match name {
             Some(name) => broker_of(&name, &self.domain)?,
             None => None,
         };
-        let target = named.filter(|id| *id != self.services.cluster.membership.id());
-        Ok(Route { hello, target, is_forwarded: false, names_no_broker: named.is_none() })
+        let target = named_broker.filter(|id| *id != self.services.cluster.membership.id());
+        Ok(Route { hello, target, is_forwarded: false, names_no_broker: named_broker.is_none() })
     }
 
     /// Reads the ClientHello of a connection that claims to come from another broker, and verifies that broker's signature.
-    pub(super) async fn verify(&self, stream: &mut TcpStream, client: IpAddr, signed: Signature) -> io::Result<Route> {
+    pub(super) async fn verify(
+        &self,
+        stream: &mut TcpStream,
+        client: IpAddr,
+        signature: Signature,
+    ) -> io::Result<Route> {
+        let hello_bytes = signature.hello_bytes().min(CLIENT_HELLO_BYTES);
         let mut hello = Vec::new();
-        stream.take(signed.hello_bytes().min(CLIENT_HELLO_BYTES) as u64).read_to_end(&mut hello).await?;
+        stream.take(hello_bytes as u64).read_to_end(&mut hello).await?;
 
         let claim =
             Claim { client, target: self.services.cluster.membership.id(), listener: &self.listener, hello: &hello };
-        self.key.verify(&claim, &signed, self.services.clock.now_ms())?;
+        self.key.verify(&claim, &signature, self.services.clock.now_ms())?;
         Ok(Route { hello, is_forwarded: true, ..Route::default() })
     }
 
@@ -123,24 +134,24 @@ impl Forwarder {
         timeout(FORWARD_CONNECT_TIMEOUT, broker.write_all(&[header, hello].concat())).await??;
 
         let stall_timeout = Duration::from_secs(self.services.config.limits.idle_seconds);
-        let requests = async {
-            self.pipes.copy(&client, &broker, stall_timeout, &self.bytes).await?;
-            // The broker still answers what it has received.
-            sleep(FORWARD_DRAIN_TIME).await;
-            Ok(())
-        };
-        let stopped = async {
-            stop.cancelled().await;
-            // The delay is random, so that the clients do not all reconnect at once.
-            sleep(FORWARD_DRAIN_TIME.mul_f64(rand::random())).await;
-        };
-
         tokio::select! {
-            ended = requests => ended,
-            ended = self.pipes.copy(&broker, &client, stall_timeout, &self.bytes) => ended,
-            () = stopped => Ok(()),
+            result = self.forward_requests(&client, &broker, stall_timeout) => result,
+            result = self.pipes.copy(&broker, &client, stall_timeout, &self.bytes) => result,
+            () = wait_for_staggered_stop(stop) => Ok(()),
             () = self.wait_until_left(target) => Ok(()),
         }
+    }
+
+    /// Copies the client's bytes until it closes its side, and then leaves the broker time for its last responses.
+    async fn forward_requests(
+        &self,
+        client: &TcpStream,
+        broker: &TcpStream,
+        stall_timeout: Duration,
+    ) -> io::Result<()> {
+        self.pipes.copy(client, broker, stall_timeout, &self.bytes).await?;
+        sleep(FORWARD_DRAIN_TIME).await;
+        Ok(())
     }
 
     /// Returns when the broker's present process is no longer registered. A broker that is frozen or without power closes
@@ -152,6 +163,7 @@ impl Forwarder {
         }
     }
 
+    /// The broker that has this id in the current view.
     fn registered(&self, id: BrokerId) -> Option<BrokerView> {
         self.services.cluster.membership.view()?.brokers.get(&id).cloned()
     }
@@ -162,8 +174,7 @@ impl Forwarder {
         let direct = listeners.iter().find(|listener| *listener.name == name);
         let ListenerAddress { host, port, .. } = direct.ok_or_else(|| invalid("it lacks this listener"))?;
 
-        let connected = async { timeout(FORWARD_CONNECT_TIMEOUT, TcpStream::connect((&**host, *port))).await? };
-        connected.await.map_err(|error| io::Error::other(format!("port {port} of {host}: {error}")))
+        connect_in_time(host, *port).await.map_err(|error| io::Error::other(format!("port {port} of {host}: {error}")))
     }
 
     pub(super) fn is_broker(&self, address: IpAddr) -> bool {
@@ -196,23 +207,39 @@ impl Forwarder {
     }
 }
 
+async fn connect_in_time(host: &str, port: u16) -> io::Result<TcpStream> {
+    timeout(FORWARD_CONNECT_TIMEOUT, TcpStream::connect((host, port))).await?
+}
+
+/// Returns a random time after `stop`, so that the clients do not all reconnect at once.
+async fn wait_for_staggered_stop(stop: &CancellationToken) {
+    stop.cancelled().await;
+    sleep(FORWARD_DRAIN_TIME.mul_f64(rand::random())).await;
+}
+
 /// Reads a ClientHello, and returns its bytes and its server name. Other input is left for the TLS handshake to report.
 async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8>, Option<String>)> {
     let mut acceptor = Acceptor::default();
     let mut hello = Vec::new();
-    let mut parsed = 0;
+    let mut parsed_bytes = 0;
     loop {
-        if parsed == hello.len() {
+        if parsed_bytes == hello.len() {
             hello.reserve(HELLO_READ_BYTES);
-            if stream.take((CLIENT_HELLO_BYTES - parsed) as u64).read_buf(&mut hello).await? == 0 {
+            let allowed_bytes = (CLIENT_HELLO_BYTES - parsed_bytes) as u64;
+            let received_bytes = stream.take(allowed_bytes).read_buf(&mut hello).await?;
+            if received_bytes == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
 
-        parsed += acceptor.read_tls(&mut &hello[parsed..])?;
+        parsed_bytes += acceptor.read_tls(&mut &hello[parsed_bytes..])?;
         match acceptor.accept() {
+            // The ClientHello is not complete yet.
             Ok(None) => {}
-            Ok(Some(accepted)) => return Ok((hello, accepted.client_hello().server_name().map(str::to_owned))),
+            Ok(Some(accepted)) => {
+                let server_name = accepted.client_hello().server_name().map(str::to_owned);
+                return Ok((hello, server_name));
+            }
             Err(_) => return Ok((hello, None)),
         }
     }

@@ -1,4 +1,5 @@
-//! Moves bytes from one socket to another inside the kernel. Only bytes on their way need a pipe, which is their whole buffer.
+//! Moves bytes from one socket to another inside the kernel, through a pipe. A connection borrows a pipe only while it has
+//! bytes to forward, so an idle connection needs no buffer.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -28,7 +29,7 @@ struct Pipe {
 pub(super) struct Pipes(Mutex<Vec<Pipe>>);
 
 impl Pipes {
-    /// Copies until `from` ends, and passes that on. Fails if `to` takes nothing for the time `stall`.
+    /// Copies until `from` ends, and then shuts down writing to `to`. Fails if `to` takes nothing for the time `stall`.
     pub(super) async fn copy(
         &self,
         from: &TcpStream,
@@ -52,7 +53,7 @@ impl Pipes {
             if count == 0 {
                 return Ok(rustix::net::shutdown(to, rustix::net::Shutdown::Write)?);
             }
-            // Sockets that are always ready would keep the thread.
+            // Yields now and then, because sockets that are always ready would never let other tasks run.
             tokio::task::coop::consume_budget().await;
         }
     }

@@ -3,6 +3,10 @@
 //!
 //! All groups are measured in regular *rounds*. A scrape only reads the results of the last round, so it causes no request
 //! to another broker or to the bucket.
+//!
+//! A round has two steps. First, the [`Progress`] of each group in each partition is advanced from the last round. Then,
+//! wherever a group is behind, the partition's leader is asked for the *backlog*: the age of the group's next record, and how
+//! close that record is to being deleted. A [`GroupSeries`] is the coordinator's data about one group.
 
 mod progress;
 
@@ -28,6 +32,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 /// The length at which a client id in a label is cut.
 const CLIENT_ID_CHARACTERS: usize = 128;
 
+/// The results of one round.
 #[derive(Default)]
 pub(super) struct LagRound {
     /// The progress by group and partition. Each group has its own table: a single table would need an allocation of
@@ -66,10 +71,12 @@ struct Loss {
     records: i64,
 }
 
+/// Splits the offsets into runs of one topic each. No run is empty.
 fn by_topic(offsets: &[CommittedOffset]) -> impl Iterator<Item = &[CommittedOffset]> {
     offsets.chunk_by(|one, other| one.topic_id == other.topic_id)
 }
 
+/// The group's member to which the partition is assigned.
 fn owner<'a>(series: &'a GroupSeries, committed: &CommittedOffset) -> Option<&'a PartitionOwner> {
     series.owners.get(&(committed.topic.clone(), committed.partition))
 }
@@ -101,7 +108,7 @@ impl ServerObserver {
 
     async fn next_round(&self, last: &LagRound) -> LagRound {
         let image = self.services.cluster.catalog.image();
-        let (groups, _) = self.services.groups.series(&image, MAX_GROUP_SERIES);
+        let (groups, _omitted_series) = self.services.groups.series(&image, MAX_GROUP_SERIES);
         let mut round = NewRound {
             image: &image,
             last,
@@ -114,24 +121,31 @@ impl ServerObserver {
         }
 
         for questions in round.questions.chunks(BacklogQuery::MAX_POSITIONS) {
-            let mut positions = Vec::new();
-            for Question { committed, .. } in questions {
-                let topic = committed.topic.to_string();
-                positions.push(ReadPosition { topic, partition: committed.partition, offset: committed.offset });
-            }
-
-            let backlogs = self.services.backlogs(&positions, |_| true).await;
-            for (question, backlog) in questions.iter().zip(backlogs) {
-                let partitions = round.result.groups.entry(question.group.clone()).or_default();
-                partitions.entry(partition_id(question.committed)).or_default().measure(backlog, question.retention);
-            }
+            self.ask_leaders(questions, &mut round.result).await;
         }
         round.result
     }
 
+    /// Asks the partitions' leaders for the backlogs, and records their answers in `result`.
+    async fn ask_leaders(&self, questions: &[Question<'_>], result: &mut LagRound) {
+        let mut positions = Vec::new();
+        for Question { committed, .. } in questions {
+            let topic = committed.topic.to_string();
+            positions.push(ReadPosition { topic, partition: committed.partition, offset: committed.offset });
+        }
+
+        let backlogs = self.services.backlogs(&positions, |_topic| true).await;
+        for (question, backlog) in questions.iter().zip(backlogs) {
+            let partitions = result.groups.entry(question.group.clone()).or_default();
+            let progress = partitions.entry(partition_id(question.committed)).or_default();
+            progress.measure(backlog, question.retention);
+        }
+    }
+
+    /// Adds one group's progress and lost records to the round.
     fn advance_group<'a>(&self, series: &'a GroupSeries, round: &mut NewRound<'a>) {
         let group = &series.group;
-        let is_watched = self.exemption(series, round.image) != Some(Exemption::All);
+        let has_alerts = self.exemption(series, round.image) != Some(Exemption::All);
 
         let mut partitions = HashMap::with_capacity(series.offsets.len() + series.uncommitted.len());
         for offsets in by_topic(&series.offsets).chain(by_topic(&series.uncommitted)) {
@@ -140,10 +154,11 @@ impl ServerObserver {
 
             let key = (group.clone(), topic.clone());
             let lost_before = round.last.lost.get(&key).copied();
-            let lost = round.result.lost.entry(key).or_insert(lost_before.unwrap_or(0));
+            let lost_total = round.result.lost.entry(key).or_insert(lost_before.unwrap_or(0));
             if let Some(Loss { first_partition, records }) = loss {
-                *lost += records;
-                if is_watched && lost_before.is_some() {
+                *lost_total += records;
+                // A loss that is found in the topic's first round may be old, so it is not logged.
+                if has_alerts && lost_before.is_some() {
                     tracing::warn!(?group, %topic, partition = first_partition, records, "unread records deleted");
                 }
             }
@@ -161,12 +176,12 @@ impl ServerObserver {
     ) -> Option<Loss> {
         let topic = &offsets[0].topic;
         let retention = *round.retentions.entry(topic).or_insert_with(|| self.retention(topic, round.image));
-        let earlier = round.last.groups.get(&series.group);
+        let last_partitions = round.last.groups.get(&series.group);
 
         let mut loss = None;
         for committed in offsets {
             let id = partition_id(committed);
-            let mut progress = earlier.and_then(|earlier| earlier.get(&id)).cloned();
+            let mut progress = last_partitions.and_then(|partitions| partitions.get(&id)).cloned();
 
             // A partition that is not open has the bounds 0..0, so bounds that end before the known log start are ignored.
             let earlier_start = progress.as_ref().map_or(0, |progress| progress.readable.start);
@@ -213,7 +228,7 @@ impl ServerObserver {
         }
     }
 
-    /// Says from which alerts a group is exempt. A group with a configured maximum lag is never exempt.
+    /// Says from which alerts a group is exempt; `None` if all apply. A group with a configured maximum lag is never exempt.
     fn exemption(&self, series: &GroupSeries, image: &CatalogImage) -> Option<Exemption> {
         let settings = &self.services.config.groups;
         if group_config::max_lag(&series.group, image).is_some() {
@@ -260,6 +275,7 @@ impl ServerObserver {
             } else {
                 None
             };
+            // A share group, which alone has snapshots, lists no owners of partitions, so any member counts.
             let is_read_by_share_group = committed.snapshot.is_some() && series.members > 0;
 
             lags.push(PartitionLag {

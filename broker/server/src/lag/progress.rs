@@ -3,6 +3,9 @@
 //! While the group is behind, the partition's leader is asked for the [`Backlog`] at the group's offset: the age of the
 //! next record, and the share of the topic's retention that this record has used up. A *marker* is a transaction marker,
 //! which has an offset but is not delivered. A negative offset means that the group has not committed one.
+//!
+//! Each round calls [`Progress::newly_lost`] and then [`Progress::advance`]. If the backlog is needed, the leader's answer goes
+//! to [`Progress::measure`], unless [`Progress::extrapolate`] can derive the backlog from the previous answer.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -48,6 +51,7 @@ pub(super) struct Progress {
     delay: Option<Box<Delay>>,
 }
 
+/// What is known about a group that is behind, or has been.
 #[derive(Clone)]
 struct Delay {
     /// The group's offset in the last round in which it was behind, and the time of that round.
@@ -57,7 +61,9 @@ struct Delay {
     moved: Option<Instant>,
     /// The time at this offset in which the partition had a member and an unread record.
     stalled: Duration,
+    /// The last offset that the leader has answered for. It is kept when the group moves on, to show the trend.
     measured: Option<Measurement>,
+    /// The basis for [`Progress::extrapolate`]. It is dropped when the group moves on.
     answer: Option<Answer>,
     /// The lag in seconds, or `None` if it is unknown.
     seconds: Option<u64>,
@@ -109,6 +115,7 @@ impl Progress {
         self.delay.as_ref().map_or(0.0, |delay| delay.retention_used)
     }
 
+    /// Whether the group has committed recently, and is not getting closer to the retention limit.
     pub(super) fn is_catching_up(&self) -> bool {
         let Some(delay) = &self.delay else { return false };
         delay.moved.is_some_and(|at| at.elapsed() < LONGEST_COMMIT_INTERVAL)
@@ -160,34 +167,14 @@ impl Progress {
         let now = Instant::now();
         if keeps_up {
             if let Some(delay) = &mut self.delay {
-                delay.seen = now;
-                delay.stalled = Duration::ZERO;
-                delay.seconds = Some(0);
-                delay.retention_used = 0.0;
-                delay.answer = None;
+                delay.clear_lag(now);
             }
             return false;
         }
 
         let delay = self.delay.get_or_insert_with(|| Box::new(Delay::at(committed, now)));
-        // A leader of an earlier release sends no `next_offset`. It reports an age of 0 if only a marker is left.
-        let has_only_marker =
-            delay.seconds == Some(0) && delay.measured.is_some_and(|measured| measured.next_offset.is_none());
-        if committed.offset != delay.committed.offset {
-            delay.moved = Some(now);
-            delay.answer = None;
-            delay.stalled = Duration::ZERO;
-        } else if !had_unread_record || has_only_marker {
-            delay.stalled = Duration::ZERO;
-        } else if has_member && committed.offset >= 0 {
-            delay.stalled += now - delay.seen;
-        }
-
-        delay.committed = committed.clone();
-        delay.seen = now;
-
-        let Some(measured) = delay.measured else { return true };
-        measured.offset == committed.offset || measured.at.elapsed() >= READ_INTERVAL
+        delay.follow_offset(committed, now, had_unread_record, has_member);
+        delay.is_measurement_due()
     }
 
     /// Updates the lag without asking the leader, by adding the elapsed time to the leader's last answer. Returns false if
@@ -201,13 +188,16 @@ impl Progress {
 
         let has_grown = answer.readable.end != self.readable.end;
         if answer.seconds < SETTLED_AGE {
+            // Such a young age is too unreliable to add to. The answer stays valid only if there is still no record to read.
             let has_only_markers =
                 delay.measured.is_some_and(|measured| measured.next_offset == Some(self.readable.end));
             return has_only_markers && !has_grown;
         }
 
         let elapsed = delay.seen - answer.at;
-        if has_grown && (retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL) {
+        // New records bring a retention by size closer, and only the leader knows by how much.
+        let growth_needs_answer = retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL;
+        if has_grown && growth_needs_answer {
             return false;
         }
 
@@ -264,6 +254,43 @@ impl Delay {
             seconds: None,
             retention_used: 0.0,
         }
+    }
+
+    /// Records a round in which the group keeps up.
+    fn clear_lag(&mut self, now: Instant) {
+        self.seen = now;
+        self.stalled = Duration::ZERO;
+        self.seconds = Some(0);
+        self.retention_used = 0.0;
+        self.answer = None;
+    }
+
+    /// Records a round in which the group is behind, and updates the time for which it has stalled.
+    fn follow_offset(&mut self, committed: &CommittedOffset, now: Instant, had_unread_record: bool, has_member: bool) {
+        // A leader of an earlier release sends no `next_offset`. It reports an age of 0 if only a marker is left.
+        let has_only_marker =
+            self.seconds == Some(0) && self.measured.is_some_and(|measured| measured.next_offset.is_none());
+        let had_nothing_to_read = !had_unread_record || has_only_marker;
+
+        if committed.offset != self.committed.offset {
+            self.moved = Some(now);
+            self.answer = None;
+            self.stalled = Duration::ZERO;
+        } else if had_nothing_to_read {
+            self.stalled = Duration::ZERO;
+        } else if has_member && committed.offset >= 0 {
+            self.stalled += now - self.seen;
+        }
+
+        self.committed = committed.clone();
+        self.seen = now;
+    }
+
+    /// Whether to ask the leader in this round. Asking about the same offset again is cheap, because the leader has cached the
+    /// record's timestamp. A new offset costs a read, so it waits for [`READ_INTERVAL`].
+    fn is_measurement_due(&self) -> bool {
+        let Some(measurement) = self.measured else { return true };
+        measurement.offset == self.committed.offset || measurement.at.elapsed() >= READ_INTERVAL
     }
 }
 

@@ -1,4 +1,13 @@
 //! Accepts the connections of a listener, applies limits, does the TLS handshake, and passes them to [`connection`].
+//!
+//! The *peer* is the other end of the TCP connection, and the *host* is the client's address. They differ if the connection
+//! comes through a load balancer (a *proxy*) or through another broker. A connection goes through these steps:
+//!
+//! 1. It gets a *permit*, which counts towards the connection limits.
+//! 2. It is *opened*, if the listener can have proxies or forwarding: its first bytes tell the host and the wanted broker.
+//! 3. It is charged to the host's quota, and forwarded if it is for another broker.
+//! 4. It waits until this broker's catalog is current, so that no deleted user can log in.
+//! 5. It does the TLS handshake, and is served.
 
 use std::io;
 use std::net::IpAddr;
@@ -20,7 +29,7 @@ use lockgate_services::Services;
 use lockgate_trust::tls::{ListenerTls, subject_rfc2253, with_refusal_reason};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -48,8 +57,8 @@ pub(crate) enum ListenerApi {
 pub(crate) struct ListenerTask {
     pub(crate) api: ListenerApi,
     pub(crate) bound: BoundListener,
-    /// Limits for new connections per second, of the broker and of the listener.
-    pub(crate) rate_limiters: [Option<Arc<ConnectionRateLimiter>>; 2],
+    /// The limits for new connections per second that are set, for the broker or for this listener.
+    pub(crate) rate_limiters: Vec<Arc<ConnectionRateLimiter>>,
     pub(crate) tls: Option<Arc<ListenerTls>>,
     /// The listener has a forwarder only if all brokers share one address.
     pub(crate) forwarder: Option<Forwarder>,
@@ -83,29 +92,13 @@ impl ListenerTask {
         };
         let admission = Arc::new(admission);
 
-        let accepting = async {
-            loop {
-                match socket.accept().await {
-                    Ok((stream, address)) => {
-                        for limiter in rate_limiters.iter().flatten() {
-                            limiter.wait().await;
-                        }
-                        admission.admit(stream, address.ip().to_canonical(), &connections);
-                    }
-                    Err(error) => {
-                        tracing::warn!(listener = &*admission.name, %error, "listener failed to accept a connection");
-                        tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
-                    }
-                }
-            }
-        };
-
+        // Only the first branch ever ends. The others run until then.
         tokio::select! {
             biased;
             () = admission.stop.cancelled() => {}
             () = admission.catalog.monitor() => {}
             Some(()) = OptionFuture::from(admission.forwarder.as_ref().map(Forwarder::monitor)) => {}
-            () = accepting => {}
+            () = admission.accept_connections(&socket, &rate_limiters, &connections) => {}
         }
     }
 }
@@ -134,12 +127,35 @@ struct OpenedConnection {
 }
 
 impl Admission {
+    async fn accept_connections(
+        self: &Arc<Self>,
+        socket: &TcpListener,
+        rate_limiters: &[Arc<ConnectionRateLimiter>],
+        connections: &TaskTracker,
+    ) {
+        loop {
+            match socket.accept().await {
+                Ok((stream, address)) => {
+                    for limiter in rate_limiters {
+                        limiter.wait().await;
+                    }
+                    self.admit(stream, address.ip().to_canonical(), connections);
+                }
+                Err(error) => {
+                    tracing::warn!(listener = &*self.name, %error, "listener failed to accept a connection");
+                    tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Starts the task that serves a new connection, or closes the connection if it is beyond a limit.
     fn admit(self: &Arc<Self>, stream: TcpStream, peer: IpAddr, connections: &TaskTracker) {
         let is_proxy = self.proxies.iter().any(|subnet| subnet.contains(peer));
         // Forwarded connections count for their clients, and not for the broker that they come from.
         let is_broker = self.forwarder.as_ref().is_some_and(|forwarder| forwarder.is_broker(peer));
-        let admitted = if is_proxy || is_broker { self.limiter.admit_unknown() } else { self.limiter.admit(peer) };
-        let Some(permit) = self.permit(admitted, peer) else { return };
+        let limit_result = if is_proxy || is_broker { self.limiter.admit_unknown() } else { self.limiter.admit(peer) };
+        let Some(permit) = self.permit(limit_result, peer) else { return };
 
         let admission = self.clone();
         connections.spawn(async move {
@@ -150,8 +166,13 @@ impl Admission {
         });
     }
 
-    fn permit(&self, admitted: Result<ConnectionPermit, ConnectionLimit>, host: IpAddr) -> Option<ConnectionPermit> {
-        admitted.inspect_err(|reason| self.note_refusal(host, &reason.to_string())).ok()
+    /// Returns the permit if the limiter has given one. Otherwise counts and logs the refusal.
+    fn permit(
+        &self,
+        limit_result: Result<ConnectionPermit, ConnectionLimit>,
+        host: IpAddr,
+    ) -> Option<ConnectionPermit> {
+        limit_result.inspect_err(|reason| self.note_refusal(host, &reason.to_string())).ok()
     }
 
     fn note_refusal(&self, host: IpAddr, reason: &str) {
@@ -170,21 +191,13 @@ impl Admission {
 
         let may_have_header = self.forwarder.is_some() || !self.proxies.is_empty();
         let OpenedConnection { host, route, permit } = if may_have_header {
-            let deadline = Instant::now() + Duration::from_secs(limits::AUTHENTICATION_SECONDS);
-            let opening = Box::pin(timeout_at(deadline, self.open(&mut stream, peer, is_proxy, permit)));
-            let Some(in_time) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
-            let within_limits = in_time?.inspect_err(|error| self.audit_if_invalid(peer, error))?;
-            let Some(opened) = within_limits else { return Ok(()) };
-            opened
+            let Some(connection) = self.open_in_time(&mut stream, peer, is_proxy, permit).await? else { return Ok(()) };
+            connection
         } else {
             OpenedConnection { host: peer, route: Route::default(), permit }
         };
 
-        // The connection counts for its principal only after the authentication.
-        let principal = None;
-        let holding = self.services.clients.connections.take(principal, 1);
-        let slot =
-            Some(ConnectionSlot { holding, most_held: permit.most_held, names_no_broker: route.names_no_broker });
+        let slot = Some(self.take_slot(&permit, &route));
 
         // The address's quota is for the whole cluster, so a forwarded connection was charged by the broker that accepted it.
         if !route.is_forwarded
@@ -231,6 +244,29 @@ impl Admission {
         Ok(())
     }
 
+    /// [Opens](Self::open) a connection within the time for authentication. Returns `None` if the connection is to be closed
+    /// without an error: the client is beyond a limit, or the broker is stopping.
+    async fn open_in_time(
+        &self,
+        stream: &mut TcpStream,
+        peer: IpAddr,
+        is_proxy: bool,
+        permit: ConnectionPermit,
+    ) -> io::Result<Option<OpenedConnection>> {
+        let deadline = Instant::now() + Duration::from_secs(limits::AUTHENTICATION_SECONDS);
+        let timed_open = Box::pin(timeout_at(deadline, self.open(stream, peer, is_proxy, permit)));
+        let Some(timeout_result) = self.stop.run_until_cancelled(timed_open).await else { return Ok(None) };
+        let open_result = timeout_result?;
+        open_result.inspect_err(|error| self.audit_if_invalid(peer, error))
+    }
+
+    /// Adds the connection to the count of connections by principal. Its principal is filled in after the authentication.
+    fn take_slot(&self, permit: &ConnectionPermit, route: &Route) -> ConnectionSlot {
+        let principal = None;
+        let holding = self.services.clients.connections.take(principal, 1);
+        ConnectionSlot { holding, most_held: permit.most_held, names_no_broker: route.names_no_broker }
+    }
+
     /// Logs an invalid PROXY header or server name as a failed authentication.
     fn audit_if_invalid(&self, peer: IpAddr, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
@@ -261,7 +297,8 @@ impl Admission {
         permit: ConnectionPermit,
     ) -> io::Result<Option<OpenedConnection>> {
         let (host, signature) = header::client_of(read_proxy_header(stream).await?.as_deref(), peer, is_proxy)?;
-        let verified = match (signature, &self.forwarder) {
+        // A signature says that another broker has forwarded the connection.
+        let forwarded_route = match (signature, &self.forwarder) {
             (Some(signature), Some(forwarder)) => Some(forwarder.verify(stream, host, signature).await?),
             (Some(_), None) => return Err(io::Error::new(io::ErrorKind::InvalidData, "the listener has no domain")),
             (None, _) => None,
@@ -271,7 +308,7 @@ impl Admission {
         drop(permit);
         let Some(permit) = self.permit(self.limiter.admit(host), host) else { return Ok(None) };
 
-        let route = if let Some(route) = verified {
+        let route = if let Some(route) = forwarded_route {
             route
         } else if let Some(forwarder) = &self.forwarder {
             forwarder.route(stream).await?
@@ -299,9 +336,10 @@ impl Admission {
         let listener = info.listener.clone();
 
         let time_limit = Duration::from_secs(limits::AUTHENTICATION_SECONDS);
-        let (accepted, refusal) =
-            with_refusal_reason(timeout(time_limit, TlsSocket::accept(tls.config(), stream, hello))).await;
-        let stream = match accepted {
+        let handshake = timeout(time_limit, TlsSocket::accept(tls.config(), stream, hello));
+        let (timeout_result, refusal) = with_refusal_reason(handshake).await;
+        let stream = match timeout_result {
+            Err(_elapsed) => return self.audit_failure(host, "TLS handshake timed out"),
             Ok(Ok(stream)) => stream,
             // Port scans and health probes close the connection early, which is not an authentication failure.
             Ok(Err((error, _))) if error.kind() != io::ErrorKind::InvalidData => {
@@ -312,7 +350,6 @@ impl Admission {
                 self.audit_failure(host, &format!("TLS handshake: {}", refusal.unwrap_or_else(|| error.to_string())));
                 return close_after_alert(stream).await;
             }
-            Err(_) => return self.audit_failure(host, "TLS handshake timed out"),
         };
 
         // With SASL, the certificate only allows the connection, and SASL determines the principal.
@@ -336,7 +373,7 @@ impl Admission {
         }
 
         let stop = self.stop.child_token();
-        let revoked = async {
+        let close_when_revoked = async {
             tls.wait_until_revoked(&chain).await;
             let name = chain.first().and_then(|leaf| subject_rfc2253(leaf)).unwrap_or_default();
             self.audit_failure(host, &format!("the client certificate {name:?} is revoked: its connection is closed"));
@@ -349,7 +386,7 @@ impl Admission {
 
         tokio::select! {
             () = self.serve_api(stream, info, stop.clone()) => {}
-            () = revoked, if !chain.is_empty() => {}
+            () = close_when_revoked, if !chain.is_empty() => {}
         }
     }
 }
@@ -363,11 +400,13 @@ pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
 /// Closes the connection so that the client can read the TLS alert. With unread data, the kernel would reset the
 /// connection, and the client would not learn the reason.
 async fn close_after_alert(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
-    let drained = async {
-        stream.shutdown().await?;
-        let mut rest = stream.take(limits::FRAME_BEFORE_AUTHENTICATION as u64);
-        tokio::io::copy(&mut rest, &mut tokio::io::sink()).await
-    };
-    // The client may have disconnected, or never disconnect.
-    let _ = timeout(Duration::from_secs(limits::TLS_ALERT_SECONDS), drained).await;
+    // Errors and the timeout are ignored: the client may have disconnected already, or may never do so.
+    let _ = timeout(Duration::from_secs(limits::TLS_ALERT_SECONDS), shut_down_and_drain(&mut stream)).await;
+}
+
+/// Closes the sending side, and discards a limited number of the bytes that the client still sends.
+async fn shut_down_and_drain(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<u64> {
+    stream.shutdown().await?;
+    let mut rest = stream.take(limits::FRAME_BEFORE_AUTHENTICATION as u64);
+    tokio::io::copy(&mut rest, &mut tokio::io::sink()).await
 }

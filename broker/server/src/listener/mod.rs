@@ -26,6 +26,7 @@ const BACKLOG: i32 = 1024;
 pub(super) struct BoundListener {
     pub(super) name: Arc<str>,
     pub(super) address: SocketAddr,
+    /// The host and port that clients are told.
     pub(super) advertised: (StrBytes, i32),
     socket: TcpListener,
     settings: ListenerSettings,
@@ -59,14 +60,16 @@ fn bind(listener: &ListenerSettings) -> anyhow::Result<BoundListener> {
 
 /// Host and port for clients. By default the bound address, or this machine's name if the listener is bound to all
 /// addresses.
-fn advertised(listener: &ListenerSettings, bound: SocketAddr) -> (StrBytes, i32) {
-    let (host, port) = match listener.advertised.as_deref().and_then(|text| text.rsplit_once(':')) {
-        Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or(0)),
-        None if bound.ip().is_unspecified() => (machine_name(), 0),
-        None => (bound.ip().to_string(), 0),
+fn advertised(listener: &ListenerSettings, bound_address: SocketAddr) -> (StrBytes, i32) {
+    let (host, configured_port) = match listener.advertised.as_deref().and_then(|text| text.rsplit_once(':')) {
+        Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse().ok()),
+        None if bound_address.ip().is_unspecified() => (machine_name(), None),
+        None => (bound_address.ip().to_string(), None),
     };
-    // Port 0 stands for the bound port.
-    let port = if port == 0 { bound.port() } else { port };
+    let port = match configured_port {
+        None | Some(0) => bound_address.port(),
+        Some(port) => port,
+    };
     (StrBytes::from_string(host), i32::from(port))
 }
 
@@ -77,12 +80,12 @@ fn machine_name() -> String {
 /// The listeners for the first connection of clients: those with TLS and SASL, or all if there are none. Listeners on
 /// which all brokers share one address are meant for other networks, and are used only if no others are left.
 pub(super) fn bootstrap_listeners<'a>(
-    bound: impl Iterator<Item = &'a BoundListener> + Clone,
+    listeners: impl Iterator<Item = &'a BoundListener> + Clone,
 ) -> Vec<&'a BoundListener> {
-    let secured: Vec<_> = bound.clone().filter(|listener| listener.is_secured()).collect();
-    let candidates = if secured.is_empty() { bound.collect() } else { secured };
-    let direct: Vec<_> = candidates.iter().copied().filter(|listener| listener.domain().is_none()).collect();
-    if direct.is_empty() { candidates } else { direct }
+    let secured_listeners: Vec<_> = listeners.clone().filter(|listener| listener.is_secured()).collect();
+    let candidates = if secured_listeners.is_empty() { listeners.collect() } else { secured_listeners };
+    let direct_listeners: Vec<_> = candidates.iter().copied().filter(|listener| listener.domain().is_none()).collect();
+    if direct_listeners.is_empty() { candidates } else { direct_listeners }
 }
 
 impl BoundListener {
@@ -91,6 +94,7 @@ impl BoundListener {
         self.domain().unwrap_or(advertised_host)
     }
 
+    /// The listener's domain, if all brokers share one address on it.
     pub(super) fn domain(&self) -> Option<&str> {
         self.settings.domain()
     }
