@@ -1,4 +1,11 @@
-//! The group coordinator's part in the runtime: loading, timers of groups and expiry of offsets.
+//! The background work of the group coordinator. The runtime calls it to load the groups of a partition of the offsets
+//! topic, and to run four loops:
+//!
+//! - The group timers end sessions and rebalance phases whose deadlines have passed.
+//! - The offset expiration periodically removes expired offsets and empty groups.
+//! - The topic watcher removes or moves the offsets of topics that are deleted or restored.
+//! - The lease watcher notes the partitions for which this broker has no lease from the controller. Heartbeats are
+//!   refused there, so the timers of their groups are postponed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +38,8 @@ impl Coordinator for GroupCoordinator {
     fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<AppendLock<Group>>, LogError>> {
         Box::pin(async move {
             let mut loaded = LoadedPartition::read(&*self.runtime.log, index).await?;
+            // A group's holder is the principal that created it. Each group takes its holder out of `holders`, which
+            // leaves the holders of groups that no longer exist.
             let mut holders = std::mem::take(&mut loaded.holders);
             let mut groups = loaded.into_groups(&self.settings, &self.catalog.image(), self.now());
 
@@ -44,7 +53,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn on_loaded(self: &Arc<Self>, entry: &Arc<GroupEntry>) {
-        // This also schedules the timer for the members' new sessions.
+        // `with_group` also schedules the timer for the members' new sessions.
         self.with_group(entry, |group, now| self.remove_offsets_of_deleted_topics(entry, group, now));
     }
 
@@ -75,27 +84,35 @@ impl Coordinator for GroupCoordinator {
 impl GroupCoordinator {
     async fn run_group_timers(self: &Arc<Self>) {
         loop {
-            let until = self.timers.next().unwrap_or_else(|| Instant::now() + MAX_SLEEP);
+            let wake_at = self.timers.next().unwrap_or_else(|| Instant::now() + MAX_SLEEP);
             tokio::select! {
-                () = tokio::time::sleep_until(until) => {}
+                () = tokio::time::sleep_until(wake_at) => {}
                 () = self.timers.next_changed.notified() => {}
             }
 
-            for (at, entry) in self.timers.due(Instant::now()) {
+            for (due_at, entry) in self.timers.due(Instant::now()) {
                 if self.lacked_lease_recently(entry.partition) {
+                    // The members could not send heartbeats, so their sessions must not expire yet.
                     self.timers.add(Instant::now() + LEASE_CHECK_INTERVAL, &entry);
-                    continue;
+                } else {
+                    self.handle_due_timer(&entry, due_at);
                 }
-                self.with_group(&entry, |group, now| {
-                    if group.timer_at.is_some_and(|timer_at| timer_at <= at) {
-                        group.timer_at = None;
-                    }
-                    group.expire_deadlines(now);
-                    self.remove_expired_share_members(&entry, group, now);
-                    self.fence_expired_members(&entry, group, now);
-                });
             }
         }
+    }
+
+    /// Handles the passed deadlines of a group whose timer was set for `due_at`.
+    fn handle_due_timer(self: &Arc<Self>, entry: &Arc<GroupEntry>, due_at: Instant) {
+        self.with_group(entry, |group, now| {
+            // Unless the group has a later timer, it has none left, and `with_group` will schedule the next one.
+            if group.timer_at.is_some_and(|timer_at| timer_at <= due_at) {
+                group.timer_at = None;
+            }
+
+            group.expire_deadlines(now);
+            self.remove_expired_share_members(entry, group, now);
+            self.fence_expired_members(entry, group, now);
+        });
     }
 
     /// Records the partitions without a lease. Heartbeats are refused there, so members cannot extend their sessions.
@@ -107,7 +124,8 @@ impl GroupCoordinator {
             let mut without_lease = self.without_lease.lock();
             without_lease.retain(|_, at| now.duration_since(*at) < LEASE_GRACE_PERIOD);
             for partition in self.runtime.partitions.iter() {
-                if partition.error().is_none() && !self.runtime.log.has_lease(partition.index) {
+                let is_loaded = partition.error().is_none();
+                if is_loaded && !self.runtime.log.has_lease(partition.index) {
                     without_lease.insert(partition.index, now);
                 }
             }
@@ -148,6 +166,7 @@ impl GroupCoordinator {
             }
 
             if !group.is_disposable() {
+                // A deleted group stays in memory until its tombstones are durable.
                 return group.is_dead() && !group.has_in_flight();
             }
 
@@ -158,6 +177,7 @@ impl GroupCoordinator {
                 return true;
             }
 
+            // `finish_change` will remove the group from memory when the tombstones are durable.
             if let Err(code) = self.delete(entry, group, now) {
                 tracing::info!(group = %group.id, %code, "empty group cannot be removed");
             }
@@ -184,7 +204,10 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Until the tombstones are durable, readers ignore these offsets: see [`super::OffsetCommitValue::is_current`].
+    /// Removes a group's offsets of deleted topics. Those of a topic that can be restored, or was restored, are moved instead.
+    ///
+    /// Nothing waits for the tombstones, because readers already ignore the offsets of deleted topics: see
+    /// [`super::OffsetCommitValue::is_current`].
     fn remove_offsets_of_deleted_topics(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -208,19 +231,19 @@ impl GroupCoordinator {
     /// Removes or moves the offsets of each topic that is deleted or restored, on whichever broker that happens.
     async fn watch_deleted_topics(self: &Arc<Self>) {
         let mut changes = self.catalog.watch();
-        let mut known = self.catalog.image().topic_names.clone();
-        let mut retained = self.catalog.image().retained.clone();
+        let mut live_topics = self.catalog.image().topic_names.clone();
+        let mut restorable_topics = self.catalog.image().retained.clone();
 
         while changes.changed().await.is_ok() {
             let image = self.catalog.image();
-            let known_before = std::mem::replace(&mut known, image.topic_names.clone());
-            let retained_before = std::mem::replace(&mut retained, image.retained.clone());
+            let old_live_topics = std::mem::replace(&mut live_topics, image.topic_names.clone());
+            let old_restorable_topics = std::mem::replace(&mut restorable_topics, image.retained.clone());
 
             // Equal pointers mean that this part of the catalog has not changed.
-            let none_deleted =
-                Arc::ptr_eq(&known_before, &known) || known_before.keys().all(|id| known.contains_key(id));
-            let retained_unchanged = Arc::ptr_eq(&retained_before, &retained);
-            if none_deleted && retained_unchanged {
+            let all_topics_remain = Arc::ptr_eq(&old_live_topics, &live_topics)
+                || old_live_topics.keys().all(|id| live_topics.contains_key(id));
+            let has_same_restorable_topics = Arc::ptr_eq(&old_restorable_topics, &restorable_topics);
+            if all_topics_remain && has_same_restorable_topics {
                 continue;
             }
 

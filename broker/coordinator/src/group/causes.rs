@@ -12,17 +12,19 @@ use super::classic::ClassicGroup;
 
 /// The causes that a broker keeps, for all its groups together.
 const KEPT_CAUSES: usize = 1_000;
+/// The text of a cause is cut to this length.
 const CAUSE_CHARACTERS: usize = 600;
 /// Limits the log lines for causes: a group is locked until its line is written, and thousands of members can join at once.
 const LOGGED_PER_SECOND: usize = 100;
 
 #[derive(Default)]
 pub struct RebalanceCauses {
+    /// The most recent causes, newest first.
     kept: Mutex<VecDeque<Cause>>,
     logged: Mutex<Logged>,
 }
 
-/// Counts the causes of the current second.
+/// The rate limiter for log lines. It counts the causes in a window of one second, which began at `since`.
 #[derive(Default)]
 struct Logged {
     since: Option<Instant>,
@@ -30,7 +32,8 @@ struct Logged {
 }
 
 impl Logged {
-    /// Returns `None` if the line is to be omitted, and otherwise the number of omitted lines before it.
+    /// Counts a cause. Returns `None` if its log line exceeds the rate limit. Otherwise returns how many lines were
+    /// suppressed since the last one that was logged.
     fn admit(&mut self, now: Instant) -> Option<usize> {
         let mut suppressed = 0;
         if self.since.is_none_or(|since| (now - since).as_secs() >= 1) {
@@ -53,8 +56,8 @@ impl RebalanceCauses {
     pub(super) fn add(&self, group: &Arc<str>, text: &str) {
         let text = printable(text, CAUSE_CHARACTERS);
         let at = Instant::now();
-        let admitted = self.logged.lock().admit(at);
-        if let Some(suppressed) = admitted {
+        let log_permit = self.logged.lock().admit(at);
+        if let Some(suppressed) = log_permit {
             tracing::info!(%group, cause = text, suppressed, "group rebalances");
         }
 
@@ -74,8 +77,15 @@ impl RebalanceCauses {
     }
 }
 
-pub(super) fn describe(member: &str, [client_id, host]: [&str; 2], event: &str) -> String {
-    format!("member {member} (client {client_id} at {}) {event}", host.trim_start_matches('/'))
+/// The client program behind a member.
+pub(super) struct MemberClient<'a> {
+    pub(super) id: &'a str,
+    pub(super) host: &'a str,
+}
+
+/// Returns the text of a cause. `event` says what the member did, such as "joined".
+pub(super) fn describe(member: &str, client: MemberClient<'_>, event: &str) -> String {
+    format!("member {member} (client {} at {}) {event}", client.id, client.host.trim_start_matches('/'))
 }
 
 impl ClassicGroup {
@@ -84,7 +94,8 @@ impl ClassicGroup {
     pub(super) fn note_cause(&mut self, id: &str, event: &str, reason: &str) {
         if let Some(member) = self.members.get(id) {
             let event = format!("{event}: {reason:.255}");
-            self.new_causes.push(describe(id, [&member.client_id, &member.client_host], event.trim_end_matches(": ")));
+            let client = MemberClient { id: &member.client_id, host: &member.client_host };
+            self.new_causes.push(describe(id, client, event.trim_end_matches(": ")));
         }
     }
 }

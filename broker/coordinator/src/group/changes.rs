@@ -1,5 +1,11 @@
-//! Stores changes of groups. Records are appended under the group's lock, so the log has the order in which changes
-//! were decided. A change takes effect when its records are durable.
+//! Stores changes of groups in the offsets topic. A change goes through three steps:
+//!
+//! 1. Its records are appended under the group's lock, so the log has the order in which changes were decided.
+//! 2. It is *in flight*: the group keeps it in a numbered queue, while a task waits for the append to become durable.
+//! 3. The task applies the change to the group, and sends the result to the [`ChangeReceiver`].
+//!
+//! Consumer, streams and share groups apply their own records in the first step ([`GroupChange::AppliedRecords`]).
+//! Only their responses wait for the third.
 
 use std::sync::Arc;
 
@@ -22,8 +28,14 @@ const MIN_COMPRESSED_RECORDS: usize = 16;
 /// Receives the result of a change when it is durable.
 pub(super) type ChangeReceiver = oneshot::Receiver<Result<(), ResponseError>>;
 
-/// Key and value of a record.
+/// Key and value of a record. A record without a value is a tombstone.
 pub(super) type EncodedRecord = (Bytes, Option<Bytes>);
+
+#[derive(Clone, Copy)]
+enum BatchEncoding {
+    Plain,
+    Compressed,
+}
 
 impl GroupCoordinator {
     /// Appends tombstones for a group and its offsets. The group is `Dead` from now on, so that no record can follow
@@ -42,6 +54,7 @@ impl GroupCoordinator {
             GroupKind::Consumer(consumer) => records.extend(consumer.encoded_tombstones()),
             GroupKind::Streams(streams) => records.extend(streams.encoded_tombstones()),
             GroupKind::Share(share) => {
+                // A share group has neither committed offsets nor classic metadata, so only its own tombstones are needed.
                 records = share.tombstones().iter().map(|record| record.encode(&group.id)).collect()
             }
         }
@@ -64,9 +77,9 @@ impl GroupCoordinator {
             offsets.iter().map(|(partition, value)| (offset_key(&group.id, partition), Some(value.encode()))).collect();
         let partitions: Vec<_> = offsets.iter().map(|(partition, _)| partition.clone()).collect();
 
-        let written = self.write(entry, group, records, GroupChange::OffsetsCommitted(offsets), now)?;
+        let receiver = self.write(entry, group, records, GroupChange::OffsetsCommitted(offsets), now)?;
         group.offsets.pending.remove(partitions.iter());
-        Ok(written)
+        Ok(receiver)
     }
 
     /// Appends tombstones for committed offsets. Returns `None` if there is nothing to remove.
@@ -74,18 +87,18 @@ impl GroupCoordinator {
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
-        removed: Vec<TopicPartition>,
+        partitions: Vec<TopicPartition>,
         now: CurrentTime,
     ) -> Result<Option<ChangeReceiver>, ResponseError> {
-        // A dead group has no offsets, or a later load of the partition has them.
-        if removed.is_empty() || group.is_dead() {
+        // A dead group was deleted with its offsets, or was unloaded and must not write any more.
+        if partitions.is_empty() || group.is_dead() {
             return Ok(None);
         }
 
-        let records = offset_tombstones(&group.id, &removed);
-        let written = self.write(entry, group, records, GroupChange::OffsetsRemoved(removed.clone()), now)?;
-        group.offsets.pending.remove(removed.iter());
-        Ok(Some(written))
+        let records = offset_tombstones(&group.id, &partitions);
+        let receiver = self.write(entry, group, records, GroupChange::OffsetsRemoved(partitions.clone()), now)?;
+        group.offsets.pending.remove(partitions.iter());
+        Ok(Some(receiver))
     }
 
     /// Calls `change` with the locked group, then stores its metadata if necessary and schedules its timer.
@@ -97,7 +110,7 @@ impl GroupCoordinator {
         self.with_group_for(None, entry, change)
     }
 
-    /// Like [`Self::with_group`], for a client. The group then counts as used by it.
+    /// Like [`Self::with_group`], and records `requester` as the last user of the group.
     pub(super) fn with_group_for<R>(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -126,7 +139,7 @@ impl GroupCoordinator {
     pub(super) fn write_metadata(self: &Arc<Self>, entry: &Arc<GroupEntry>, group: &mut Group, now: CurrentTime) {
         while let Some((write, value)) = group.take_metadata_write() {
             let record = (OffsetsTopicKey::Group { group: Arc::clone(&group.id) }, Some(value.encode()));
-            // Errors go to the requests that wait for the change.
+            // The result can be ignored: on failure, `write` itself answers the requests that wait for the change.
             let _ = self.write(entry, group, vec![record], GroupChange::MetadataWritten(write), now);
         }
     }
@@ -163,9 +176,8 @@ impl GroupCoordinator {
         change: GroupChange,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let is_repetitive = false;
-        let durable = self.append(entry, records, is_repetitive, now);
-        self.apply_when_durable(entry, group, durable, change, now)
+        let append_result = self.append(entry, records, BatchEncoding::Plain, now);
+        self.apply_when_durable(entry, group, append_result, change, now)
     }
 
     /// Appends the records of a share group. The states of many partitions are compressed: they differ
@@ -177,9 +189,10 @@ impl GroupCoordinator {
         records: Vec<EncodedRecord>,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let is_repetitive = records.len() >= MIN_COMPRESSED_RECORDS;
-        let durable = self.append(entry, records, is_repetitive, now);
-        self.apply_when_durable(entry, group, durable, GroupChange::AppliedRecords, now)
+        let encoding =
+            if records.len() >= MIN_COMPRESSED_RECORDS { BatchEncoding::Compressed } else { BatchEncoding::Plain };
+        let append_result = self.append(entry, records, encoding, now);
+        self.apply_when_durable(entry, group, append_result, GroupChange::AppliedRecords, now)
     }
 
     /// Appends like [`Self::write`], but in one batch, so that the change is atomic.
@@ -196,45 +209,45 @@ impl GroupCoordinator {
             .map(|(key, value)| NewRecord { key: Some(key), value, timestamp: now.wall_ms })
             .collect();
 
-        let appended = self.runtime.log.append(entry.partition, &batch);
-        let durable = appended.map_err(|error| self.append_failed(entry, &error));
-        self.apply_when_durable(entry, group, durable, change, now)
+        let append_result =
+            self.runtime.log.append(entry.partition, &batch).map_err(|error| self.append_failed(entry, &error));
+        self.apply_when_durable(entry, group, append_result, change, now)
     }
 
-    /// Applies a change when its append is durable.
+    /// Puts a change in flight, and spawns the task that applies it when its append is durable. If the append was
+    /// refused, fails the change instead.
     pub(super) fn apply_when_durable(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
-        appended: Result<AppendFuture, ResponseError>,
+        append_result: Result<AppendFuture, ResponseError>,
         change: GroupChange,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let durable = match appended {
-            Ok(durable) => durable,
+        let durability = match append_result {
+            Ok(durability) => durability,
             Err(code) => {
                 change.fail(group, code, now);
                 return Err(code);
             }
         };
 
-        // Consumer, streams and share groups change their state before the append, not after it.
-        let is_applied = matches!(change, GroupChange::AppliedRecords);
-        let number = group.add_in_flight(change);
+        let is_already_applied = matches!(change, GroupChange::AppliedRecords);
+        let change_number = group.add_in_flight(change);
         let (sender, receiver) = oneshot::channel();
 
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
         self.runtime.tasks.spawn(async move {
-            let result = match durable.await {
+            let result = match durability.await {
                 Ok(()) => {
-                    coordinator.finish_change(&entry, number);
+                    coordinator.finish_change(&entry, change_number);
                     Ok(())
                 }
                 Err(error) => {
                     let code = coordinator.append_failed(&entry, &error);
-                    if is_applied {
-                        // The log may lack records that the group has applied.
+                    if is_already_applied {
+                        // The group in memory may now be ahead of the log, so it has to be loaded again.
                         coordinator.runtime.schedule_reload(&entry);
                     }
                     Err(code)
@@ -260,36 +273,34 @@ impl GroupCoordinator {
     }
 
     /// Appends records in batches of limited size. The returned future is ready when all of them are durable.
-    /// With `is_repetitive`, the batches are compressed.
     fn append(
         &self,
         entry: &GroupEntry,
         records: Vec<EncodedRecord>,
-        is_repetitive: bool,
+        encoding: BatchEncoding,
         now: CurrentTime,
     ) -> Result<AppendFuture, ResponseError> {
-        let mut durable: Option<AppendFuture> = None;
+        // Batches become durable in order, so it is enough to wait for the last one.
+        let mut last_append: Option<AppendFuture> = None;
         let mut batch = Vec::new();
-        let mut bytes = 0;
+        let mut batch_bytes = 0;
         let mut records = records.into_iter().peekable();
         while let Some((key, value)) = records.next() {
-            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            batch_bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
             batch.push(NewRecord { key: Some(key), value, timestamp: now.wall_ms });
-            if bytes < BATCH_BYTES && records.peek().is_some() {
+            if batch_bytes < BATCH_BYTES && records.peek().is_some() {
                 continue;
             }
 
-            let appended = if is_repetitive {
-                self.runtime.log.append_compressed(entry.partition, &batch)
-            } else {
-                self.runtime.log.append(entry.partition, &batch)
+            let append_result = match encoding {
+                BatchEncoding::Plain => self.runtime.log.append(entry.partition, &batch),
+                BatchEncoding::Compressed => self.runtime.log.append_compressed(entry.partition, &batch),
             };
-            match appended {
-                // The last batch is durable after all others.
-                Ok(appended) => durable = Some(appended),
+            match append_result {
+                Ok(append) => last_append = Some(append),
                 Err(error) => {
                     let code = self.append_failed(entry, &error);
-                    if durable.is_some() {
+                    if last_append.is_some() {
                         // A part of the change is in the log, so the partition has to be loaded from it.
                         self.runtime.schedule_reload(entry);
                     }
@@ -298,20 +309,24 @@ impl GroupCoordinator {
             }
 
             batch.clear();
-            bytes = 0;
+            batch_bytes = 0;
         }
-        Ok(durable.unwrap_or_else(|| Box::pin(async { Ok(()) })))
+
+        // Without records, there is nothing to wait for.
+        Ok(last_append.unwrap_or_else(|| Box::pin(async { Ok(()) })))
     }
 
-    /// Returns the error code for a failed append.
+    /// Logs a failed append, reloads the partition if the error requires that, and returns the code for the client.
     pub(super) fn append_failed(&self, entry: &GroupEntry, error: &LogError) -> ResponseError {
         if !error.is_not_leader() {
             tracing::warn!(group = %entry.id, partition = entry.partition, %error, "group records cannot be stored");
         }
-        append_error_code(error).unwrap_or_else(|| {
-            self.runtime.schedule_reload(entry);
-            ResponseError::NotCoordinator
-        })
+        if let Some(code) = append_error_code(error) {
+            return code;
+        }
+
+        self.runtime.schedule_reload(entry);
+        ResponseError::NotCoordinator
     }
 }
 

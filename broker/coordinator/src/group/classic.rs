@@ -1,5 +1,14 @@
 //! The state machine of a classic group, with the transitions of Kafka's classic group coordinator. The join phase is
 //! in [`super::rebalance`], the rest in [`super::session`]. The caller stores the [`MetadataWrite`]s.
+//!
+//! A rebalance takes the group through these states:
+//!
+//! 1. `PreparingRebalance`, the *join phase*: the group waits for a JoinGroup from each member.
+//! 2. `CompletingRebalance`: a new *generation* has begun. The group waits for the SyncGroup in which one member, the
+//!    *leader*, sends the assignments of all.
+//! 3. `Stable`: the assignments are durable, and members get them in response to their SyncGroups.
+//!
+//! A *static* member has an instance id, by which it keeps its place when it restarts.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -54,17 +63,17 @@ pub(super) struct ClassicGroup {
     pub(super) members: IndexMap<Arc<str>, ClassicMember>,
     /// Member ids by instance id.
     pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
-    /// Ids of clients that have to join again with them, and until when.
+    /// Member ids that were given to new clients, each with the deadline for joining with that id.
     pub(super) pending_join: HashMap<Arc<str>, Instant>,
-    /// Members of this generation without a SyncGroup.
+    /// The members that have not sent a SyncGroup in this generation yet.
     pub(super) pending_sync: HashSet<Arc<str>>,
     pub(super) join_timer: Option<JoinTimer>,
     /// Whether a member has joined since the initial delay was last extended.
     pub(super) new_member_added: bool,
     pub(super) sync_deadline: Option<Instant>,
-    /// The coordinator stores these before it releases the group's lock.
+    /// The writes that the current request needs. The coordinator appends them before it releases the group's lock.
     pub(super) metadata_writes: Vec<MetadataWrite>,
-    /// Causes of rebalances, which the coordinator takes at the same time.
+    /// The rebalance causes of the current request. The coordinator takes them before it releases the group's lock.
     pub(super) new_causes: Vec<String>,
 }
 
@@ -124,7 +133,7 @@ impl ClassicGroup {
         group
     }
 
-    /// The group's record. `assignments` are new ones, which the members get when the record is durable.
+    /// Returns the group's record. If `assignments` are given, they are stored in place of the members' current ones.
     pub(super) fn to_record(&self, assignments: Option<&HashMap<Arc<str>, Bytes>>) -> GroupMetadataValue {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut members = Vec::with_capacity(self.members.len());
@@ -186,7 +195,7 @@ impl ClassicGroup {
         self.members.insert(Arc::clone(&member.id), member);
     }
 
-    /// Removes a member. If it was the leader, the earliest of the others becomes it.
+    /// Removes a member. If it was the leader, the remaining member that joined first becomes the leader.
     pub(super) fn remove(&mut self, id: &str) -> Option<ClassicMember> {
         let member = self.members.shift_remove(id)?;
         if let Some(instance) = &member.instance {
@@ -218,7 +227,7 @@ impl ClassicGroup {
             && names.any(|name| self.members.values().all(|member| member.supports(name)))
     }
 
-    /// The protocol that all members support and most prefer.
+    /// Selects one of the protocols that all members support. Each member votes for the first of those in its own list.
     pub(super) fn select_protocol(&self) -> Option<Arc<str>> {
         let (_, first) = self.members.first()?;
         let candidates: HashSet<Arc<str>> = first
@@ -235,8 +244,8 @@ impl ClassicGroup {
             }
         }
 
-        let most = *votes.values().max()?;
-        votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| Arc::clone(name))
+        let most_votes = *votes.values().max()?;
+        votes.into_iter().find(|(_, count)| *count == most_votes).map(|(name, _)| Arc::clone(name))
     }
 
     /// All members with their metadata for the selected protocol, for the leader.

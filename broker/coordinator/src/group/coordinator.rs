@@ -40,7 +40,7 @@ pub struct GroupCoordinator {
     pub causes: RebalanceCauses,
     pub(super) timers: GroupTimers,
     pub(super) memory: GroupMemory,
-    /// When a partition of the topic was last without a lease.
+    /// For partitions of the offsets topic, the last time at which this broker had no lease for them.
     pub(super) without_lease: Mutex<HashMap<i32, Instant>>,
 }
 
@@ -135,9 +135,11 @@ impl GroupCoordinator {
     pub fn heartbeat(&self, requester: &Requester, identity: &MemberIdentity) -> Result<(), ResponseError> {
         check_group_id(&identity.group)?;
         let entry = match self.runtime.partitions.find(&identity.group) {
-            // Sessions start when the group is loaded.
+            // The member cannot expire in the meantime, because sessions start only when the group is loaded.
             Err(ResponseError::CoordinatorLoadInProgress) => return Ok(()),
-            found => found?.ok_or(ResponseError::UnknownMemberId)?,
+            Err(code) => return Err(code),
+            Ok(None) => return Err(ResponseError::UnknownMemberId),
+            Ok(Some(entry)) => entry,
         };
 
         let now = self.now();
@@ -200,6 +202,8 @@ impl GroupCoordinator {
         if identity.group.len() > MAX_NAME_BYTES {
             return Err(ResponseError::InvalidGroupId);
         }
+
+        // Tools, and consumers that assign partitions themselves, commit without a generation and may create the group.
         let entry = if identity.generation < 0 {
             self.find_or_create(&identity.group, Some(requester))?
         } else {
@@ -280,6 +284,7 @@ impl GroupCoordinator {
         self.runtime.partitions.find(group)?.ok_or(ResponseError::UnknownMemberId)
     }
 
+    /// Returns a group. If it does not exist, creates an empty classic one, which counts towards the requester's limits.
     pub(super) fn find_or_create(
         &self,
         group: &Arc<str>,
@@ -293,13 +298,13 @@ impl GroupCoordinator {
         let holder = self.runtime.admit(group, requester)?;
         let now = self.now();
         let entry = partition.get_or_insert(group, || {
-            let mut created = Group::new(Arc::clone(group), Arc::clone(&self.settings), now);
-            created.holder = Some(holder);
-            created.update_memory_share(&self.memory);
+            let mut new_group = Group::new(Arc::clone(group), Arc::clone(&self.settings), now);
+            new_group.holder = Some(holder);
+            new_group.update_memory_share(&self.memory);
             if let Some(requester) = requester {
-                created.note_use(requester);
+                new_group.note_use(requester);
             }
-            Ok(AppendLock::new(created))
+            Ok(AppendLock::new(new_group))
         })?;
         self.runtime.store_holder(&entry, entry.lock().holder.as_ref(), now.wall_ms);
         Ok(entry)

@@ -1,4 +1,7 @@
 //! The groups of one partition of the offsets topic, restored from its records.
+//!
+//! [`LoadedPartition::read`] replays the records in order. [`LoadedPartition::into_groups`] then puts the members and the
+//! offsets of each group together. An offset that was committed in a transaction is *pending* until the transaction's marker.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,6 +30,7 @@ type OffsetsByPartition = HashMap<TopicPartition, OffsetCommitValue>;
 /// The latest values of all keys in a partition.
 #[derive(Default)]
 pub(super) struct LoadedPartition {
+    /// The principals that created the groups.
     pub(super) holders: StoredHolders,
     classic_groups: HashMap<Arc<str>, GroupMetadataValue>,
     consumer_groups: HashMap<Arc<str>, ConsumerGroup>,
@@ -82,12 +86,7 @@ impl LoadedPartition {
             return Ok(());
         }
         if let Some((group, change)) = ShareRecord::decode(&key, record.value.as_ref())? {
-            match change {
-                ShareRecord::GroupEpoch(None) => {
-                    self.share_groups.remove(&group);
-                }
-                change => self.share_groups.entry(group).or_default().apply(change),
-            }
+            apply_share_record(&mut self.share_groups, group, change);
             return Ok(());
         }
         self.apply_offset_or_classic_group(key, record.value)
@@ -166,35 +165,33 @@ impl LoadedPartition {
             .collect();
 
         for (id, offsets) in self.offsets {
-            let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
+            let group = find_or_create(&mut groups, id, settings, now);
             group.offsets.apply(offsets.into_iter().collect());
         }
 
         for (id, consumer) in self.consumer_groups {
             let Some(mut consumer) = consumer.finish_load(settings) else { continue };
             consumer.start_sessions(image, now);
-            let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
+            let group = find_or_create(&mut groups, id, settings, now);
             group.become_modern_group(GroupKind::Consumer(Box::new(consumer)));
         }
 
         for (id, streams) in self.streams_groups {
             let Some(mut streams) = streams.finish_load(settings) else { continue };
             streams.start(image, now);
-            let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
+            let group = find_or_create(&mut groups, id, settings, now);
             group.become_modern_group(GroupKind::Streams(Box::new(streams)));
         }
 
         for (id, mut share) in self.share_groups.into_iter().filter(|(_, share)| share.exists()) {
             share.start_sessions(settings.share.of(&id, image).session_timeout, now.at);
-            let group = groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now));
+            let group = find_or_create(&mut groups, id, settings, now);
             group.kind = GroupKind::Share(Box::new(share));
         }
 
         for (id, producers) in self.pending {
             for (producer_id, offsets) in producers.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
-                let group = groups
-                    .entry(Arc::clone(&id))
-                    .or_insert_with(|| Group::new(Arc::clone(&id), Arc::clone(settings), now));
+                let group = find_or_create(&mut groups, Arc::clone(&id), settings, now);
                 // Loaded offsets are already durable, so there is no change in flight to wait for.
                 let last_change = 0;
                 group.offsets.pending.add(producer_id, offsets.into_iter().collect(), last_change);
@@ -205,6 +202,25 @@ impl LoadedPartition {
     }
 }
 
+fn find_or_create<'a>(
+    groups: &'a mut HashMap<Arc<str>, Group>,
+    id: Arc<str>,
+    settings: &Arc<GroupCoordinatorSettings>,
+    now: CurrentTime,
+) -> &'a mut Group {
+    groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(id, Arc::clone(settings), now))
+}
+
+/// Applies a record of a share group. The tombstone of the group epoch deletes the group.
+fn apply_share_record(groups: &mut HashMap<Arc<str>, ShareGroup>, id: Arc<str>, record: ShareRecord) {
+    if matches!(record, ShareRecord::GroupEpoch(None)) {
+        groups.remove(&id);
+    } else {
+        groups.entry(id).or_default().apply(record);
+    }
+}
+
+/// Applies a record of a consumer or streams group. The tombstone of the group epoch deletes the group.
 fn apply_modern_record<P: Protocol>(
     groups: &mut HashMap<Arc<str>, ModernGroup<P>>,
     id: Arc<str>,
@@ -213,6 +229,7 @@ fn apply_modern_record<P: Protocol>(
     if matches!(record, GroupRecord::GroupEpoch(None)) {
         groups.remove(&id);
     } else {
+        // The default settings are a placeholder until `finish_load`.
         groups.entry(Arc::clone(&id)).or_insert_with(|| ModernGroup::new(id, Arc::default())).apply(record);
     }
 }

@@ -210,7 +210,7 @@ impl ClassicMember {
         true
     }
 
-    /// Answers waiting requests with an error.
+    /// Answers waiting requests with an error. `member` is the member id for the JoinGroup response, and may be empty.
     pub(super) fn refuse(&mut self, code: ResponseError, member: Arc<str>) {
         self.answer_join(Err(JoinError { code, member }));
         self.answer_sync(Err(code));
@@ -218,9 +218,9 @@ impl ClassicMember {
 
     /// Approximate size in the group's record, and in memory without [`super::limits::MEMBER_BYTES`].
     pub(super) fn bytes(&self) -> usize {
-        let instance = self.instance.as_ref().map_or(0, |instance| instance.len());
-        let names = self.id.len() + instance + self.client_id.len() + self.client_host.len();
-        names + protocol_bytes(&self.protocols) + self.assignment.len()
+        let instance_bytes = self.instance.as_ref().map_or(0, |instance| instance.len());
+        let name_bytes = self.id.len() + instance_bytes + self.client_id.len() + self.client_host.len();
+        name_bytes + protocol_bytes(&self.protocols) + self.assignment.len()
     }
 }
 

@@ -24,9 +24,10 @@ impl GroupMemory {
     }
 }
 
-/// Says by how much a change may make the groups grow. A principal that holds little may also use the limit's reserve.
+/// Decides whether a change fits into the memory limit. A part of the limit is reserved for principals that use little memory.
 #[derive(Clone, Copy)]
 pub(super) struct MemoryRoom<'a> {
+    /// The memory of all groups. It is `None` only in tests without a limit.
     total: Option<&'a Holdings>,
     principal: Option<&'a str>,
 }
@@ -41,6 +42,7 @@ impl MemoryRoom<'_> {
         let Some(total) = self.total else { return true };
         let admits =
             |principal| total.admits_at(SharedLimit::fixed(MAX_BYTES), total.total(), principal, growth as u64);
+        // Try without the reserve first. Only if that fails does the principal's own usage matter.
         admits(None) || (self.principal.is_some() && admits(self.principal))
     }
 }
@@ -58,10 +60,12 @@ impl GroupMemoryShare {
         self.0.set(bytes as u64);
     }
 
+    /// Charges this memory to a principal.
     pub(super) fn assign(&mut self, principal: &str) {
         self.0.assign(principal);
     }
 
+    /// Returns the principal that this memory is charged to.
     pub(super) fn holder(&self) -> Option<&str> {
         self.0.holder()
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::changes::{ChangeReceiver, wait_until_durable};
-use super::coordinator::{GroupCoordinator, check_group_id};
+use super::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
 use super::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
 use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
@@ -51,7 +51,7 @@ impl GroupCoordinator {
         offsets: Vec<MirroredOffset>,
     ) -> Result<bool, ResponseError> {
         check_group_id(id)?;
-        let mut offsets = commit_values(&self.catalog.image(), offsets)?;
+        let offsets = commit_values(&self.catalog.image(), offsets)?;
         let is_new = self.runtime.partitions.find(id)?.is_none();
         if is_new && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS {
             return Err(ResponseError::InvalidCommitOffsetSize);
@@ -59,30 +59,8 @@ impl GroupCoordinator {
 
         let entry = self.find_or_create(id, None)?;
         let outcome = self.with_group(&entry, |group, now| {
-            group.check_alive()?;
-            self.place_offsets(&entry, group, now)?;
-            if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
-                return Ok(CopyOutcome::Refused);
-            }
-
-            // While changes are in flight, the stored offsets are not the final ones, so all copies are written.
-            if !group.has_offsets_in_flight() {
-                offsets.retain(|((topic, partition), value)| group.offsets.get(topic, *partition) != Some(value));
-            }
-            if offsets.is_empty() {
-                return Ok(CopyOutcome::AlreadyStored);
-            }
-
-            let (_, added_bytes) = group.offsets.growth(&offsets);
-            let exceeds_mirror_limit = added_bytes > 0 && self.memory.bytes() + added_bytes > MAX_BYTES_FOR_MIRRORS;
-            if !group.has_room_for(&offsets, self.memory.room(None)) || exceeds_mirror_limit {
-                return Err(ResponseError::InvalidCommitOffsetSize);
-            }
-
-            let receiver = self.write_offsets(&entry, group, offsets, now)?;
-            Ok(CopyOutcome::Appended(receiver))
+            self.append_copied_offsets(&entry, group, mirror_created_ms, offsets, now)
         })?;
-
         match outcome {
             CopyOutcome::Refused => Ok(false),
             CopyOutcome::AlreadyStored => Ok(true),
@@ -93,7 +71,40 @@ impl GroupCoordinator {
         }
     }
 
-    /// Whether the group has moved here, and the source has got further than it in a partition.
+    /// The part of [`Self::store_mirrored_offsets`] that runs under the group's lock.
+    fn append_copied_offsets(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        mirror_created_ms: i64,
+        mut offsets: Vec<(TopicPartition, OffsetCommitValue)>,
+        now: CurrentTime,
+    ) -> Result<CopyOutcome, ResponseError> {
+        group.check_alive()?;
+        self.place_offsets(entry, group, now)?;
+        if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
+            return Ok(CopyOutcome::Refused);
+        }
+
+        // Skip the offsets that are already stored, unless a change in flight could still replace them.
+        if !group.has_offsets_in_flight() {
+            offsets.retain(|((topic, partition), value)| group.offsets.get(topic, *partition) != Some(value));
+        }
+        if offsets.is_empty() {
+            return Ok(CopyOutcome::AlreadyStored);
+        }
+
+        let added_bytes = group.offsets.growth(&offsets).bytes;
+        let exceeds_mirror_limit = added_bytes > 0 && self.memory.bytes() + added_bytes > MAX_BYTES_FOR_MIRRORS;
+        if !group.has_room_for(&offsets, self.memory.room(None)) || exceeds_mirror_limit {
+            return Err(ResponseError::InvalidCommitOffsetSize);
+        }
+
+        let receiver = self.write_offsets(entry, group, offsets, now)?;
+        Ok(CopyOutcome::Appended(receiver))
+    }
+
+    /// Whether the group has moved here, and one of the source's `offsets` is higher than the group's local one.
     pub fn is_behind_source(
         self: &Arc<Self>,
         id: &Arc<str>,
@@ -136,16 +147,18 @@ impl GroupCoordinator {
                 return Err(ResponseError::NonEmptyGroup);
             }
 
-            let removed =
+            let partitions =
                 group.offsets.partitions_where(|_, value| value.topic_id.is_some_and(|id| topics.contains(&id)));
             let removes_all_offsets = match &group.kind {
-                GroupKind::Share(share) => share.topics().all(|(topic, _)| topics.contains(&topic)),
-                _ => removed.len() == group.offsets.len(),
+                GroupKind::Share(share) => share.topics().all(|origin| topics.contains(&origin.topic)),
+                GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
+                    partitions.len() == group.offsets.len()
+                }
             };
             if removes_all_offsets && group.is_empty() {
                 self.delete(&entry, group, now).map(Some)
             } else {
-                self.remove_offsets(&entry, group, removed, now)
+                self.remove_offsets(&entry, group, partitions, now)
             }
         })?;
         if let Some(receiver) = receiver {
@@ -194,7 +207,7 @@ impl Group {
 
     fn copied_topics(&self) -> BTreeSet<Uuid> {
         if let GroupKind::Share(share) = &self.kind {
-            return share.topics().filter(|(_, is_copy)| *is_copy).map(|(topic, _)| topic).collect();
+            return share.topics().filter(|origin| origin.is_copy).map(|origin| origin.topic).collect();
         }
         self.offsets
             .iter()
@@ -207,7 +220,9 @@ impl Group {
     fn has_moved(&self, mirror_created_ms: i64) -> bool {
         match &self.kind {
             GroupKind::Share(share) => share.is_used_since(mirror_created_ms),
-            _ => self.has_committed_since(mirror_created_ms),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
+                self.has_committed_since(mirror_created_ms)
+            }
         }
     }
 
@@ -223,7 +238,8 @@ impl Group {
         !self.offsets.pending.is_empty() || has_own_in_flight || self.offsets.iter().any(|stored| is_own(stored.value))
     }
 
-    /// Whether an offset that would have expired stays: the retention time begins when its topic becomes writable.
+    /// Whether an expired offset is kept because of a mirror. The retention time of a mirrored topic's offsets begins only when
+    /// the mirroring ends.
     pub(super) fn is_kept_for_mirror(
         &self,
         image: &CatalogImage,

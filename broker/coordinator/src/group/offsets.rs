@@ -1,4 +1,8 @@
 //! Committed offsets of groups, and their expiry.
+//!
+//! An offset is *in flight* from its append until it is durable, and *pending* while its transaction is open. It expires
+//! after the retention time, unless a member subscribes to its topic. Offsets are stored by topic name, and carry the topic's id
+//! to tell a deleted topic from a new one with the same name.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -38,6 +42,13 @@ pub struct StoredOffset<'a> {
     pub value: &'a OffsetCommitValue,
 }
 
+/// What a commit would add to a group.
+pub(super) struct OffsetGrowth {
+    /// The number of additional offsets.
+    count: usize,
+    pub(super) bytes: usize,
+}
+
 impl GroupOffsets {
     pub fn get(&self, topic: &str, partition: i32) -> Option<&OffsetCommitValue> {
         self.topics.get(topic)?.get(&partition)
@@ -68,7 +79,7 @@ impl GroupOffsets {
     }
 
     /// By how many offsets and bytes these would increase the total.
-    pub(super) fn growth(&self, offsets: &[(TopicPartition, OffsetCommitValue)]) -> (usize, usize) {
+    pub(super) fn growth(&self, offsets: &[(TopicPartition, OffsetCommitValue)]) -> OffsetGrowth {
         let mut count = 0;
         let mut bytes = 0;
         for ((topic, partition), value) in offsets {
@@ -80,7 +91,7 @@ impl GroupOffsets {
                 }
             }
         }
-        (count, bytes)
+        OffsetGrowth { count, bytes }
     }
 
     pub(super) fn apply(&mut self, offsets: Vec<(TopicPartition, OffsetCommitValue)>) {
@@ -129,7 +140,7 @@ impl OffsetCommitValue {
         let Some(id) = self.topic_id else { return true };
         match image.topic(topic) {
             Some(topic) => topic.id == id,
-            // In a cluster, this broker may receive a new topic later than its offsets.
+            // A topic that this broker has not received yet counts as current. The alias of a deleted topic never does.
             None => is_of_later_catalog(image, self) && parse_id_alias(topic).is_none(),
         }
     }
@@ -185,8 +196,7 @@ impl Group {
 
     /// Whether the limits allow these offsets. Replacing offsets without more metadata is always allowed.
     pub(super) fn has_room_for(&self, offsets: &[(TopicPartition, OffsetCommitValue)], room: MemoryRoom<'_>) -> bool {
-        let (count, bytes) = self.offsets.growth(offsets);
-        self.is_within_limits(count, bytes, room)
+        self.is_within_limits(self.offsets.growth(offsets), room)
     }
 
     /// Like [`Self::has_room_for`], for pending offsets, which do not replace others.
@@ -195,10 +205,11 @@ impl Group {
         offsets: &[(TopicPartition, OffsetCommitValue)],
         room: MemoryRoom<'_>,
     ) -> bool {
-        self.is_within_limits(offsets.len(), offsets.iter().map(|(_, value)| value.bytes()).sum(), room)
+        let bytes = offsets.iter().map(|(_, value)| value.bytes()).sum();
+        self.is_within_limits(OffsetGrowth { count: offsets.len(), bytes }, room)
     }
 
-    fn is_within_limits(&self, count: usize, bytes: usize, room: MemoryRoom<'_>) -> bool {
+    fn is_within_limits(&self, OffsetGrowth { count, bytes }: OffsetGrowth, room: MemoryRoom<'_>) -> bool {
         let fits = |current: usize, growth: usize, max: usize| growth == 0 || current + growth <= max;
         fits(self.offsets.len() + self.offsets.pending.len(), count, MAX_OFFSETS_PER_GROUP)
             && fits(self.offsets.bytes(), bytes, MAX_OFFSET_BYTES_PER_GROUP)
@@ -232,7 +243,7 @@ impl Group {
         if subscriptions_are_known { Ok(()) } else { Err(ResponseError::NonEmptyGroup) }
     }
 
-    /// The topics that members subscribe to. Decodes all subscriptions, so callers keep the result for all topics.
+    /// Returns the topics that members subscribe to. This decodes all subscriptions, so call it once and not for each topic.
     pub(super) fn subscribed(&self) -> SubscribedTopics {
         match &self.kind {
             GroupKind::Classic(classic) => classic.subscribed(),
@@ -263,7 +274,7 @@ impl Group {
         self.without_pending_commits(deleted)
     }
 
-    /// Offsets after their retention time, of topics without a subscription.
+    /// Returns the partitions whose offsets are past their retention time, except in topics that a member subscribes to.
     pub(super) fn expired_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
         // Brokers may have different settings. The longest retention that any of them has reported applies.
         let reported_ms = image.broker_settings.longest(Retention::Offsets, 0).saturating_mul(MS_PER_MINUTE);
@@ -301,7 +312,8 @@ impl Group {
 
     /// Removes partitions with a commit in flight or in an open transaction.
     fn without_pending_commits(&self, mut partitions: Vec<TopicPartition>) -> Vec<TopicPartition> {
-        if partitions.is_empty() || (!self.has_in_flight() && self.offsets.pending.is_empty()) {
+        let may_have_commits = self.has_in_flight() || !self.offsets.pending.is_empty();
+        if partitions.is_empty() || !may_have_commits {
             return partitions;
         }
 
@@ -317,14 +329,14 @@ impl Group {
 
     /// All partitions with an offset, including those in flight and in open transactions.
     pub(super) fn offset_partitions(&self) -> Vec<TopicPartition> {
-        let mut found = self.offsets.partitions_where(|_, _| true);
-        found.extend(self.offsets.pending.iter().cloned());
+        let mut partitions = self.offsets.partitions_where(|_, _| true);
+        partitions.extend(self.offsets.pending.iter().cloned());
         for change in self.in_flight() {
             if let GroupChange::OffsetsCommitted(offsets) = change {
-                found.extend(offsets.iter().map(|(partition, _)| partition.clone()));
+                partitions.extend(offsets.iter().map(|(partition, _)| partition.clone()));
             }
         }
-        found
+        partitions
     }
 }
 
@@ -371,6 +383,7 @@ impl ClassicGroup {
     }
 
     fn retention_since(&self, value: &OffsetCommitValue) -> Option<i64> {
+        // No member has ever joined: the group only stores offsets.
         if self.protocol_type.is_none() {
             return Some(value.commit_timestamp);
         }

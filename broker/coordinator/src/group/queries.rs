@@ -93,7 +93,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Prepares a group's offsets for a read. Returns what the read has to wait for, if changes of them are in flight.
+    /// Moves a group's offsets to the current names of their topics. Returns what a read has to wait for, or `None` if no change
+    /// of offsets is in flight.
     fn commits_in_flight(self: &Arc<Self>, entry: Arc<GroupEntry>) -> Result<Option<DurabilityWait>, ResponseError> {
         let mut group = entry.lock();
         self.place_offsets(&entry, &mut group, self.now())?;
@@ -103,9 +104,9 @@ impl GroupCoordinator {
     pub fn describe(&self, group: &str) -> Result<GroupDescription, ResponseError> {
         check_group_id(group)?;
         let entry = self.runtime.partitions.find(group)?.ok_or(ResponseError::GroupIdNotFound)?;
-        let found = entry.lock();
-        let group = match &found.kind {
-            GroupKind::Classic(classic) if !found.is_dead() => classic,
+        let guard = entry.lock();
+        let group = match &guard.kind {
+            GroupKind::Classic(classic) if !guard.is_dead() => classic,
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => {
                 return Err(ResponseError::GroupIdNotFound);
             }
@@ -138,7 +139,7 @@ impl GroupCoordinator {
 
     /// Returns all loaded groups, and an error if some are not loaded.
     pub fn list(&self) -> (Vec<GroupListing>, Option<ResponseError>) {
-        // The error is read first, because the list also has the groups that are loaded in the meantime.
+        // The error is read first. Otherwise a partition could finish loading in between, and be missing without an error.
         let error = self.runtime.partitions.listing_error();
         let mut groups: Vec<_> = self.runtime.partitions.entries().into_iter().map(listing).collect();
         groups.retain(|group| group.state != GroupState::Dead);

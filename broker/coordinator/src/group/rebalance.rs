@@ -1,4 +1,11 @@
-//! The join phase of a rebalance. When all members have joined, or at the deadline, a new generation begins.
+//! The join phase of a classic group's rebalance.
+//!
+//! 1. A member joins, leaves or changes its protocols, and the group enters `PreparingRebalance`.
+//! 2. The group holds back the response to each JoinGroup, in the member's `joining` field.
+//! 3. When all members have joined, or at the deadline, a new generation begins and all responses are sent.
+//!
+//! A group that was empty always waits for an *initial delay* in step 2, so that members which start together need only one
+//! rebalance. A *static* member has an instance id, and keeps its place when it restarts. All others are *dynamic*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +34,11 @@ impl ClassicGroup {
     ) -> oneshot::Receiver<JoinResult> {
         let (reply, receiver) = oneshot::channel();
         if let Err(code) = self.check_join(&join, room) {
+            if code == ResponseError::GroupMaxSizeReached {
+                // An existing member that exceeds a limit loses its place.
+                self.remove(&join.member);
+                self.pending_join.remove(&join.member);
+            }
             refuse(reply, code, &join.member);
             return receiver;
         }
@@ -38,21 +50,15 @@ impl ClassicGroup {
         {
             self.join_replacing_static(Arc::clone(old), join, reply, now);
         } else {
-            let id = new_member_id(&join);
-            if join.instance.is_none() && join.require_known_member_id {
-                self.pending_join.insert(Arc::clone(&id), now.at + join.session_timeout);
-                refuse(reply, ResponseError::MemberIdRequired, &id);
-            } else {
-                self.join_new(id, join, reply, now);
-            }
+            self.join_without_id(join, reply, now);
         }
 
         self.complete_if_all_joined(now);
         receiver
     }
 
-    /// Checks the limits of the group, and that all members have a common protocol. A member that exceeds a limit is removed.
-    fn check_join(&mut self, join: &JoinRequest, room: MemoryRoom<'_>) -> Result<(), ResponseError> {
+    /// Checks the limits of the group, and that all members have a common protocol.
+    fn check_join(&self, join: &JoinRequest, room: MemoryRoom<'_>) -> Result<(), ResponseError> {
         let max_size = self.settings.max_size;
         let member = self.members.get(&join.member);
         let has_free_place = match self.state {
@@ -67,11 +73,10 @@ impl ClassicGroup {
         };
 
         let has_memory = self.has_memory_for(join, room);
+        // The ids that were handed out but not used yet are limited too. Only a client that asks for an id adds to them.
         let pending_ids = if join.member.is_empty() { self.pending_join.len() } else { 0 };
         let is_within_limits = has_free_place && has_memory && pending_ids < max_size;
         if !is_within_limits {
-            self.remove(&join.member);
-            self.pending_join.remove(&join.member);
             return Err(ResponseError::GroupMaxSizeReached);
         }
 
@@ -94,6 +99,18 @@ impl ClassicGroup {
         bytes_of_others + requested_bytes <= MAX_GROUP_BYTES && room.fits(added_bytes)
     }
 
+    /// Handles the first JoinGroup of a new member. A newer dynamic client only gets its id, and has to join again with it.
+    fn join_without_id(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
+        let id = new_member_id(&join);
+        if join.instance.is_none() && join.require_known_member_id {
+            self.pending_join.insert(Arc::clone(&id), now.at + join.session_timeout);
+            refuse(reply, ResponseError::MemberIdRequired, &id);
+        } else {
+            self.join_new(id, join, reply, now);
+        }
+    }
+
+    /// Handles a JoinGroup with a member id: that of a member, or one that [`Self::join_without_id`] has handed out.
     fn join_existing(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = Arc::clone(&join.member);
         if self.pending_join.contains_key(&id) {
@@ -107,17 +124,17 @@ impl ClassicGroup {
             return refuse(reply, code, &id);
         }
 
-        let unchanged = self.members.get(&id).is_some_and(|member| member.protocols == join.protocols);
+        let has_same_protocols = self.members.get(&id).is_some_and(|member| member.protocols == join.protocols);
         match self.state {
             GroupState::PreparingRebalance => self.rejoin(join, reply, now),
             // A retry: the client did not receive the response.
-            GroupState::CompletingRebalance if unchanged => {
+            GroupState::CompletingRebalance if has_same_protocols => {
                 let response = self.join_response(&id, self.is_leader(&id));
                 // The client may have disconnected.
                 let _ = reply.send(Ok(response));
             }
             // A follower with unchanged metadata needs no rebalance. A leader always gets one: it joins to change the assignment.
-            GroupState::Stable if unchanged && !self.is_leader(&id) => {
+            GroupState::Stable if has_same_protocols && !self.is_leader(&id) => {
                 let with_members = false;
                 let _ = reply.send(Ok(self.join_response(&id, with_members)));
             }
@@ -167,6 +184,7 @@ impl ClassicGroup {
 
         // A stable group needs no rebalance if its protocol stays the same.
         if self.state == GroupState::Stable && self.select_protocol() == self.protocol {
+            // A leader is told to skip the assignment. It still gets the list of members, as every leader does.
             let skips_assignment = may_skip && self.is_leader(&id);
             let mut response = self.join_response(&id, skips_assignment);
             response.skip_assignment = skips_assignment;
@@ -181,8 +199,9 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&id) {
             member.joining = Some(reply);
         }
-        self.note_cause(&id, "restarted", "");
-        // The leader may already have received the old member id.
+        let no_reason = "";
+        self.note_cause(&id, "restarted", no_reason);
+        // Even a rebalance that is completing starts again, because the leader may be assigning to the old member id.
         self.rebalance(now);
     }
 
@@ -214,7 +233,7 @@ impl ClassicGroup {
         match self.state {
             GroupState::Empty | GroupState::CompletingRebalance | GroupState::Stable => self.prepare_rebalance(now),
             GroupState::PreparingRebalance => self.complete_if_all_joined(now),
-            // `Assigning` and `Reconciling` are states of consumer groups.
+            // Only `Dead` can occur here: the other three are states of consumer and streams groups.
             GroupState::Assigning | GroupState::Reconciling | GroupState::NotReady | GroupState::Dead => {}
         }
     }
@@ -310,7 +329,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Replaces a leader that has not joined again. Returns false if no member has.
+    /// Makes sure that the leader is a member that has joined in this rebalance. Returns false if there is no such member.
     fn elect_joined_leader(&mut self) -> bool {
         if let Some(id) = &self.leader
             && let Some(leader) = self.members.get(id)

@@ -75,6 +75,8 @@ pub(super) struct GroupMemberValue {
     pub assignment: Bytes,
 }
 
+/// An older number for the same key as [`OFFSET_KEY`]. It is only read.
+const LEGACY_OFFSET_KEY: i16 = 0;
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 /// Versions of offset values. Only version 1 has an expiry time, and only version 4 a topic id.
@@ -82,8 +84,9 @@ const OFFSET_VALUE: i16 = 3;
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const OFFSET_VALUE_WITH_TOPIC: i16 = 4;
 const GROUP_VALUE: i16 = 3;
-/// Latest and first flexible version of both values.
+/// The latest version of both offset and group values.
 const LATEST: i16 = 4;
+const FIRST_FLEXIBLE: i16 = 4;
 const TOPIC_ID_TAG: u32 = 0;
 /// Lockgate's own tag, with a number far from Kafka's. Kafka's tools and earlier releases skip it.
 const FIRST_HOUR_TAG: u32 = 10_000;
@@ -110,7 +113,7 @@ impl OffsetsTopicKey {
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
         let mut reader = RecordReader::new(bytes, NOT_FLEXIBLE);
         let key = match reader.read_i16()? {
-            0 | OFFSET_KEY => OffsetsTopicKey::Offset {
+            LEGACY_OFFSET_KEY | OFFSET_KEY => OffsetsTopicKey::Offset {
                 group: reader.read_string()?,
                 topic: reader.read_string()?,
                 partition: reader.read_i32()?,
@@ -131,7 +134,7 @@ impl OffsetCommitValue {
             (None, None) => OFFSET_VALUE,
         };
 
-        let is_flexible = version >= LATEST;
+        let is_flexible = version >= FIRST_FLEXIBLE;
         let mut value = RecordWriter::with_version(version, is_flexible);
         value.put_i64(self.offset);
         if version >= 3 {
@@ -155,7 +158,7 @@ impl OffsetCommitValue {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
-        let (mut reader, version) = RecordReader::with_version(bytes, LATEST, LATEST)?;
+        let (mut reader, version) = RecordReader::with_version(bytes, LATEST, FIRST_FLEXIBLE)?;
         let mut value = Self {
             offset: reader.read_i64()?,
             leader_epoch: if version >= 3 { reader.read_i32()? } else { -1 },
@@ -213,7 +216,7 @@ impl GroupMetadataValue {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
-        let (mut reader, version) = RecordReader::with_version(bytes, LATEST, LATEST)?;
+        let (mut reader, version) = RecordReader::with_version(bytes, LATEST, FIRST_FLEXIBLE)?;
         let value = Self {
             protocol_type: reader.read_string()?,
             generation: reader.read_i32()?,

@@ -1,8 +1,11 @@
 //! Keeps the offsets of a deleted topic during its grace period, and gives them back when it is restored.
 //!
-//! Offsets are stored by topic name, and a new topic may take that name. So they are parked under an alias of the topic's
-//! id, and go from there to the name that the topic has when it is restored. Each step writes the copy before the
-//! tombstone and can be undone, so neither a crash nor an outdated catalog loses an offset.
+//! Offsets are stored by topic name, and a new topic may take the name of a deleted one. So the deleted topic's offsets are
+//! *parked*: moved to an *alias*, which is a name made from the topic's id. When the topic is restored, they are *unparked*:
+//! moved to its current name. An offset that needs either step is *misplaced*.
+//!
+//! A move writes a copy under the new name, and only then a tombstone under the old one, so a crash loses no offset. A move
+//! that was based on an outdated catalog is undone by the opposite step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +30,9 @@ enum Step {
 
 #[derive(Default)]
 struct OffsetMoves {
+    /// The offsets to write, under their new names.
     copies: BTreeMap<TopicPartition, OffsetCommitValue>,
+    /// The old keys, which get tombstones.
     removed: Vec<TopicPartition>,
 }
 
@@ -92,14 +97,14 @@ impl Group {
         let mut moves = OffsetMoves::default();
         for (source, &value) in &latest {
             let (topic, partition) = source;
-            let Some((next, name)) = next_step(image, topic, value) else { continue };
-            if next != step {
+            let Some((needed_step, new_name)) = next_step(image, topic, value) else { continue };
+            if needed_step != step {
                 continue;
             }
 
-            let target = (name, *partition);
-            let at_target = moves.copies.get(&target).or_else(|| latest.get(&target).copied());
-            let needs_copy = match at_target {
+            let target = (new_name, *partition);
+            let offset_at_target = moves.copies.get(&target).or_else(|| latest.get(&target).copied());
+            let needs_copy = match offset_at_target {
                 // The later commit wins. If two commits have the same millisecond, the parked one is the earlier.
                 Some(existing) if existing.topic_id == value.topic_id => match step {
                     Step::Park => existing.commit_timestamp <= value.commit_timestamp && existing != value,
@@ -111,11 +116,11 @@ impl Group {
                 Some(_) | None => true,
             };
             if needs_copy {
-                // A record with an expiry time has no room for the topic's id.
+                // The copy drops its expiry time: it needs the topic's id, and no record version has both.
                 moves.copies.insert(target, OffsetCommitValue { expire_timestamp: None, ..value.clone() });
             }
 
-            // A tombstone would also delete the offset of an open transaction.
+            // The source stays while an open transaction has an offset for it, because the tombstone would delete that too.
             if !self.offsets.is_unstable(topic, *partition) {
                 moves.removed.push(source.clone());
             }
@@ -141,7 +146,8 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
         let image = self.catalog.image();
-        if !image.has_format(Feature::Mirrors) || group.offsets_placed_at == Some(image.version) || group.is_dead() {
+        let is_already_placed = group.offsets_placed_at == Some(image.version);
+        if !image.has_format(Feature::Mirrors) || is_already_placed || group.is_dead() {
             return Ok(());
         }
 
@@ -152,7 +158,7 @@ impl GroupCoordinator {
             }
         }
 
-        // A transaction may still commit offsets under the former name.
+        // If an open transaction has a misplaced offset, the next call has to check again, because it may be committed by then.
         let is_final =
             group.offsets.pending.entries().all(|((topic, _), value)| next_step(&image, topic, value).is_none());
         group.offsets_placed_at = if is_final { Some(image.version) } else { None };
@@ -170,6 +176,7 @@ impl GroupCoordinator {
             // Nothing waits here: a read waits for all changes in flight, and a commit follows them in the log.
             drop(self.write_offsets(entry, group, copies.into_iter().collect(), now)?);
         }
-        self.remove_offsets(entry, group, removed, now).map(drop)
+        let _receiver = self.remove_offsets(entry, group, removed, now)?;
+        Ok(())
     }
 }

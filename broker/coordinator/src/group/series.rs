@@ -1,4 +1,7 @@
-//! Metrics of single groups: state, members and committed offsets, up to a maximum number of series.
+//! Collects the metrics of individual groups: state, members and committed offsets.
+//!
+//! The number of time series is limited. Groups get one series for each partition until the limit is reached. The next groups
+//! get only *sums*, one series for each topic. When the limit of sums is reached too, the remaining groups are omitted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,8 +19,7 @@ use super::state::{Group, GroupKind, GroupState};
 
 /// Each group has two series besides those of its offsets: its state and its members. Its rebalances do not count.
 const SERIES_PER_GROUP: usize = 2;
-/// Groups beyond the limit of series get one for each topic instead of each partition. These sums have their own limit,
-/// which is this multiple of the first one.
+/// The limit of sums is this multiple of the limit of series.
 const SUMS_PER_SERIES: usize = 5;
 
 /// A group with its own series.
@@ -59,7 +61,7 @@ pub struct CommittedOffset {
     pub topic_id: Uuid,
     pub partition: i32,
     pub offset: i64,
-    /// Only a share group has one, because it may have finished records behind `offset`.
+    /// The delivery state of a share group. The lag needs it, because such a group may have finished records after `offset`.
     pub snapshot: Option<Snapshot>,
 }
 
@@ -87,15 +89,16 @@ impl GroupCoordinator {
 
         for entry in self.groups_in_series_order() {
             let mut group = group_series(&entry.lock(), image);
-            let series = SERIES_PER_GROUP + group.offsets.len();
-            let sums = SERIES_PER_GROUP + group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
-            if series <= series_left {
-                series_left -= series;
-            } else if sums <= sums_left {
-                sums_left -= sums;
+            let series_needed = SERIES_PER_GROUP + group.offsets.len();
+            let topic_count = group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
+            let sums_needed = SERIES_PER_GROUP + topic_count;
+            if series_needed <= series_left {
+                series_left -= series_needed;
+            } else if sums_needed <= sums_left {
+                sums_left -= sums_needed;
                 group.has_only_sums = true;
             } else {
-                omitted += series;
+                omitted += series_needed;
                 continue;
             }
 
@@ -156,13 +159,14 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
     }
 }
 
+/// Returns the group's committed offsets in topics that exist.
 fn committed(group: &Group, image: &CatalogImage) -> Vec<CommittedOffset> {
-    let mut found = Vec::new();
+    let mut offsets = Vec::new();
     for StoredOffset { topic: name, partition, value } in group.offsets.iter() {
         if value.is_current(image, name)
             && let Some(topic) = image.topic(name)
         {
-            found.push(CommittedOffset {
+            offsets.push(CommittedOffset {
                 topic: Arc::clone(name),
                 topic_id: topic.id,
                 partition,
@@ -171,15 +175,16 @@ fn committed(group: &Group, image: &CatalogImage) -> Vec<CommittedOffset> {
             });
         }
     }
-    found
+    offsets
 }
 
+/// Returns the assigned partitions that have no committed offset, each with the offset -1.
 fn uncommitted(
     group: &Group,
     owners: &BTreeMap<(Arc<str>, i32), PartitionOwner>,
     image: &CatalogImage,
 ) -> Vec<CommittedOffset> {
-    let mut found = Vec::new();
+    let mut offsets = Vec::new();
     for (name, partition) in owners.keys().cloned() {
         let is_committed = group.offsets.get(&name, partition).is_some_and(|value| value.is_current(image, &name));
         // The leader of a classic group can assign partitions that do not exist.
@@ -187,12 +192,13 @@ fn uncommitted(
             && let Some(topic) = image.topic(&name)
             && (0..topic.partitions).contains(&partition)
         {
-            found.push(CommittedOffset { topic: name, topic_id: topic.id, partition, offset: -1, snapshot: None });
+            offsets.push(CommittedOffset { topic: name, topic_id: topic.id, partition, offset: -1, snapshot: None });
         }
     }
-    found
+    offsets
 }
 
+/// Returns the member that each partition is assigned to, by topic name and partition index.
 fn owners(group: &Group, image: &CatalogImage) -> BTreeMap<(Arc<str>, i32), PartitionOwner> {
     let mut owners = BTreeMap::new();
     match &group.kind {

@@ -1,4 +1,8 @@
 //! Classic groups after the join phase: assignments, heartbeats, leaving members and expired deadlines.
+//!
+//! Each member of a new generation sends a SyncGroup, and the leader's has the assignments of all. The responses are held back
+//! until those are durable. The group is then `Stable`, and each heartbeat restarts its member's *session*. A member whose
+//! session expires is removed, which starts the next rebalance.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -77,12 +81,12 @@ impl ClassicGroup {
     fn accept_assignments(
         &mut self,
         leader: Arc<str>,
-        sent: Vec<(Arc<str>, Bytes)>,
+        leader_assignments: Vec<(Arc<str>, Bytes)>,
         room: MemoryRoom<'_>,
         now: CurrentTime,
     ) {
         let mut assignments: HashMap<_, _> = self.members.keys().map(|id| (Arc::clone(id), Bytes::new())).collect();
-        for (id, assignment) in sent {
+        for (id, assignment) in leader_assignments {
             if let Some(current) = assignments.get_mut(&id) {
                 *current = assignment;
             }
@@ -206,20 +210,21 @@ impl ClassicGroup {
 
     /// Handles all deadlines that have passed.
     pub(super) fn expire_deadlines(&mut self, now: CurrentTime) {
-        let pending = self.pending_join.len();
-        self.pending_join.retain(|_, until| *until > now.at);
-        if self.pending_join.len() < pending {
+        // Forget the member ids that no client has joined with in time. The join phase may have waited only for them.
+        let pending_count_before = self.pending_join.len();
+        self.pending_join.retain(|_, deadline| *deadline > now.at);
+        if self.pending_join.len() < pending_count_before {
             self.complete_if_all_joined(now);
         }
 
         let is_due = |deadline: Option<tokio::time::Instant>| deadline.is_some_and(|deadline| deadline <= now.at);
-        let due: Vec<_> = self
+        let expired_members: Vec<_> = self
             .members
             .values()
             .filter(|member| is_due(member.deadline))
             .map(|member| Arc::clone(&member.id))
             .collect();
-        for id in due {
+        for id in expired_members {
             self.check_session(&id, now);
         }
 
@@ -229,13 +234,15 @@ impl ClassicGroup {
         }
     }
 
+    /// Removes a member if its session has expired.
     fn check_session(&mut self, id: &Arc<str>, now: CurrentTime) {
         let Some(member) = self.members.get_mut(id) else { return };
         // A rebalance may have restarted the session.
         if member.deadline.is_none_or(|deadline| deadline > now.at) {
             return;
         }
-        if !member.is_new && (member.joining.is_some() || member.syncing.is_some()) {
+        let is_waiting = member.joining.is_some() || member.syncing.is_some();
+        if is_waiting && !member.is_new {
             // A member with a waiting request sends no heartbeats. The response restarts its session.
             member.deadline = None;
             return;
@@ -249,7 +256,8 @@ impl ClassicGroup {
     /// Removes members that have not sent SyncGroup in time.
     fn remove_unsynced_members(&mut self, now: CurrentTime) {
         self.sync_deadline = None;
-        if !matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable) || self.pending_sync.is_empty() {
+        let expects_syncs = matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable);
+        if !expects_syncs || self.pending_sync.is_empty() {
             return;
         }
 

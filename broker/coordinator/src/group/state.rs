@@ -1,5 +1,8 @@
 //! What groups of all kinds have: offsets, changes in flight and a timer. There is no I/O and no clock here: the caller
 //! passes the time, appends records and reports when changes are durable.
+//!
+//! A change is *in flight* from its append until it is durable. Changes are numbered from 1, and take effect in that order.
+//! A request can wait for all changes so far with a [`DurabilityWait`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -119,6 +122,7 @@ pub struct Group {
     pub(super) offsets_placed_at: Option<u64>,
     /// Changes that are not durable yet, with their numbers, in the order of the log.
     in_flight: VecDeque<(u64, GroupChange)>,
+    /// The number of the last appended change, or 0. The next change increments it first.
     next_change: u64,
     /// Number of the last durable change. Replaced when the group is closed, which wakes all waiting requests.
     durable: watch::Sender<u64>,
@@ -199,6 +203,7 @@ impl Group {
         }
 
         self.in_flight.clear();
+        // Dropping the old sender makes every `DurabilityWait` fail.
         self.durable = watch::Sender::new(0);
         self.mark_dead(now);
     }
@@ -223,10 +228,10 @@ impl Group {
             }
         }
 
-        self.durable.send_if_modified(|durable| {
-            let has_advanced = number > *durable;
+        self.durable.send_if_modified(|last_durable_change| {
+            let has_advanced = number > *last_durable_change;
             if has_advanced {
-                *durable = number;
+                *last_durable_change = number;
             }
             has_advanced
         });
@@ -276,7 +281,7 @@ impl Group {
                 ResponseError::CoordinatorNotAvailable
             }
             GroupKind::Share(_) | GroupKind::Streams(_) => ResponseError::InconsistentGroupProtocol,
-            // The group has just moved to the consumer protocol.
+            // The group has moved to the consumer protocol since the coordinator looked. This error makes the client join again.
             GroupKind::Consumer(_) => ResponseError::RebalanceInProgress,
         };
 
@@ -375,6 +380,7 @@ impl Group {
         }
     }
 
+    /// Recomputes what the group counts towards the memory limit. A dead group also stops counting towards its creator's limit.
     pub(super) fn update_memory_share(&mut self, total: &GroupMemory) {
         let metadata_bytes = match &self.kind {
             GroupKind::Classic(classic) => classic.bytes(),
@@ -387,7 +393,7 @@ impl Group {
         let share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
         share.set(bytes);
 
-        // A dead group stops counting for its holder now, because timers may keep its entry for a while.
+        // This cannot wait until the group is dropped, because other references may keep its entry for a while.
         if self.is_dead {
             self.holder = None;
         }

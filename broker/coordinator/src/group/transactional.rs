@@ -122,7 +122,8 @@ impl Group {
     /// Applies or drops the producer's offsets once its marker is durable.
     pub(super) fn end_transaction(&mut self, producer_id: i64, commit: bool, now: CurrentTime) {
         let Some(transaction) = self.offsets.pending.take(producer_id) else { return };
-        // Changes take effect in the order of the log.
+        // The marker is durable, so the transaction's changes and all before them are too. Apply those first, so that an earlier
+        // commit cannot overwrite the transaction's offsets later.
         self.apply_durable(transaction.last_change, now);
         if commit {
             self.offsets.apply(transaction.offsets.into_iter().collect());
@@ -172,10 +173,13 @@ impl GroupCoordinator {
             }
 
             let records: Vec<_> = offsets.iter().map(|offset| record(&identity.group, offset, now)).collect();
-            let appended = self.runtime.log.append_transactional(entry.partition, &records, producer, guard);
-            let durable = appended.map_err(|error| self.append_failed(&entry, &error))?;
+            let durability = self
+                .runtime
+                .log
+                .append_transactional(entry.partition, &records, producer, guard)
+                .map_err(|error| self.append_failed(&entry, &error))?;
             let receiver =
-                self.apply_when_durable(&entry, group, Ok(durable), GroupChange::TransactionalOffsets, now)?;
+                self.apply_when_durable(&entry, group, Ok(durability), GroupChange::TransactionalOffsets, now)?;
 
             let change = group.last_change();
             let (producer_id, _) = producer;
@@ -205,9 +209,10 @@ impl GroupCoordinator {
 
 fn record(
     group: &Arc<str>,
-    ((topic, partition), value): &(TopicPartition, OffsetCommitValue),
+    (topic_partition, value): &(TopicPartition, OffsetCommitValue),
     now: CurrentTime,
 ) -> NewRecord {
+    let (topic, partition) = topic_partition;
     let key = OffsetsTopicKey::Offset { group: Arc::clone(group), topic: Arc::clone(topic), partition: *partition };
     let value: Bytes = value.encode();
     NewRecord { key: Some(key.encode()), value: Some(value), timestamp: now.wall_ms }

@@ -1,5 +1,9 @@
 //! What all coordinators have in common: they own partitions of their topic, load them, reload them after a failed
 //! append, and refuse pending requests when a partition is lost.
+//!
+//! *Loading* a partition reads its records into *entries*, one for each group or transactional id. *Unloading* drops them.
+//! When the outcome of an append is unknown, the entries may differ from the log, so the partition is unloaded and loaded again.
+//! Each load has a new *load epoch*, so that a failure which is reported late does not unload a newer load.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,7 +48,7 @@ pub struct CoordinatorRuntime<T> {
 #[derive(PartialEq, Eq)]
 struct FailedPartition {
     index: i32,
-    /// The load whose entries have to be unloaded; `None` if they are already.
+    /// The load that has failed and has to be unloaded first, or `None` if the partition is already unloaded.
     load_epoch: Option<u64>,
 }
 
@@ -104,7 +108,8 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Opens the topic, loads this broker's partitions and runs timers until `stop`.
     fn run(self: Arc<Self>, ownership: PartitionOwnership, stop: CancellationToken) -> BoxFuture<'static, ()> {
         // This is set before the task runs, or the broker would be ready for a moment before the partitions load.
-        self.runtime().opening.store(matches!(ownership, PartitionOwnership::All), Ordering::Release);
+        let is_single_broker = ownership == PartitionOwnership::All;
+        self.runtime().opening.store(is_single_broker, Ordering::Release);
 
         Box::pin(async move {
             let work = async {
@@ -187,13 +192,14 @@ pub fn append_error_code(error: &LogError) -> Option<ResponseError> {
     }
 }
 
+/// Opens the coordinator's topic, retrying until that succeeds, and creates its partitions in memory.
 async fn open<C: Coordinator>(coordinator: &C, ownership: PartitionOwnership) {
     let runtime = coordinator.runtime();
     let partitions = loop {
         match runtime.log.open().await {
             Ok(partitions) => break partitions,
             Err(error) => {
-                // The broker can serve its other topics meanwhile.
+                // Stop reporting the coordinator as loading, so that the broker becomes ready and serves its other topics.
                 runtime.opening.store(false, Ordering::Release);
                 tracing::error!(topic = runtime.log.topic(), %error, "coordinator topic cannot be opened, retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -249,7 +255,9 @@ async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
         let failed = std::mem::take(&mut *runtime.failed.lock());
         for FailedPartition { index, load_epoch } in failed {
             let Some(partition) = runtime.partitions.get(index) else { continue };
-            if load_epoch.is_some() {
+            let needs_unload = load_epoch.is_some();
+            if needs_unload {
+                // If the failed load is no longer the current one, there is nothing to reload.
                 let Some(entries) = partition.unload(load_epoch, CoordinatorState::Loading) else { continue };
                 coordinator.refuse_waiting(entries);
             }

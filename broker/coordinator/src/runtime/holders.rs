@@ -5,6 +5,8 @@
 //!
 //! A principal with many entries must not get the reserve after a restart, so its entries are stored with their holder,
 //! in a record that other readers of the topic skip. Other holders are not stored, so most clusters have no such records.
+//!
+//! A *namespace* is all ids with a prefix. It can have its own limit, which counts the entries of all brokers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,8 +26,8 @@ use super::{CoordinatorEntry, CoordinatorRuntime};
 /// The version in the key of a holder's record, far from Kafka's and from that of share state (10000). The id follows,
 /// and the value is the principal.
 const KEY_VERSION: [u8; 2] = 11_000_i16.to_be_bytes();
-/// A principal gets the limit's reserve only while it holds less than [`SharedLimit::little`]. Its entries are stored with their
-/// holder once it has half of that, so that a restart does not make it look small.
+/// A principal may use the reserve while its number of entries is below the threshold [`SharedLimit::little`]. The holder of a new
+/// entry is stored once the principal's entries reach that threshold divided by this number.
 const STORED_FROM_DIVISOR: u64 = 2;
 const TOMBSTONES_PER_BATCH: usize = 500;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -50,19 +52,22 @@ impl Requester {
 /// Entries by the prefix of their namespace.
 pub type NamespaceCounts = BTreeMap<String, u64>;
 
-/// Decides on new entries.
+/// The limits and counts that decide whether a new entry may be created.
 pub struct Admission {
     resource: ResourceType,
     pub limit: SharedLimit,
+    /// The number of entries of each principal.
     pub holdings: Arc<Holdings>,
-    /// The result of the last count, plus what this broker has admitted since.
     counts: Mutex<Counts>,
+    /// When a reached limit was last logged.
     logged_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
 struct Counts {
+    /// This broker's entries at the last recount, plus those that it has admitted since.
     own: NamespaceCounts,
+    /// The entries of all other brokers.
     of_peers: NamespaceCounts,
 }
 
@@ -70,6 +75,7 @@ struct Counts {
 #[derive(Debug)]
 pub struct EntryHolder {
     holding: Holding,
+    /// Whether the entry gets a holder record in the log.
     is_stored: bool,
 }
 
@@ -110,7 +116,7 @@ impl Admission {
             && self.count_of(prefix) >= limit
         {
             let is_refused = !namespace.spec.report_only;
-            if self.is_log_due() {
+            self.log_rate_limited(|| {
                 let resource = self.resource;
                 let principal = &*requester.principal;
                 tracing::warn!(
@@ -122,7 +128,7 @@ impl Admission {
                     is_refused,
                     "namespace limit reached"
                 );
-            }
+            });
             if is_refused {
                 return Err(ResponseError::PolicyViolation);
             }
@@ -132,14 +138,15 @@ impl Admission {
         Ok(())
     }
 
-    /// Returns whether a refusal may be logged now, and if so starts the next interval.
-    fn is_log_due(&self) -> bool {
+    /// Calls `write_log`, at most once in each [`REFUSAL_LOG_INTERVAL`].
+    fn log_rate_limited(&self, write_log: impl FnOnce()) {
         let mut logged_at = self.logged_at.lock();
         let is_due = logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL);
         if is_due {
             *logged_at = Some(Instant::now());
+            drop(logged_at);
+            write_log();
         }
-        is_due
     }
 }
 
@@ -151,13 +158,13 @@ impl<T> CoordinatorRuntime<T> {
         let held = principal.map(|principal| holdings.held_by(principal));
 
         if !holdings.admits_at(*limit, self.partitions.entry_count() as u64, principal, 1) {
-            if self.admission.is_log_due() {
+            self.admission.log_rate_limited(|| {
                 if *resource == ResourceType::Group {
                     tracing::warn!(group = id, principal, held, "too many groups: delete unused ones");
                 } else {
                     tracing::warn!(transactional_id = id, principal, held, "too many transactional ids");
                 }
-            }
+            });
             return Err(ResponseError::CoordinatorNotAvailable);
         }
         if let Some(requester) = requester {
@@ -168,6 +175,7 @@ impl<T> CoordinatorRuntime<T> {
         Ok(EntryHolder { holding: holdings.take(principal, 1), is_stored })
     }
 
+    /// Appends the holder record of a new entry, if [`Self::admit`] has decided that it needs one.
     pub(crate) fn store_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
         if let Some(holder) = holder
             && holder.is_stored

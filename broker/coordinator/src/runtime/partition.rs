@@ -1,7 +1,7 @@
 //! One partition of a coordinator's topic, with the state that its records add up to.
 //!
 //! A partition can be loaded, lost to another broker and loaded again. Its entries belong to one load and are never
-//! reused after it.
+//! reused after it. The *load epoch* numbers the loads, so that work which began in an earlier one can be recognized and ignored.
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -136,7 +136,8 @@ impl<T> CoordinatorPartition<T> {
         }
     }
 
-    /// Removes and returns all entries. `None` if `load_epoch` is given and that load is over.
+    /// Removes and returns all entries, and puts the partition into `state`. If `load_epoch` is given and is not the current one,
+    /// does nothing and returns `None`.
     pub(super) fn unload(
         &self,
         load_epoch: Option<u64>,

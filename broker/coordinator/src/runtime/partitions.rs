@@ -107,7 +107,8 @@ impl<T> CoordinatorPartitions<T> {
         // The index is inserted first, so that `create` on another thread finds it.
         self.assigned.lock().insert(index);
         let partition = self.get(index)?;
-        if partition.acquire() { Some(Arc::clone(partition)) } else { None }
+        let is_newly_acquired = partition.acquire();
+        if is_newly_acquired { Some(Arc::clone(partition)) } else { None }
     }
 
     /// Takes a partition from this broker. Returns its entries.

@@ -1,4 +1,7 @@
 //! The log of a coordinator: the partitions of its topic. Tests have logs in memory.
+//!
+//! In a cluster, an append is acknowledged either by the *bucket*, or earlier by a *journal*: a copy that other brokers keep until
+//! the bucket has it. A broker also needs a *lease* from the controller to answer from what it has loaded.
 
 use std::sync::{Arc, OnceLock};
 
@@ -107,6 +110,7 @@ pub struct StateTopicLog {
     logs: Arc<LogManager>,
     /// Absent for a single broker.
     lease: Option<LeaseCheck>,
+    /// The number of partitions, in case the topic has to be created.
     partitions: i32,
     /// Whether a journal acknowledges this log's appends. If so, that is also the default for all other topics.
     is_journaled: bool,
@@ -152,13 +156,13 @@ impl StateLog for StateTopicLog {
             let catalog = self.catalog.clone();
             let logs = self.logs.clone();
             let in_cluster = self.lease.is_some();
-            let ensured = async move { topic.ensure(&catalog, &logs, in_cluster, partitions).await };
+            let ensure_topic = async move { topic.ensure(&catalog, &logs, in_cluster, partitions).await };
 
             let topic = if in_cluster {
-                ensured.await?
+                ensure_topic.await?
             } else {
                 // `run_to_completion` finishes even if the broker stops now: otherwise partitions without a topic would remain.
-                self.logs.run_to_completion(ensured).await.ok_or(LogError::NotLeader)??
+                self.logs.run_to_completion(ensure_topic).await.ok_or(LogError::NotLeader)??
             };
 
             self.id.get_or_init(|| topic.id);
@@ -199,7 +203,8 @@ impl StateLog for StateTopicLog {
 
     fn has_lease(&self, partition: i32) -> bool {
         let Some(has_lease) = &self.lease else { return true };
-        // The state is from the shard that has the partition open, even if the catalog names another one by now.
+        // The state was read from the shard in which the partition is open, so that shard's lease counts, even if the catalog
+        // names another shard by now.
         let open_shard = self.partition(partition).ok().and_then(|partition| partition.shard());
         let shard = open_shard.or_else(|| self.catalog.image().topic(self.topic.name)?.shard(partition));
         shard.is_none_or(|shard| has_lease(shard))
@@ -210,9 +215,16 @@ impl StateLog for StateTopicLog {
     }
 
     fn is_outlived_by(&self, topic: &str) -> bool {
-        // A topic that this broker does not know yet may have chosen the bucket.
-        self.is_journaled
-            && self.catalog.image().topic(topic).is_none_or(|topic| wants_journal(&topic.configs) == Some(false))
+        if !self.is_journaled {
+            return false;
+        }
+
+        match self.catalog.image().topic(topic) {
+            // The journal is the default, so only a topic that has opted out of it waits for the bucket.
+            Some(topic) => wants_journal(&topic.configs) == Some(false),
+            // A topic that this broker does not know yet may have opted out.
+            None => true,
+        }
     }
 
     fn persist(&self, partition: i32) -> AppendFuture {

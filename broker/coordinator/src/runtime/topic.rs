@@ -60,7 +60,7 @@ impl StateTopic {
             return Ok(Arc::clone(existing));
         }
         if in_cluster {
-            // The first controller decides on the number of shards.
+            // The partitions need shards, so wait until the cluster's first controller has decided how many there are.
             let _ = catalog.watch().wait_for(|_| catalog.image().data_shards > 0).await;
         }
 
@@ -73,7 +73,7 @@ impl StateTopic {
             self.create_partitions(logs, &topic).await?;
         }
 
-        let changed = catalog.change(|image| {
+        let catalog_change = catalog.change(|image| {
             // Another broker may have created the topic in the meantime.
             if let Some(existing) = image.topic(self.name) {
                 return Ok::<_, Infallible>((Vec::new(), Arc::clone(existing)));
@@ -81,15 +81,16 @@ impl StateTopic {
             let topic = Topic { shards: image.assign_shards(&[], partitions), ..topic.clone() };
             Ok((vec![CatalogRecord::Topic(topic.clone())], Arc::new(topic)))
         });
-        changed.await.map_err(|error| rejected(&error))
+        catalog_change.await.map_err(|error| rejected(&error))
     }
 
     async fn create_partitions(&self, logs: &LogManager, topic: &Topic) -> Result<(), LogError> {
         let config = Arc::new(self.log_config());
         let ids: Vec<_> = (0..topic.partitions).map(|index| topic.partition_id(index)).collect();
 
+        let may_create = true;
         let mut openings = stream::iter(ids.clone())
-            .map(|id| logs.open(id, Arc::clone(&config), true))
+            .map(|id| logs.open(id, Arc::clone(&config), may_create))
             .buffer_unordered(PARTITIONS_OPENED_AT_ONCE);
         // All openings run to their end, and the first error is kept.
         let mut result = Ok(());
@@ -104,7 +105,7 @@ impl StateTopic {
         if result.is_err()
             && let Err(error) = logs.delete(&ids).await
         {
-            // They stay unused: the next attempt has another topic id.
+            // The partitions that remain do no harm, because the next attempt uses another topic id.
             tracing::warn!(topic = self.name, %error, "unused partitions cannot be deleted");
         }
         result

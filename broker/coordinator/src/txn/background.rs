@@ -1,5 +1,5 @@
-//! The transaction coordinator's part in the runtime: loading, timeouts of transactions and expiry of transactional
-//! ids.
+//! The background work of the transaction coordinator. It loads the transactional ids of a partition, aborts transactions that
+//! have timed out or *lost a topic* (one of their topics was deleted), and removes ids that are no longer used.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,7 +44,8 @@ impl Coordinator for TransactionCoordinator {
 
     fn on_loaded(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
         self.id_added.notify_one();
-        // Only the status at the load counts: a request that has ended a transaction since then completes it itself.
+        // Resume a transaction that was decided, but not completed, before the load. One that a request has decided since then is
+        // completed by that request.
         if entry.was_prepared {
             self.spawn_completion(entry, DecisionSource::Load);
         }
@@ -65,6 +66,7 @@ impl Coordinator for TransactionCoordinator {
 
 impl TransactionCoordinator {
     async fn run_transaction_timeouts(self: &Arc<Self>) {
+        // A broker without transactional ids does not have to wake up for the checks.
         self.id_added.notified().await;
         loop {
             tokio::time::sleep(self.settings.timeout_check).await;
@@ -102,7 +104,8 @@ impl TransactionCoordinator {
             transactional_id = %entry.id, producer_id = aborted.producer_id, timeout_ms = aborted.timeout_ms,
             "transaction timed out"
         );
-        if self.decide(entry, latest, aborted).await.is_ok() {
+        let result = self.decide(entry, latest, aborted).await;
+        if result.is_ok() {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -151,6 +154,7 @@ impl TransactionCoordinator {
         self.remove_if_idle(entry, request.idle_ms).await
     }
 
+    /// Deletes a transactional id if it has been unused for `idle_ms`. Returns whether it was deleted.
     async fn remove_if_idle(
         self: &Arc<Self>,
         entry: Arc<TransactionEntry>,

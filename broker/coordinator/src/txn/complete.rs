@@ -1,4 +1,8 @@
-//! Completes decided transactions: writes a marker to each partition, then stores that the transaction is complete.
+//! Completes transactions that are *decided*: their commit or abort is appended to the coordinator's log. The steps are:
+//!
+//! 1. Wait until the decision is durable.
+//! 2. Write a commit or abort *marker* to each partition of the transaction.
+//! 3. Store that the transaction is complete, and wake the requests that wait for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,48 +50,54 @@ impl TransactionCoordinator {
         self.runtime.tasks.spawn(async move { coordinator.complete_transaction(&entry, source).await });
     }
 
-    /// Writes the markers, and then stores the completion. The markers need no lock, because no request changes a decided
-    /// transaction. The next transaction may begin before the completion is durable: its records come later in the log, so
-    /// a crash that loses the completion loses them too.
+    /// Writes the markers, and then stores the completion. The lock is not held for the markers, because no request changes a
+    /// decided transaction.
     async fn complete_transaction(self: &Arc<Self>, entry: &Arc<TransactionEntry>, source: DecisionSource) {
-        let (decided, durable) = {
+        let (transaction, decision_write) = {
             let mut latest = entry.latest.lock().await;
             if !latest.transaction.status.is_prepared() {
                 return;
             }
             if source == DecisionSource::Load {
-                // A load may find a decision that only the journal has.
+                // The loaded decision may be only in a journal. It has to reach the bucket first, so that no marker can outlive it.
                 latest.durable = self.persist_after(entry, latest.durable.clone());
             }
             (latest.transaction.clone(), latest.durable.clone())
         };
-        if durable.await.is_err() {
+        if decision_write.await.is_err() {
             return;
         }
 
-        self.write_markers(entry, &decided).await;
+        self.write_markers(entry, &transaction).await;
+        self.store_completion(entry, &transaction).await;
+    }
 
-        let stored = loop {
+    /// Stores that a transaction is complete, unless its state has changed. Retries while the log rejects the append.
+    async fn store_completion(self: &Arc<Self>, entry: &Arc<TransactionEntry>, transaction: &Transaction) {
+        let append_result = loop {
             let mut latest = entry.latest.lock().await;
-            if latest.transaction != decided {
+            if latest.transaction != *transaction {
                 return;
             }
-            let complete = latest.transaction.completed(self.clock.now_ms());
-            let stored = self.append_state(entry, &mut latest, complete);
+            let completed_state = latest.transaction.completed(self.clock.now_ms());
+            let result = self.append_state(entry, &mut latest, completed_state);
             drop(latest);
 
-            match stored {
+            match result {
                 Err(ResponseError::CoordinatorNotAvailable) if !self.runtime.tasks.is_closed() => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
-                stored => break stored,
+                result => break result,
             }
         };
 
+        // The next transaction may begin before the completion is durable. Its states come later in the log, so a crash that
+        // loses the completion loses them too.
         entry.completed.notify_waiters();
-        // After a failure, the next load of the partition completes the transaction.
-        if let Ok(durable) = stored {
-            let _ = durable.await;
+
+        // A failure can be ignored, because the next load of the partition completes the transaction again.
+        if let Ok(completion_write) = append_result {
+            let _ = completion_write.await;
         }
     }
 
@@ -109,6 +119,7 @@ impl TransactionCoordinator {
         stream::iter(partitions)
             .for_each_concurrent(CONCURRENT_MARKERS, |(topic, index)| async move {
                 self.write_marker(&topic, index, marker).await;
+                // A deleted topic that had this name may be restored, so it needs the marker too, under the alias of its id.
                 // The aliases are looked up after the write, because the topic may have been deleted during it.
                 for alias in self.former_topics_of(decided, &topic) {
                     self.write_marker(&alias, index, marker).await;

@@ -2,6 +2,10 @@
 //! returns when the new state is durable.
 //!
 //! A transaction is *decided* once its commit or abort is stored, and *complete* once all its markers are written too.
+//!
+//! The lock guards the *latest* state, which is appended but may not be durable yet. A request releases the lock before it waits,
+//! so that the next state can share the flush. In a cluster, durable can mean that a *journal* on other brokers has the state.
+//! States that must survive the loss of a journal wait until the *bucket* has them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -51,6 +55,7 @@ pub struct TransactionCoordinator {
     pub(super) runtime: CoordinatorRuntime<TransactionHandle>,
     pub(super) markers: Arc<dyn MarkerWriter>,
     pub(super) producer_ids: Arc<dyn ProducerIdGenerator>,
+    /// The number of transactions that were aborted by their timeout.
     pub(super) timed_out: AtomicUsize,
     /// Starts the check for timeouts, so that a broker without transactions does not wake for it.
     pub(super) id_added: tokio::sync::Notify,
@@ -98,6 +103,7 @@ impl TransactionCoordinator {
         .await
     }
 
+    /// The detached part of [`Self::init_producer_id`]. If a transaction is open, it aborts that and starts over.
     async fn init_now(
         self: &Arc<Self>,
         entry: Arc<TransactionEntry>,
@@ -125,9 +131,7 @@ impl TransactionCoordinator {
             }
 
             let producer = latest.transaction.producer();
-            let durable = latest.durable.clone();
-            drop(latest);
-            durable.await?;
+            unlock_and_wait_until_durable(latest).await?;
             return Ok(producer);
         }
     }
@@ -155,12 +159,11 @@ impl TransactionCoordinator {
                 if partition_count > MAX_PARTITIONS {
                     return Err(ResponseError::InvalidRequest);
                 }
+                // The returned future is also in `latest.durable`, which is awaited below.
                 drop(coordinator.append_state(&entry, &mut latest, next)?);
             }
 
-            let durable = latest.durable.clone();
-            drop(latest);
-            durable.await
+            unlock_and_wait_until_durable(latest).await
         })
         .await
     }
@@ -169,7 +172,8 @@ impl TransactionCoordinator {
     /// next transaction.
     pub async fn wait_for_completion(&self, id: &str) -> Result<(), ResponseError> {
         let entry = self.find(id)?;
-        self.lock_completed(&entry).await.map(drop)
+        let _guard = self.lock_completed(&entry).await?;
+        Ok(())
     }
 
     /// Returns the partitions that do not belong to the producer's open transaction.
@@ -181,12 +185,9 @@ impl TransactionCoordinator {
     ) -> Result<TransactionPartitions, ResponseError> {
         let entry = self.find(id)?;
         let latest = self.lock_completed(&entry).await?;
-        let missing = latest.transaction.verify(producer, partitions)?;
-
-        let durable = latest.durable.clone();
-        drop(latest);
-        durable.await?;
-        Ok(missing)
+        let missing_partitions = latest.transaction.verify(producer, partitions)?;
+        unlock_and_wait_until_durable(latest).await?;
+        Ok(missing_partitions)
     }
 
     /// Handles an EndTxn request. When the decision is durable, returns the producer id and epoch for the next transaction.
@@ -202,6 +203,7 @@ impl TransactionCoordinator {
         self.run_detached(async move { coordinator.end_now(&entry, producer, commit, client_version).await }).await
     }
 
+    /// The detached part of [`Self::end_transaction`].
     async fn end_now(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
@@ -249,19 +251,22 @@ impl TransactionCoordinator {
     ) -> Result<MutexGuard<'a, LatestTransaction>, ResponseError> {
         let deadline = Instant::now() + COMPLETION_TIMEOUT;
         loop {
-            let mut notified = std::pin::pin!(entry.completed.notified());
-            notified.as_mut().enable();
+            // Register before reading the status, so that a completion in between is not missed.
+            let mut completion = std::pin::pin!(entry.completed.notified());
+            completion.as_mut().enable();
 
             let latest = entry.latest.lock().await;
-            match latest.transaction.status {
+            let status = latest.transaction.status;
+            if status == TransactionStatus::Dead {
                 // The id has expired in the meantime. The client's next request finds a new entry.
-                TransactionStatus::Dead => return Err(ResponseError::NotCoordinator),
-                status if !status.is_prepared() => return Ok(latest),
-                _ => {}
+                return Err(ResponseError::NotCoordinator);
+            }
+            if !status.is_prepared() {
+                return Ok(latest);
             }
 
             drop(latest);
-            timeout_at(deadline, notified).await.map_err(|_| ResponseError::ConcurrentTransactions)?;
+            timeout_at(deadline, completion).await.map_err(|_| ResponseError::ConcurrentTransactions)?;
         }
     }
 
@@ -304,27 +309,28 @@ impl TransactionCoordinator {
 
         // The timeout starts when a transaction begins. Adding partitions to an open one does not extend it.
         if latest.transaction.status != TransactionStatus::Ongoing {
-            latest.times_out_at = Instant::now() + next.time_left(next.started_ms);
+            let full_timeout = next.time_left(next.started_ms);
+            latest.times_out_at = Instant::now() + full_timeout;
         }
         latest.transaction = next;
         Ok(latest.durable.clone())
     }
 
-    /// Resolves when `durable` has, and the entry's records would also survive the loss of a journal.
+    /// Returns a future that waits for `append`, and then until the bucket has the entry's records.
     pub(super) fn persist_after(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
-        durable: DurableFuture,
+        append: DurableFuture,
     ) -> DurableFuture {
-        let persisted = self.runtime.log.persist(entry.partition);
+        let bucket_write = self.runtime.log.persist(entry.partition);
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
 
-        let both = async move {
-            durable.await?;
+        let both_writes = async move {
+            append.await?;
             // If this fails, the record is still in the log. The partition is reloaded, because only a load would resume
             // the completion of a decided transaction.
-            persisted.await.map_err(|error| {
+            bucket_write.await.map_err(|error| {
                 if !error.is_not_leader() {
                     tracing::warn!(transactional_id = %entry.id, %error, "transaction state not stored in the bucket");
                 }
@@ -332,7 +338,7 @@ impl TransactionCoordinator {
                 ResponseError::NotCoordinator
             })
         };
-        both.boxed().shared()
+        both_writes.boxed().shared()
     }
 
     /// Appends the record of a transactional id, or its tombstone.
@@ -343,26 +349,31 @@ impl TransactionCoordinator {
     ) -> Result<DurableFuture, ResponseError> {
         let record = NewRecord { key: Some(encode_key(&entry.id)), value, timestamp: self.clock.now_ms() };
         let partition = self.runtime.partitions.partition_for(&entry.id)?;
-        let appended = partition.append(entry, || self.runtime.log.append(entry.partition, &[record]));
-        let durable =
-            appended.ok_or(ResponseError::NotCoordinator)?.map_err(|error| self.append_failed(entry, &error))?;
+        let Some(append_result) = partition.append(entry, || self.runtime.log.append(entry.partition, &[record]))
+        else {
+            // The entry was unloaded.
+            return Err(ResponseError::NotCoordinator);
+        };
+        let append = append_result.map_err(|error| self.append_failed(entry, &error))?;
 
         let coordinator = Arc::clone(self);
         let entry = Arc::clone(entry);
-        let stored = async move { durable.await.map_err(|error| coordinator.append_failed(&entry, &error)) };
-        Ok(stored.boxed().shared())
+        let durability = async move { append.await.map_err(|error| coordinator.append_failed(&entry, &error)) };
+        Ok(durability.boxed().shared())
     }
 
-    /// Returns the error code for a failed append.
+    /// Logs a failed append, reloads the partition if the outcome is unknown, and returns the code for the client.
     fn append_failed(&self, entry: &TransactionEntry, error: &LogError) -> ResponseError {
         let partition = entry.partition;
         if !error.is_not_leader() {
             tracing::warn!(transactional_id = %entry.id, partition, %error, "transaction state cannot be stored");
         }
-        append_error_code(error).unwrap_or_else(|| {
-            self.reload_partition_of(entry);
-            ResponseError::NotCoordinator
-        })
+        if let Some(code) = append_error_code(error) {
+            return code;
+        }
+
+        self.reload_partition_of(entry);
+        ResponseError::NotCoordinator
     }
 
     pub(super) fn find(&self, id: &str) -> Result<Arc<TransactionEntry>, ResponseError> {
@@ -400,6 +411,12 @@ impl TransactionCoordinator {
     }
 }
 
+async fn unlock_and_wait_until_durable(latest: MutexGuard<'_, LatestTransaction>) -> Result<(), ResponseError> {
+    let durability = latest.durable.clone();
+    drop(latest);
+    durability.await
+}
+
 /// The fast path for partitions that the open transaction already has, which needs no task. Returns `None` if any is
 /// new, the request would be refused, or the transaction is locked.
 fn durable_if_already_added(
@@ -409,10 +426,12 @@ fn durable_if_already_added(
     client_version: i16,
 ) -> Option<DurableFuture> {
     let latest = entry.latest.try_lock().ok()?;
-    // The time does not matter, because a new state is not kept.
-    match latest.transaction.add(producer, partitions, client_version, 0) {
-        Ok(None) => Some(latest.durable.clone()),
-        Ok(Some(_)) | Err(_) => None,
+    // `add` uses the time only for a new state, which is discarded here.
+    let unused_time_ms = 0;
+    let new_state = latest.transaction.add(producer, partitions, client_version, unused_time_ms).ok()?;
+    match new_state {
+        None => Some(latest.durable.clone()),
+        Some(_) => None,
     }
 }
 

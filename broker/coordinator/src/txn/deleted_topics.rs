@@ -15,8 +15,8 @@ use super::limits::DELETION_CLOCK_MARGIN_MS;
 use super::state::{Transaction, TransactionStatus};
 
 impl TransactionCoordinator {
-    /// The current time on the clock that dates the start of transactions, which all brokers of a cluster share.
-    /// The times of deletions are compared with it.
+    /// Returns the current time on the clock that the start times of transactions come from, which all brokers of a cluster
+    /// share. The deletion times of topics are compared with those start times.
     pub fn now_ms(&self) -> i64 {
         self.clock.now_ms()
     }

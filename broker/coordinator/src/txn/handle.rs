@@ -39,8 +39,9 @@ pub(super) struct LatestTransaction {
     pub(super) transaction: Transaction,
     /// Deadline of an open transaction. Monotonic, since the wall clock can be changed.
     pub(super) times_out_at: Instant,
+    /// Resolves when `transaction` is durable.
     pub(super) durable: DurableFuture,
-    /// The transaction has included a topic that the bucket acknowledges, so its states are durable only in the bucket.
+    /// Whether the transaction includes a topic whose writes wait for the bucket. Its own states then wait for the bucket too.
     pub(super) needs_bucket: bool,
 }
 

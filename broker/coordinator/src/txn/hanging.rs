@@ -60,8 +60,8 @@ impl Transaction {
         std::iter::once(self.producer_id).chain(self.previous_producer_id)
     }
 
-    /// Decides on a transaction that was open in a partition before and after this state was read. Only the outcome of the
-    /// producer's last transaction is known, so an earlier one is aborted.
+    /// Decides how to end `open`, a transaction that was open in a partition both before and after `self` was read from the
+    /// coordinator. The coordinator knows only the outcome of the producer's last transaction, so an earlier one is aborted.
     pub fn action_for(&self, topic: &str, index: i32, open: &ActiveProducer) -> OpenTransactionAction {
         let is_running = self.status == TransactionStatus::Ongoing || self.status.is_prepared();
         let has_partition = self.partitions.get(topic).is_some_and(|indexes| indexes.contains(&index));

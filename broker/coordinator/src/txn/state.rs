@@ -1,5 +1,14 @@
 //! The state machine of a transactional id. It has no I/O: each request returns the next state, for the caller to
 //! store, or an error. The transitions are those of Kafka's transaction coordinator, including KIP-890.
+//!
+//! ```text
+//! Empty -> Ongoing -> PrepareCommit -> CompleteCommit
+//!                  -> PrepareAbort  -> CompleteAbort
+//! ```
+//!
+//! A transaction is *prepared*, or *decided*, while its markers are being written. From a complete state the next transaction
+//! goes to `Ongoing` again. Raising (*bumping*) the epoch fences the producer that has the old one. When the epochs of a
+//! producer id are *exhausted*, the transactional id gets a new producer id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -106,6 +115,14 @@ pub(super) enum InitAction {
     Abort(Transaction),
 }
 
+/// What the producer id and epoch in an InitProducerId say about its sender.
+enum InitSender {
+    Current,
+    /// It has the id or epoch that was replaced last, so it may be repeating the request that replaced them.
+    Retrying,
+    Fenced,
+}
+
 /// What the coordinator does for EndTxn.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum EndAction {
@@ -161,22 +178,12 @@ impl Transaction {
         timeout_ms: i32,
         now_ms: i64,
     ) -> Result<InitAction, ResponseError> {
-        if self.epoch != NO_EPOCH
-            && let Some((id, epoch)) = current
-        {
-            // The producer may still use the id that was replaced when its epochs were exhausted.
-            let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH;
-            if id != self.producer_id && !is_previous_id {
-                return Err(ResponseError::ProducerFenced);
-            }
-
-            // An outdated id or epoch is accepted only in a retry of the request that has replaced it.
-            if is_previous_id || epoch != self.epoch {
-                let is_retry = is_previous_id || epoch == self.last_epoch;
-                if is_retry && self.status != TransactionStatus::Ongoing {
-                    return Ok(InitAction::Unchanged);
-                }
-                return Err(ResponseError::ProducerFenced);
+        let is_initialized = self.epoch != NO_EPOCH;
+        if is_initialized && let Some(producer) = current {
+            match self.classify_init_sender(producer) {
+                InitSender::Current => {}
+                InitSender::Retrying if self.status != TransactionStatus::Ongoing => return Ok(InitAction::Unchanged),
+                InitSender::Retrying | InitSender::Fenced => return Err(ResponseError::ProducerFenced),
             }
         }
 
@@ -193,6 +200,22 @@ impl Transaction {
         }
     }
 
+    fn classify_init_sender(&self, (id, epoch): ProducerIdAndEpoch) -> InitSender {
+        let has_exhausted_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH;
+        if has_exhausted_id {
+            InitSender::Retrying
+        } else if id != self.producer_id {
+            InitSender::Fenced
+        } else if epoch == self.epoch {
+            InitSender::Current
+        } else if epoch == self.last_epoch {
+            InitSender::Retrying
+        } else {
+            InitSender::Fenced
+        }
+    }
+
+    /// Returns the state after an InitProducerId.
     fn initialized(&self, epoch: i16, last_epoch: i16, timeout_ms: i32, now_ms: i64) -> Self {
         Self {
             epoch,
@@ -253,6 +276,7 @@ impl Transaction {
         }
     }
 
+    /// Returns those of `partitions` that the transaction does not have.
     fn missing(&self, partitions: &TransactionPartitions) -> TransactionPartitions {
         let mut missing = TransactionPartitions::new();
         for (topic, indexes) in partitions {
@@ -273,8 +297,16 @@ impl Transaction {
         commit: bool,
         client_version: i16,
     ) -> Result<EndAction, ResponseError> {
-        let bumps_epoch = client_version >= TRANSACTION_VERSION_2;
-        if bumps_epoch && self.is_ended(producer) {
+        if client_version >= TRANSACTION_VERSION_2 {
+            self.end_with_epoch_bump(producer, commit)
+        } else {
+            self.end_in_same_epoch(producer, commit)
+        }
+    }
+
+    /// Decides on the EndTxn of a client that gets a new epoch after each transaction. Its retry is recognized by the old epoch.
+    fn end_with_epoch_bump(&self, producer: ProducerIdAndEpoch, commit: bool) -> Result<EndAction, ResponseError> {
+        if self.is_ended(producer) {
             return match self.status {
                 // The transaction has timed out. Kafka Streams recovers from this error, but not from an invalid state.
                 TransactionStatus::CompleteAbort if commit => Err(ResponseError::ProducerFenced),
@@ -286,14 +318,22 @@ impl Transaction {
         self.check(producer)?;
         // A producer aborts without knowing whether the coordinator has its transaction. It needs a new epoch in
         // any case.
-        let aborts_without_transaction = bumps_epoch && !commit && self.status.is_idle();
+        let aborts_without_transaction = !commit && self.status.is_idle();
         if self.status == TransactionStatus::Ongoing || aborts_without_transaction {
-            return Ok(EndAction::Prepare { needs_producer_id: bumps_epoch && self.epoch >= LAST_EPOCH });
+            Ok(EndAction::Prepare { needs_producer_id: self.epoch >= LAST_EPOCH })
+        } else {
+            Err(ResponseError::InvalidTxnState)
         }
+    }
 
-        // An older client keeps its epoch, so its retry is recognized by the outcome.
+    /// Decides on the EndTxn of an older client. It keeps its epoch, so its retry is recognized by the outcome.
+    fn end_in_same_epoch(&self, producer: ProducerIdAndEpoch, commit: bool) -> Result<EndAction, ResponseError> {
+        self.check(producer)?;
+
         let outcome = if commit { TransactionStatus::CompleteCommit } else { TransactionStatus::CompleteAbort };
-        if !bumps_epoch && self.status == outcome {
+        if self.status == TransactionStatus::Ongoing {
+            Ok(EndAction::Prepare { needs_producer_id: false })
+        } else if self.status == outcome {
             Ok(EndAction::AlreadyEnded)
         } else {
             Err(ResponseError::InvalidTxnState)
@@ -303,10 +343,10 @@ impl Transaction {
     /// Whether this is the id and epoch of the last completed transaction. The status has to be checked too, because
     /// InitProducerId also increases the epoch, but leaves the status `Empty`.
     pub(super) fn is_ended(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
-        let bumped = id == self.producer_id && epoch.checked_add(1) == Some(self.epoch);
+        let is_previous_epoch = id == self.producer_id && epoch.checked_add(1) == Some(self.epoch);
         let is_previous_id = self.previous_producer_id == Some(id) && epoch >= LAST_EPOCH && self.epoch == 0;
         matches!(self.status, TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort)
-            && (bumped || is_previous_id)
+            && (is_previous_epoch || is_previous_id)
     }
 
     /// The decision to commit or abort.
@@ -364,7 +404,8 @@ impl Transaction {
     /// timeout.
     pub(super) fn time_left(&self, now_ms: i64) -> Duration {
         let timeout_ms = i64::from(self.timeout_ms).max(0);
-        let left_ms = timeout_ms.saturating_sub(now_ms.saturating_sub(self.started_ms)).clamp(0, timeout_ms);
+        let elapsed_ms = now_ms.saturating_sub(self.started_ms);
+        let left_ms = timeout_ms.saturating_sub(elapsed_ms).clamp(0, timeout_ms);
         Duration::from_millis(left_ms.unsigned_abs())
     }
 
@@ -381,8 +422,9 @@ impl Transaction {
         Self { epoch: i16::MAX, last_epoch: NO_EPOCH, previous_producer_id: None, next_producer_id: None, ..decided }
     }
 
-    /// Whether the transactional id has not been used for `expiration_ms`. If the clock was set back since, the time
-    /// starts now.
+    /// Returns whether the transactional id has not been used for `expiration_ms`.
+    ///
+    /// This also resets an idle id's `updated_ms` to now if it is in the future, as it is after the clock was set back.
     pub(super) fn is_expired(&mut self, expiration_ms: i64, now_ms: i64) -> bool {
         if !self.status.is_idle() {
             return false;

@@ -1,5 +1,9 @@
 //! Members of a consumer group that use the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. None of
 //! them is the leader, because the coordinator assigns the partitions.
+//!
+//! Such a member sees its member epoch as the generation. It can move towards its target assignment only by joining again, so
+//! the group answers `RebalanceInProgress` whenever there is a step to take. The JoinGroup then reports the partitions
+//! that the member owns, and the following SyncGroup returns its new assignment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,9 +85,9 @@ impl ConsumerGroup {
 
     /// Checks the migration policy, the group's size and the member's protocols.
     fn check_classic_join(&self, join: &JoinRequest, id: &Arc<str>) -> Result<(), ResponseError> {
-        // Members that joined under another policy may stay.
-        let is_known = self.members.get(id).is_some_and(ConsumerMember::is_classic);
-        if self.consumer_settings().migration == GroupMigrationPolicy::Disabled && !is_known {
+        // A classic member that joined before migration was disabled may still join again.
+        let is_classic_member = self.members.get(id).is_some_and(ConsumerMember::is_classic);
+        if self.consumer_settings().migration == GroupMigrationPolicy::Disabled && !is_classic_member {
             tracing::info!(group = %self.id, why = "migration is disabled", "classic member cannot join consumer group");
             return Err(ResponseError::InconsistentGroupProtocol);
         }
@@ -143,6 +147,8 @@ impl ConsumerGroup {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
 
+        // The group has a newer epoch, so the assignment is outdated. A member that has to revoke partitions gets it
+        // anyway, because it cannot reach the new epoch before it has revoked them.
         if self.epoch.epoch > member.current.epoch && member.current.state != MemberState::UnrevokedPartitions {
             self.require_rejoin(&id, now);
             return Err(ResponseError::RebalanceInProgress);
@@ -190,6 +196,7 @@ impl ConsumerGroup {
             })
     }
 
+    /// Starts the deadline for the member's next JoinGroup, unless it is already running.
     fn require_rejoin(&mut self, id: &Arc<str>, now: CurrentTime) {
         let timeout = self.members.get(id).map(|member| member.metadata.rebalance_timeout()).unwrap_or_default();
         self.deadlines_of(id).join.get_or_insert(now.at + timeout);
@@ -213,7 +220,7 @@ impl ConsumerGroup {
         Ok(Arc::clone(&identity.member))
     }
 
-    /// The members that a LeaveGroup removes, with a result for each one in the request.
+    /// Looks up the members of a LeaveGroup, given as member id and instance id. Returns the member id or an error for each.
     pub(super) fn classic_leavers(
         &self,
         members: &[(Arc<str>, Option<Arc<str>>)],
@@ -241,7 +248,7 @@ pub(super) fn partitions_by_id(image: &CatalogImage, partitions: &[(Arc<str>, i3
     partitions.iter().filter_map(|(name, partition)| Some((image.topic(name)?.id, *partition))).collect()
 }
 
-/// A classic member's current assignment in its own format.
+/// Encodes a member's current assignment for the classic protocol.
 pub(super) fn classic_assignment(member: &ConsumerMember, image: &CatalogImage) -> bytes::Bytes {
     let classic = member.metadata.classic.as_ref();
     let subscription = classic.and_then(|classic| classic.protocols.first()).map(|protocol| protocol.metadata.clone());

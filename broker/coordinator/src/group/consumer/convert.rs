@@ -21,7 +21,7 @@ use crate::group::state::{CurrentTime, GroupState};
 use crate::runtime::records::RecordError;
 
 impl ConsumerGroup {
-    /// Upgrades a classic group. The new group's records are pending. An empty group starts at epoch 0.
+    /// Upgrades a classic group. The caller has to append the new group's pending records. An empty group starts at epoch 0.
     pub(super) fn from_classic(group: &ClassicGroup, context: &RequestContext) -> Result<Self, GroupError> {
         let mut consumer = Self::new(Arc::clone(&group.id), Arc::clone(&group.settings));
         if group.members.is_empty() {
@@ -35,9 +35,9 @@ impl ConsumerGroup {
 
             // A leader can assign a partition to several members. The first one keeps it.
             let mut assigned = partitions_by_id(context.image, &owned);
-            let taken: Vec<_> =
+            let duplicates: Vec<_> =
                 assigned.partitions().filter(|partition| consumer.owners.contains_key(partition)).collect();
-            for (topic, partition) in taken {
+            for (topic, partition) in duplicates {
                 assigned.remove(topic, partition);
             }
 
@@ -79,7 +79,7 @@ impl ConsumerGroup {
 
     /// Whether the group is downgraded when these members leave.
     pub(super) fn should_downgrade_without(&self, leaving: &[Arc<str>]) -> bool {
-        // A fast path: usually a member with the consumer protocol stays, and the search ends at the first member.
+        // A member with the consumer protocol that stays prevents the downgrade.
         if self.members.iter().any(|(id, member)| !member.is_classic() && !leaving.contains(id)) {
             return false;
         }
@@ -93,14 +93,14 @@ impl ConsumerGroup {
     /// Whether the group is downgraded because a classic static member may have replaced the last member with the
     /// consumer protocol.
     pub(super) fn replaced_last_consumer_member(&self, join: &JoinRequest) -> bool {
-        join.instance.is_some()
-            && join.member.is_empty()
+        let is_new_static_member = join.instance.is_some() && join.member.is_empty();
+        is_new_static_member
             && self.members.values().all(ConsumerMember::is_classic)
             && self.may_downgrade(self.members.len())
     }
 
-    fn may_downgrade(&self, members: usize) -> bool {
-        self.consumer_settings().migration.downgrades() && members <= self.settings.max_size
+    fn may_downgrade(&self, member_count: usize) -> bool {
+        self.consumer_settings().migration.downgrades() && member_count <= self.settings.max_size
     }
 
     /// The group without these members, as a classic one. The caller starts a rebalance.
@@ -120,9 +120,10 @@ impl ConsumerGroup {
                 subscription: Default::default(),
                 assignment: classic_assignment(member, image),
             };
-            let mut member = ClassicMember::from_record(value, None, now.at);
-            member.protocols = classic.protocols.clone();
-            group.add(member, CONSUMER_PROTOCOL_TYPE.into());
+            // A record has room for only one protocol, so the full list is set afterwards.
+            let mut classic_member = ClassicMember::from_record(value, None, now.at);
+            classic_member.protocols = classic.protocols.clone();
+            group.add(classic_member, CONSUMER_PROTOCOL_TYPE.into());
         }
 
         group.protocol = group.select_protocol();

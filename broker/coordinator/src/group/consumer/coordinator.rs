@@ -1,5 +1,8 @@
 //! Requests to consumer groups. Each changes the group under its lock, appends the change as one batch and returns when
-//! that is durable. Groups move between the classic and the consumer protocol here.
+//! that is durable.
+//!
+//! Groups also change their protocol here. A classic group is *upgraded* when the first member with the consumer protocol
+//! joins. A consumer group is *downgraded* when the last such member leaves and classic members remain.
 
 use std::sync::Arc;
 
@@ -8,15 +11,24 @@ use lockgate_catalog::CatalogImage;
 
 use super::heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse};
 use super::{ConsumerGroup, ConsumerProtocol, RequestContext, ShardZones};
+use crate::group::changes::EncodedRecord;
 use crate::group::coordinator::{GroupCoordinator, GroupEntry};
 use crate::group::member::{JoinError, JoinRequest, JoinResponse, JoinResult};
-use crate::group::modern::{GroupError, LEAVE_GROUP_EPOCH};
+use crate::group::modern::{GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH};
 use crate::group::records::OffsetsTopicKey;
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::runtime::Requester;
 
 /// An error of the whole LeaveGroup request, or a result for each member in it.
 type LeaveResult = Result<Vec<Result<(), ResponseError>>, ResponseError>;
+
+/// The outcome of a JoinGroup that was not refused.
+enum JoinOutcome {
+    /// The member has joined the consumer group. Its response has to wait for `durability`.
+    Joined { response: JoinResponse, durability: DurabilityWait },
+    /// The group is of another kind, or has just become classic because it was empty.
+    NotAConsumerGroup,
+}
 
 impl GroupCoordinator {
     /// Handles a ConsumerGroupHeartbeat. `may_describe` returns whether the client has access to a topic.
@@ -28,7 +40,7 @@ impl GroupCoordinator {
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         request.check(&self.settings.consumer)?;
         let entry = match request.epoch {
-            0 => self.find_or_create(&request.group, Some(requester))?,
+            JOIN_GROUP_EPOCH => self.find_or_create(&request.group, Some(requester))?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| not_found(&request.group))?,
         };
 
@@ -41,9 +53,10 @@ impl GroupCoordinator {
     }
 
     fn shard_zones(&self) -> Option<ShardZones> {
-        self.zones.as_ref().and_then(|current| current())
+        self.zones.as_ref().and_then(|read_zones| read_zones())
     }
 
+    /// The part of [`Self::consumer_heartbeat`] that runs under the group's lock.
     fn handle_heartbeat(
         self: &Arc<Self>,
         requester: &Requester,
@@ -55,35 +68,29 @@ impl GroupCoordinator {
         let mut group = entry.lock();
         group.check_alive()?;
 
-        let leaving = std::slice::from_ref(&request.member);
+        let leaving_members = std::slice::from_ref(&request.member);
         let result = match &mut group.kind {
             GroupKind::Share(_) | GroupKind::Streams(_) => return Err(not_a_consumer_group(&entry.id)),
-            GroupKind::Classic(_) if request.epoch != 0 => return Err(not_a_consumer_group(&entry.id)),
+            GroupKind::Classic(_) if request.epoch != JOIN_GROUP_EPOCH => return Err(not_a_consumer_group(&entry.id)),
+            // An upgrade. The heartbeat is applied to a converted copy, so that the group stays classic after an error.
             GroupKind::Classic(classic) => {
                 let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
-                let mut records = Vec::from_iter(classic.tombstone());
-                // The heartbeat upgrades the group. After an error, the group stays classic.
+                let tombstone = classic.tombstone();
                 self.apply_heartbeat(requester, &mut consumer, request, context, now).and_then(|response| {
-                    records.extend(consumer.encoded_pending_records());
-                    self.append_change(entry, &mut group, records, now)?;
-                    consumer.clear_pending();
-                    consumer.start_sessions(context.image, now);
-                    group.become_modern_group(GroupKind::Consumer(consumer));
+                    self.finish_upgrade(entry, &mut group, consumer, tombstone, context.image, now)?;
                     Ok(response)
                 })
             }
+            // A downgrade, which also removes the member and schedules the timer.
+            GroupKind::Consumer(consumer)
+                if request.epoch == LEAVE_GROUP_EPOCH && consumer.should_downgrade_without(leaving_members) =>
+            {
+                let response = dry_run_leave(consumer, request, context)?;
+                self.downgrade(entry, &mut group, leaving_members, context.image, now)?;
+                group.note_use(requester);
+                return Ok((response, DurabilityWait::new(&group)));
+            }
             GroupKind::Consumer(consumer) => {
-                if request.epoch == LEAVE_GROUP_EPOCH && consumer.should_downgrade_without(leaving) {
-                    // `leave` is called only to check the request and build the response. Its changes are rolled back,
-                    // because the downgrade removes the member.
-                    let response = consumer.leave(request, context);
-                    consumer.roll_back();
-                    let response = response?;
-                    self.downgrade(entry, &mut group, leaving, context.image, now)?;
-                    group.note_use(requester);
-                    return Ok((response, DurabilityWait::new(&group)));
-                }
-
                 self.apply_heartbeat(requester, consumer, request, context, now).and_then(|response| {
                     self.append_pending::<ConsumerProtocol>(entry, &mut group, now)?;
                     Ok(response)
@@ -96,6 +103,7 @@ impl GroupCoordinator {
         result.map(|response| (response, DurabilityWait::new(&group)))
     }
 
+    /// Applies a heartbeat in memory. The caller has to append the group's pending records.
     fn apply_heartbeat(
         &self,
         requester: &Requester,
@@ -111,6 +119,26 @@ impl GroupCoordinator {
                 consumer.heartbeat(request, context, now)
             }
         })
+    }
+
+    /// Replaces a classic group with `consumer`, first in the log and then in memory.
+    fn finish_upgrade(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        mut consumer: Box<ConsumerGroup>,
+        classic_tombstone: Option<EncodedRecord>,
+        image: &CatalogImage,
+        now: CurrentTime,
+    ) -> Result<(), ResponseError> {
+        let mut records = Vec::from_iter(classic_tombstone);
+        records.extend(consumer.encoded_pending_records());
+        self.append_change(entry, group, records, now)?;
+
+        consumer.clear_pending();
+        consumer.start_sessions(image, now);
+        group.become_modern_group(GroupKind::Consumer(consumer));
+        Ok(())
     }
 
     /// Moves a consumer group without its `leaving` members to the classic protocol, and starts a rebalance.
@@ -138,6 +166,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
+    /// Removes members from a consumer group, which may downgrade it.
     pub(in crate::group) fn fence_consumers(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -163,8 +192,8 @@ impl GroupCoordinator {
         join: &JoinRequest,
     ) -> Option<JoinResult> {
         let (response, durability) = match self.join_consumer_now(requester, entry, join) {
-            Ok(Some(joined)) => joined,
-            Ok(None) => return None,
+            Ok(JoinOutcome::Joined { response, durability }) => (response, durability),
+            Ok(JoinOutcome::NotAConsumerGroup) => return None,
             Err(error) => return Some(Err(error)),
         };
 
@@ -174,13 +203,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// The part of [`Self::join_consumer`] that runs under the group's lock. `None` means the same as there.
+    /// The part of [`Self::join_consumer`] that runs under the group's lock.
     fn join_consumer_now(
         self: &Arc<Self>,
         requester: &Requester,
         entry: &Arc<GroupEntry>,
         join: &JoinRequest,
-    ) -> Result<Option<(JoinResponse, DurabilityWait)>, JoinError> {
+    ) -> Result<JoinOutcome, JoinError> {
         let now = self.now();
         let image = self.catalog.image();
         let zones = self.shard_zones();
@@ -189,7 +218,9 @@ impl GroupCoordinator {
         let mut group = entry.lock();
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
         let consumer = match &mut group.kind {
-            GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return Ok(None),
+            GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => {
+                return Ok(JoinOutcome::NotAConsumerGroup);
+            }
             GroupKind::Consumer(consumer) => consumer,
         };
 
@@ -197,12 +228,12 @@ impl GroupCoordinator {
             let records = consumer.encoded_tombstones();
             self.append_change(entry, &mut group, records, now).map_err(refused)?;
             group.become_empty_classic_group(now);
-            return Ok(None);
+            return Ok(JoinOutcome::NotAConsumerGroup);
         }
 
         let bytes_before = consumer.bytes();
-        let joined = match consumer.classic_join(join, &context, now) {
-            Ok(joined) => joined,
+        let response = match consumer.classic_join(join, &context, now) {
+            Ok(response) => response,
             Err(error) => {
                 consumer.roll_back();
                 return Err(error);
@@ -217,14 +248,15 @@ impl GroupCoordinator {
         self.append_pending::<ConsumerProtocol>(entry, &mut group, now).map_err(refused)?;
         if group.as_consumer().is_some_and(|consumer| consumer.replaced_last_consumer_member(join)) {
             // The classic member has replaced the last member with the consumer protocol, a static one.
-            if let Err(code) = self.downgrade(entry, &mut group, &[], &image, now) {
+            let leaving_members = &[];
+            if let Err(code) = self.downgrade(entry, &mut group, leaving_members, &image, now) {
                 tracing::warn!(group = %entry.id, %code, "group cannot be downgraded to classic protocol");
             }
         }
 
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
-        Ok(Some((joined, DurabilityWait::new(&group))))
+        Ok(JoinOutcome::Joined { response, durability: DurabilityWait::new(&group) })
     }
 
     /// Handles a LeaveGroup, with which classic members leave a consumer group or an administrator removes any members.
@@ -251,9 +283,20 @@ impl GroupCoordinator {
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
 
-        let per_member = leavers.into_iter().map(|leaver| leaver.map(drop));
-        Some(result.map(|()| per_member.collect()))
+        let member_results = leavers.into_iter().map(|leaver| leaver.map(|_id| ()));
+        Some(result.map(|()| member_results.collect()))
     }
+}
+
+/// Checks the heartbeat of a leaving member and returns its response, but leaves the member in the group.
+fn dry_run_leave(
+    consumer: &mut ConsumerGroup,
+    request: &ConsumerHeartbeatRequest,
+    context: &RequestContext,
+) -> Result<ConsumerHeartbeatResponse, GroupError> {
+    let result = consumer.leave(request, context);
+    consumer.roll_back();
+    result
 }
 
 fn not_found(group: &str) -> GroupError {

@@ -1,4 +1,11 @@
 //! ConsumerGroupHeartbeat, with which members join, report their partitions, receive new ones and leave.
+//!
+//! The heartbeat of a member that joins or stays takes these steps:
+//!
+//! 1. The member's metadata, which includes its subscription, is updated.
+//! 2. The group epoch rises if anything has changed that the assignment depends on.
+//! 3. A new group epoch gets a new *target assignment*: the partitions that each member should end up with.
+//! 4. The member's current assignment moves one step towards its target, and is sent in the response.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,9 +21,12 @@ use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, named, ta
 use crate::group::ConsumerGroupSettings;
 use crate::group::limits::{MAX_ASSIGNOR_NAME_CHARS, MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
 use crate::group::modern::{
-    Assignment, GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState, Protocol,
+    Assignment, GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState, Protocol,
 };
 use crate::group::state::CurrentTime;
+
+/// The rebalance timeout of a heartbeat that does not change it.
+const TIMEOUT_UNCHANGED: i32 = -1;
 
 /// A member's heartbeat. `None` means that a value has not changed.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +41,7 @@ pub struct ConsumerHeartbeatRequest {
     pub rebalance_timeout_ms: i32,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
+    /// The names of the subscribed topics.
     pub names: Option<Vec<Arc<str>>>,
     /// An empty one removes the regular expression.
     pub regex: Option<Arc<str>>,
@@ -76,13 +87,13 @@ impl ConsumerHeartbeatRequest {
         }
 
         match self.epoch {
-            0 if self.rebalance_timeout_ms == -1 => {
+            JOIN_GROUP_EPOCH if self.rebalance_timeout_ms == TIMEOUT_UNCHANGED => {
                 return invalid("RebalanceTimeoutMs must be provided in first request.");
             }
-            0 if self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) => {
+            JOIN_GROUP_EPOCH if self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) => {
                 return invalid("TopicPartitions must be empty when (re-)joining.");
             }
-            0 if self.names.is_none() && self.regex.is_none() => {
+            JOIN_GROUP_EPOCH if self.names.is_none() && self.regex.is_none() => {
                 return invalid("Either SubscribedTopicNames or SubscribedTopicRegex must be set in first request.");
             }
             LEAVE_GROUP_STATIC_MEMBER_EPOCH if self.instance.is_none() => return invalid("InstanceId can't be null."),
@@ -117,7 +128,7 @@ impl ConsumerHeartbeatRequest {
 
     /// The member's metadata after this heartbeat.
     fn updated_metadata(&self, before: &MemberMetadata) -> MemberMetadata {
-        let latest = |now: &Option<Arc<str>>, before: &Option<Arc<str>>| now.clone().or_else(|| before.clone());
+        let latest = |new: &Option<Arc<str>>, old: &Option<Arc<str>>| new.clone().or_else(|| old.clone());
         MemberMetadata {
             instance: latest(&self.instance, &before.instance),
             rack: latest(&self.rack, &before.rack),
@@ -129,7 +140,7 @@ impl ConsumerHeartbeatRequest {
             },
             regex: latest(&self.regex, &before.regex).filter(|regex| !regex.is_empty()),
             rebalance_timeout_ms: match self.rebalance_timeout_ms {
-                -1 => before.rebalance_timeout_ms,
+                TIMEOUT_UNCHANGED => before.rebalance_timeout_ms,
                 timeout => timeout,
             },
             assignor: latest(&self.assignor, &before.assignor),
@@ -140,7 +151,31 @@ impl ConsumerHeartbeatRequest {
     /// Whether the request has all values. Its response then has all values, too.
     fn is_full_request(&self) -> bool {
         let subscribes = self.names.is_some() || self.regex.is_some();
-        self.epoch == 0 || (self.rebalance_timeout_ms != -1 && subscribes && self.owned.is_some())
+        let has_all_fields = self.rebalance_timeout_ms != TIMEOUT_UNCHANGED && subscribes && self.owned.is_some();
+        self.epoch == JOIN_GROUP_EPOCH || has_all_fields
+    }
+}
+
+/// Which fields of a member's metadata a request changes.
+struct MetadataChanges {
+    topic_names: bool,
+    regex: bool,
+    rack: bool,
+    assignor: bool,
+}
+
+impl MetadataChanges {
+    fn between(old: Option<&MemberMetadata>, new: &MemberMetadata) -> Self {
+        match old {
+            Some(old) => Self {
+                topic_names: old.names != new.names,
+                regex: old.regex != new.regex,
+                rack: old.rack != new.rack,
+                assignor: old.assignor != new.assignor,
+            },
+            // A new member always causes a new assignment, which takes its rack and assignor into account.
+            None => Self { topic_names: true, regex: new.regex.is_some(), rack: false, assignor: false },
+        }
     }
 }
 
@@ -156,21 +191,23 @@ impl ConsumerGroup {
         let owned = request.owned.as_ref().map(|owned| owned.iter().copied().collect::<Assignment>());
         let id =
             if request.member.is_empty() { Uuid::new_v4().to_string().into() } else { Arc::clone(&request.member) };
-        let before = self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned.as_ref())?;
+        let old_member = self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned.as_ref())?;
 
-        let assigned_before = before.as_ref().map(|member| member.current.assigned.clone());
-        let metadata = request.updated_metadata(&before.unwrap_or_default().metadata);
+        let old_assignment = old_member.as_ref().map(|member| member.current.assigned.clone());
+        let metadata = request.updated_metadata(&old_member.unwrap_or_default().metadata);
         self.update_member(&id, metadata, context, now)?;
         let current = self.keep_member(&id, owned.as_ref(), context.image, now)?;
 
+        // A member that waits for its first assignment is told to come back as soon as that can be computed.
         let times = ConsumerProtocol::times(self, context.image);
         let heartbeat_interval = match self.time_to_assignment(&id, now) {
             Some(wait) => wait.max(MIN_HEARTBEAT_INTERVAL).min(times.heartbeat_interval),
             None => times.heartbeat_interval,
         };
 
-        let changed = assigned_before.as_ref() != Some(&current.assigned);
-        let assignment = if request.is_full_request() || changed { Some(named(&current.assigned)) } else { None };
+        let has_new_assignment = old_assignment.as_ref() != Some(&current.assigned);
+        let assignment =
+            if request.is_full_request() || has_new_assignment { Some(named(&current.assigned)) } else { None };
         Ok(ConsumerHeartbeatResponse {
             member: id,
             epoch: current.epoch,
@@ -199,40 +236,39 @@ impl ConsumerGroup {
         context: &RequestContext,
         now: CurrentTime,
     ) -> Result<(), GroupError> {
-        let before = self.members.get(id).map(|member| member.metadata.clone());
-        let names_changed = before.as_ref().is_none_or(|before| before.names != metadata.names);
-        let regex_changed = match &before {
-            Some(before) => before.regex != metadata.regex,
-            None => metadata.regex.is_some(),
-        };
+        let old_metadata = self.members.get(id).map(|member| member.metadata.clone());
+        let changes = MetadataChanges::between(old_metadata.as_ref(), &metadata);
+        let subscription_changed = changes.topic_names || changes.regex;
+
         // As in Kafka, a member that subscribes both by name and by regular expression gets the named topics at once.
         // Matching its expression is deferred until the next heartbeat.
-        let deferred = if regex_changed && !metadata.names.is_empty() { metadata.regex.clone() } else { None };
+        let deferred_regex = if changes.regex && !metadata.names.is_empty() { metadata.regex.clone() } else { None };
 
-        if before.as_ref().is_some_and(|before| before.rack != metadata.rack) {
+        if changes.rack {
             self.protocol.zone_changes.note_change(now);
         }
-        let changes_assignor = before.as_ref().is_some_and(|before| before.assignor != metadata.assignor);
-        let assignor_before = changes_assignor.then(|| self.preferred_assignor());
-        if before.as_ref() != Some(&metadata) {
+        // The members vote for the group's assignor, so a changed vote may change the winner.
+        let old_group_assignor = if changes.assignor { Some(self.preferred_assignor()) } else { None };
+        if old_metadata.as_ref() != Some(&metadata) {
             self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
             if self.bytes() > MAX_GROUP_BYTES {
                 return Err(ResponseError::GroupMaxSizeReached.into());
             }
         }
 
-        let matches_changed = self.refresh_regexes(deferred.as_ref(), context, now);
-        let assignor_changed = assignor_before.is_some_and(|before| before != self.preferred_assignor());
-        self.update_epoch(names_changed || regex_changed || matches_changed || assignor_changed, context.image);
+        let matches_changed = self.refresh_regexes(deferred_regex.as_ref(), context, now);
+        let group_assignor_changed = old_group_assignor.is_some_and(|old| old != self.preferred_assignor());
+        self.update_epoch(subscription_changed || matches_changed || group_assignor_changed, context.image);
+
         let zones_need_assignment = self.follow_zones(context, now);
         if zones_need_assignment {
             self.update_epoch(zones_need_assignment, context.image);
         }
 
-        // A classic member without an assignment would join again and again.
-        let is_classic = self.members.get(id).is_some_and(ConsumerMember::is_classic);
-        self.update_target_assignment(context, now, is_classic);
-        if names_changed || regex_changed {
+        // A classic member cannot wait for a delayed assignment: it would join again and again.
+        let skips_delay = self.members.get(id).is_some_and(ConsumerMember::is_classic);
+        self.update_target_assignment(context, now, skips_delay);
+        if subscription_changed {
             self.revoke_unsubscribed(id, context.image);
         }
         Ok(())

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use crate::group::causes::MemberClient;
 use crate::group::member::{GroupProtocol, duration_from_ms, protocol_bytes};
 use crate::group::modern::{Member, Metadata};
 
@@ -18,6 +19,7 @@ pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) rack: Option<Arc<str>>,
     pub(in crate::group) client_id: Arc<str>,
     pub(in crate::group) client_host: Arc<str>,
+    /// The names of the subscribed topics.
     pub(in crate::group) names: BTreeSet<Arc<str>>,
     /// The subscribed regular expression, which is never empty.
     pub(in crate::group) regex: Option<Arc<str>>,
@@ -43,8 +45,8 @@ impl Metadata for MemberMetadata {
         self.classic.as_ref().map(|classic| duration_from_ms(classic.session_timeout_ms))
     }
 
-    fn client(&self) -> [&str; 2] {
-        [&self.client_id, &self.client_host]
+    fn client(&self) -> MemberClient<'_> {
+        MemberClient { id: &self.client_id, host: &self.client_host }
     }
 
     fn rebalance_timeout(&self) -> Duration {
@@ -52,10 +54,10 @@ impl Metadata for MemberMetadata {
     }
 
     fn bytes(&self) -> usize {
-        let options = [&self.instance, &self.rack, &self.regex, &self.assignor];
-        let options: usize = options.into_iter().flatten().map(|text| text.len()).sum();
-        let classic = self.classic.as_ref().map_or(0, |classic| protocol_bytes(&classic.protocols));
-        let names: usize = self.names.iter().map(|name| name.len()).sum();
-        self.client_id.len() + self.client_host.len() + options + names + classic
+        let optional_fields = [&self.instance, &self.rack, &self.regex, &self.assignor];
+        let optional_bytes: usize = optional_fields.into_iter().flatten().map(|text| text.len()).sum();
+        let classic_bytes = self.classic.as_ref().map_or(0, |classic| protocol_bytes(&classic.protocols));
+        let name_bytes: usize = self.names.iter().map(|name| name.len()).sum();
+        self.client_id.len() + self.client_host.len() + optional_bytes + name_bytes + classic_bytes
     }
 }

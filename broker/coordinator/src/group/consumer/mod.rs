@@ -50,8 +50,10 @@ pub(super) struct RequestContext<'a> {
 
 pub(super) type ConsumerGroup = ModernGroup<ConsumerProtocol>;
 
+/// The state that a consumer group has in addition to that of every [`ModernGroup`].
 #[derive(Debug, Default)]
 pub(super) struct ConsumerProtocol {
+    /// The matching topics of each subscribed regular expression.
     regexes: BTreeMap<Arc<str>, ResolvedRegex>,
     subscriptions: SubscriptionCounts,
     zone_changes: ZoneChanges,

@@ -74,18 +74,18 @@ pub(in crate::group) fn named(assignment: &Assignment) -> TopicIdPartitions {
 }
 
 impl GroupCoordinator {
-    pub fn describe_consumer_group(&self, group: &str) -> Result<ConsumerGroupDescription, GroupError> {
-        check_group_id(group)?;
-        let not_found = || GroupError::new(ResponseError::GroupIdNotFound, format!("Group {group} not found."));
-        let entry = self.runtime.partitions.find(group)?.ok_or_else(not_found)?;
+    pub fn describe_consumer_group(&self, id: &str) -> Result<ConsumerGroupDescription, GroupError> {
+        check_group_id(id)?;
+        let not_found = || GroupError::new(ResponseError::GroupIdNotFound, format!("Group {id} not found."));
+        let entry = self.runtime.partitions.find(id)?.ok_or_else(not_found)?;
 
-        let found = entry.lock();
-        if found.is_dead() {
+        let group = entry.lock();
+        if group.is_dead() {
             return Err(not_found());
         }
-        match &found.kind {
+        match &group.kind {
             GroupKind::Consumer(consumer) => Ok(consumer.describe()),
-            GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => Err(not_a_consumer_group(group)),
+            GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => Err(not_a_consumer_group(id)),
         }
     }
 }

@@ -60,6 +60,7 @@ pub(in crate::group) struct ResolvedRegex {
 }
 
 impl ConsumerRecord {
+    /// Returns the record's key and value. A tombstone has no value.
     pub(in crate::group) fn encode(&self, group: &str) -> (Bytes, Option<Bytes>) {
         match self {
             Self::GroupEpoch(value) => (encode_key(GROUP, group, None), value.as_ref().map(encode_group_epoch)),
@@ -207,6 +208,7 @@ pub(in crate::group) fn put_assignment(value: &mut RecordWriter, assignment: &As
     put_topics(value, assignment, None);
 }
 
+/// Writes an assignment. With `current`, also writes the epoch in which the member got each partition.
 fn put_topics(value: &mut RecordWriter, assignment: &Assignment, current: Option<&CurrentAssignment<Uuid>>) {
     value.put_array_len(assignment.topic_count());
     for (topic, partitions) in assignment.topics() {
@@ -324,10 +326,11 @@ pub(in crate::group) fn read_assignment(reader: &mut RecordReader) -> Result<Ass
     read_partitions(reader, &mut AssignmentEpochs::new(), RecordReader::read_uuid)
 }
 
-/// Reads a list of topics or subtopologies. Adds the epochs of their partitions to `since`, if the record has them.
+/// Reads a list of topics or subtopologies with their partitions. If the record says in which epoch the member got each
+/// partition, adds that to `assignment_epochs`.
 pub(in crate::group) fn read_partitions<K: Clone + Ord>(
     reader: &mut RecordReader,
-    since: &mut AssignmentEpochs<K>,
+    assignment_epochs: &mut AssignmentEpochs<K>,
     read_key: impl Fn(&mut RecordReader) -> Result<K, RecordError>,
 ) -> Result<Partitions<K>, RecordError> {
     let lists = reader.read_array(|reader| {
@@ -336,7 +339,7 @@ pub(in crate::group) fn read_partitions<K: Clone + Ord>(
         reader.read_tagged_fields(|tag, field| {
             if tag == ASSIGNMENT_EPOCHS_TAG {
                 let epochs = RecordReader::new(field, FLEXIBLE).read_nullable_array(RecordReader::read_i32)?;
-                since.extend(partitions.iter().cloned().zip(epochs));
+                assignment_epochs.extend(partitions.iter().cloned().zip(epochs));
             }
             Ok(())
         })?;
@@ -354,18 +357,18 @@ pub(in crate::group) fn read_current<K: Ord>(
     let previous_epoch = reader.read_i32()?;
     let state = MemberState::from_number(reader.read_i8()?);
 
-    let mut since = AssignmentEpochs::new();
-    let assigned = read(reader, &mut since)?;
-    let revoking = read(reader, &mut since)?;
+    let mut assignment_epochs = AssignmentEpochs::new();
+    let assigned = read(reader, &mut assignment_epochs)?;
+    let revoking = read(reader, &mut assignment_epochs)?;
     reader.skip_tagged_fields()?;
 
     // In memory, only the partitions from earlier epochs have an entry.
-    since.retain(|_, assigned_epoch| *assigned_epoch < epoch);
-    Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, since })
+    assignment_epochs.retain(|_, assigned_epoch| *assigned_epoch < epoch);
+    Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, since: assignment_epochs })
 }
 
 fn read_current_assignment(reader: &mut RecordReader) -> Result<CurrentAssignment<Uuid>, RecordError> {
-    read_current(reader, |reader, since| read_partitions(reader, since, RecordReader::read_uuid))
+    read_current(reader, |reader, epochs| read_partitions(reader, epochs, RecordReader::read_uuid))
 }
 
 fn read_resolved_regex(reader: &mut RecordReader) -> Result<ResolvedRegex, RecordError> {

@@ -1,5 +1,8 @@
-//! Computes the target assignment. Regular expressions are matched with the topics, a change of subscriptions or topics
-//! increases the group epoch, and each new group epoch gets a new target assignment.
+//! Computes the *target assignment*: the partitions that each member should end up with. There are three steps:
+//!
+//! 1. Subscribed regular expressions are *resolved* to the topics that match them.
+//! 2. A change of subscriptions or of subscribed topics increases the group epoch.
+//! 3. A new group epoch gets a new target assignment. Large groups keep a minimum interval between two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +34,7 @@ pub(super) fn compile_regex(regex: &str) -> Result<Regex, GroupError> {
         GroupError::new(ResponseError::InvalidRegularExpression, message)
     };
     let build = |text: &str| RegexBuilder::new(text).size_limit(MAX_REGEX_PROGRAM_BYTES).build();
-    // It is compiled on its own first, because an unbalanced bracket could become valid within the group.
+    // The expression is checked alone first: an invalid one such as `a)(b` would compile inside the added parentheses.
     build(regex).map_err(|error| invalid(error.to_string()))?;
     build(&format!(r"\A(?:{regex})\z")).map_err(|error| invalid(error.to_string()))
 }
@@ -55,23 +58,23 @@ pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
 }
 
 impl ConsumerGroup {
-    /// Matches new regular expressions with the topics, except the `deferred` one, and repeats that from time to time.
-    /// Returns whether any matches have changed.
+    /// Resolves the regular expressions that are new or due for a refresh. If `deferred_regex` is new, it is left for the next
+    /// call. Returns whether any matches have changed.
     pub(super) fn refresh_regexes(
         &mut self,
-        deferred: Option<&Arc<str>>,
+        deferred_regex: Option<&Arc<str>>,
         context: &RequestContext,
         now: CurrentTime,
     ) -> bool {
-        let used: Vec<Arc<str>> = self.protocol.subscriptions.regexes().cloned().collect();
+        let subscribed_regexes: Vec<Arc<str>> = self.protocol.subscriptions.regexes().cloned().collect();
         self.remove_unused_regexes();
 
-        let mut changed = false;
-        for regex in used {
-            let known = self.protocol.regexes.get(&regex);
-            let is_due = match known {
-                Some(known) => self.is_due(known, context.image, now),
-                None => deferred != Some(&regex),
+        let mut matches_changed = false;
+        for regex in subscribed_regexes {
+            let old_matches = self.protocol.regexes.get(&regex);
+            let is_due = match old_matches {
+                Some(old_matches) => self.is_due(old_matches, context.image, now),
+                None => deferred_regex != Some(&regex),
             };
             if !is_due {
                 continue;
@@ -82,13 +85,15 @@ impl ConsumerGroup {
                 Ok(compiled) => matching_topics(&compiled, context),
                 Err(_) => BTreeSet::new(),
             };
-            changed |= known.is_none_or(|known| known.topics != topics);
+            if old_matches.is_none_or(|old_matches| old_matches.topics != topics) {
+                matches_changed = true;
+            }
 
             let version = i64::try_from(context.image.version).unwrap_or(i64::MAX);
             let resolved = ResolvedRegex { topics, version, at_ms: now.wall_ms };
             self.put(ConsumerRecord::Protocol(SubscriptionRecord::Regex(regex, Some(resolved))));
         }
-        changed
+        matches_changed
     }
 
     pub(super) fn remove_unused_regexes(&mut self) {
@@ -108,20 +113,21 @@ impl ConsumerGroup {
     /// longer interval, because ACLs may have changed.
     fn is_due(&self, resolved: &ResolvedRegex, image: &CatalogImage, now: CurrentTime) -> bool {
         // The difference is absolute, because the clock may have been set back.
-        let age = now.wall_ms.abs_diff(resolved.at_ms);
-        let interval = u64::try_from(self.consumer_settings().regex_refresh.as_millis()).unwrap_or(u64::MAX);
+        let age_ms = now.wall_ms.abs_diff(resolved.at_ms);
+        let interval_ms = u64::try_from(self.consumer_settings().regex_refresh.as_millis()).unwrap_or(u64::MAX);
         let image_changed = i64::try_from(image.version).unwrap_or(i64::MAX) != resolved.version;
-        age >= interval || (image_changed && age >= MIN_REGEX_REFRESH_INTERVAL_MS)
+        age_ms >= interval_ms || (image_changed && age_ms >= MIN_REGEX_REFRESH_INTERVAL_MS)
     }
 
-    /// Increases the group epoch if subscriptions (`bump`) or metadata of subscribed topics have changed.
-    pub(super) fn update_epoch(&mut self, bump: bool, image: &CatalogImage) {
-        if !bump && self.hashed_image_version == Some(image.version) {
+    /// Increases the group epoch if the caller forces that, or the metadata of subscribed topics has changed.
+    pub(super) fn update_epoch(&mut self, force_new_epoch: bool, image: &CatalogImage) {
+        let is_hash_current = self.hashed_image_version == Some(image.version);
+        if is_hash_current && !force_new_epoch {
             return;
         }
         let topics: Vec<_> =
             self.subscribed_topics().into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
-        self.set_metadata_hash(bump, metadata_hash(&topics), image);
+        self.set_metadata_hash(force_new_epoch, metadata_hash(&topics), image);
     }
 
     /// Computes the target assignment for the current group epoch. `at_once` ignores the time since the last one.
@@ -137,8 +143,9 @@ impl ConsumerGroup {
         }
 
         let spec = self.spec(context);
-        let partitions = spec.topics.values().map(|partitions| *partitions as usize).sum();
-        self.set_target_assignment(super::assignor::assign(self.preferred_assignor(), &spec), partitions, now);
+        let partition_count = spec.topics.values().map(|partitions| *partitions as usize).sum();
+        let targets = super::assignor::assign(self.preferred_assignor(), &spec);
+        self.set_target_assignment(targets, partition_count, now);
     }
 
     /// Time until the next target assignment, for members that are not in the current one.
@@ -150,6 +157,7 @@ impl ConsumerGroup {
         self.next_assignment_at.map(|until| until.saturating_duration_since(now.at))
     }
 
+    /// Returns the group as the input of an assignor.
     pub(super) fn spec(&self, context: &RequestContext) -> GroupSpec {
         let mut spec = GroupSpec::default();
         for (id, member) in &self.members {

@@ -1,8 +1,10 @@
-//! Keeps the partitions of a group with racks in the zones of their members, when partitions or members change their
-//! zone. Failovers and restarts do that for a moment, so the group waits until the zones have settled. It then gets a
-//! new epoch only if more partitions would be in their member's zone.
+//! Reassigns a group when its partitions or members move to other availability zones. A member's zone is its rack, and a
+//! partition's zone is that of its shard. A partition is *local* if it is in the zone of its member.
 //!
-//! Nothing of this is stored. A load counts as a change, so a new coordinator makes up for what the old one has missed.
+//! Failovers and restarts change zones only briefly. So a change is first just noted, as *unchecked*. When the zones have
+//! settled, the *check* computes a trial assignment. The group gets a new epoch only if that has more local partitions.
+//!
+//! None of this is stored. A group that was just loaded starts with an unchecked change, in case its previous coordinator had one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,12 +25,18 @@ pub type ShardZoneSource = Arc<dyn Fn() -> Option<ShardZones> + Send + Sync>;
 
 #[derive(Debug, Default)]
 pub(super) struct ZoneChanges {
-    /// The version of the catalog's image and the zones of the shards, when `hash` was computed.
-    hashed: Option<(u64, ShardZones)>,
+    /// What `hash` was computed from.
+    hashed: Option<HashInputs>,
     /// A hash of the zones that the subscribed partitions are in.
     hash: Option<u64>,
     /// The first and the last change that the target assignment may not reflect.
     unchecked: Option<ChangeTimes>,
+}
+
+#[derive(Debug, PartialEq)]
+struct HashInputs {
+    image_version: u64,
+    shard_zones: ShardZones,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +61,7 @@ impl ZoneChanges {
 }
 
 impl ConsumerGroup {
-    /// Follows the zones of the subscribed partitions. Returns whether the group needs a new assignment for them.
+    /// Notes changes of zones, and runs the check if it is due. Returns whether the group needs a new assignment.
     pub(super) fn follow_zones(&mut self, context: &RequestContext, now: CurrentTime) -> bool {
         let Some(shard_zones) = self.relevant_zones(context) else {
             self.protocol.zone_changes = ZoneChanges::default();
@@ -67,28 +75,29 @@ impl ConsumerGroup {
         }
 
         let spec = self.spec(context);
-        let assigned = super::assignor::assign(self.preferred_assignor(), &spec);
+        let trial_assignment = super::assignor::assign(self.preferred_assignor(), &spec);
         let before = spec.local_partitions(&self.target_assignments);
-        let after = spec.local_partitions(&assigned);
-        if after > before {
-            // The change stays unchecked, since the append of the new assignment may fail.
-            tracing::info!(group = %self.id, before, after, "group can have more partitions in its members' zones");
-        } else {
+        let after = spec.local_partitions(&trial_assignment);
+        if after <= before {
             self.protocol.zone_changes.unchecked = None;
+            return false;
         }
-        after > before
+
+        // The change stays unchecked, so that the check is repeated if the new assignment cannot be appended.
+        tracing::info!(group = %self.id, before, after, "group can have more partitions in its members' zones");
+        true
     }
 
     /// Notes a change if the subscribed partitions are in other zones than at the last call.
     fn detect_zone_change(&mut self, context: &RequestContext, shard_zones: &ShardZones, now: CurrentTime) {
-        let current = Some((context.image.version, Arc::clone(shard_zones)));
-        if self.protocol.zone_changes.hashed == current {
+        let inputs = HashInputs { image_version: context.image.version, shard_zones: Arc::clone(shard_zones) };
+        if self.protocol.zone_changes.hashed.as_ref() == Some(&inputs) {
             return;
         }
 
         let hash = self.hash_zones(context, shard_zones);
         let changes = &mut self.protocol.zone_changes;
-        changes.hashed = current;
+        changes.hashed = Some(inputs);
         if changes.hash != Some(hash) {
             changes.hash = Some(hash);
             changes.note_change(now);
@@ -115,28 +124,29 @@ impl ConsumerGroup {
     pub(super) fn add_zones(&self, spec: &mut GroupSpec, context: &RequestContext) {
         let Some(shard_zones) = self.relevant_zones(context) else { return };
 
-        let with_shards: HashSet<&Arc<str>> = shard_zones.values().collect();
-        let mut numbers: HashMap<&Arc<str>, Zone> = HashMap::new();
+        let zones_with_shards: HashSet<&Arc<str>> = shard_zones.values().collect();
+        let mut zone_numbers: HashMap<&Arc<str>, Zone> = HashMap::new();
         for (member, member_spec) in self.members.values().zip(spec.members.values_mut()) {
             member_spec.zone = match &member.metadata.rack {
-                Some(rack) if with_shards.contains(rack) => {
-                    let next = numbers.len();
-                    Some(*numbers.entry(rack).or_insert(next))
+                Some(rack) if zones_with_shards.contains(rack) => {
+                    let next_number = zone_numbers.len();
+                    Some(*zone_numbers.entry(rack).or_insert(next_number))
                 }
                 _ => None,
             };
         }
-        if numbers.is_empty() {
+        if zone_numbers.is_empty() {
             return;
         }
 
         for topic in spec.topics.keys().filter_map(|id| context.image.topic_by_id(*id)) {
-            let zones = zones_of(topic, shard_zones).map(|zone| numbers.get(zone?).copied());
+            let zones = zones_of(topic, shard_zones).map(|zone| zone_numbers.get(zone?).copied());
             spec.zones.insert(topic.id, zones.collect());
         }
     }
 }
 
+/// Returns the zone of each partition of a topic, or `None` where it has none.
 fn zones_of<'a>(topic: &'a Topic, shard_zones: &'a ShardZones) -> impl Iterator<Item = Option<&'a Arc<str>>> {
     (0..topic.partitions).map(move |index| shard_zones.get(&topic.shard(index)?))
 }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 /// Partitions by topic id.
 pub(in crate::group) type Assignment = Partitions<Uuid>;
 
-/// Partitions by topic, or by what a protocol has in its place. Topics without partitions are removed.
+/// Partition indexes by key: a topic id, or in a streams group a subtopology and role. No key has an empty set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Partitions<K>(BTreeMap<K, BTreeSet<i32>>);
 
@@ -18,6 +18,7 @@ impl<K> Default for Partitions<K> {
 }
 
 impl<K: Clone + Ord> Partitions<K> {
+    /// Adds a partition, and returns whether it is new.
     pub(in crate::group) fn insert(&mut self, topic: K, partition: i32) -> bool {
         self.0.entry(topic).or_default().insert(partition)
     }
@@ -57,12 +58,12 @@ impl<K: Clone + Ord> Partitions<K> {
             .flat_map(|(topic, partitions)| partitions.iter().map(move |partition| (topic.clone(), *partition)))
     }
 
-    pub(in crate::group) fn is_subset(&self, of: &Self) -> bool {
-        self.partitions().all(|(topic, partition)| of.contains(topic, partition))
+    pub(in crate::group) fn is_subset(&self, other: &Self) -> bool {
+        self.partitions().all(|(topic, partition)| other.contains(topic, partition))
     }
 
-    pub(in crate::group) fn overlaps(&self, with: &Self) -> bool {
-        self.partitions().any(|(topic, partition)| with.contains(topic, partition))
+    pub(in crate::group) fn overlaps(&self, other: &Self) -> bool {
+        self.partitions().any(|(topic, partition)| other.contains(topic, partition))
     }
 }
 

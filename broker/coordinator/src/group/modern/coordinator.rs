@@ -1,4 +1,7 @@
-//! Stores the changes of modern groups, each as one batch, and removes their expired members.
+//! Stores the changes of *modern* (consumer and streams) groups, and *fences* (removes) their expired members.
+//!
+//! A request first changes its group in memory, which leaves *pending* records. These are then appended as one batch. If either
+//! step fails, the group is rolled back.
 
 use std::sync::Arc;
 
@@ -27,7 +30,7 @@ impl ClassicGroup {
 }
 
 impl GroupCoordinator {
-    /// Changes a group within the memory limit. Its records are pending, or reverted after an error.
+    /// Calls `change`, and rolls the group back if that fails or exceeds the memory limit.
     pub(in crate::group) fn change_in_memory<P: Protocol, T>(
         &self,
         requester: &Requester,
@@ -62,7 +65,8 @@ impl GroupCoordinator {
         if records.is_empty() {
             return Ok(());
         }
-        self.write_batch(entry, group, records, GroupChange::AppliedRecords, now).map(drop)
+        let _receiver = self.write_batch(entry, group, records, GroupChange::AppliedRecords, now)?;
+        Ok(())
     }
 
     /// Appends the group's pending records, or reverts them after an error.
@@ -78,11 +82,14 @@ impl GroupCoordinator {
         }
 
         let records = modern.encoded_pending_records().collect();
-        let appended = self.append_change(entry, group, records, now);
+        let append_result = self.append_change(entry, group, records, now);
         if let Some(modern) = P::group(&mut group.kind) {
-            if appended.is_ok() { modern.clear_pending() } else { modern.roll_back() }
+            match append_result {
+                Ok(()) => modern.clear_pending(),
+                Err(_) => modern.roll_back(),
+            }
         }
-        appended
+        append_result
     }
 
     /// Removes members whose deadlines have passed.
@@ -104,11 +111,10 @@ impl GroupCoordinator {
         });
     }
 
-    /// Whether the member may commit in this request. `has_member_epoch` is true from OffsetCommit version 9
-    /// and TxnOffsetCommit version 6.
+    /// Checks that a commit request's version suits the member's protocol. `has_member_epoch` is true from OffsetCommit
+    /// version 9 and TxnOffsetCommit version 6.
     pub fn check_commit_version(&self, identity: &MemberIdentity, has_member_epoch: bool) -> Result<(), ResponseError> {
-        let found = self.runtime.partitions.find(&identity.group)?;
-        let Some(entry) = found else {
+        let Some(entry) = self.runtime.partitions.find(&identity.group)? else {
             let is_member = identity.generation >= 0;
             return if is_member && has_member_epoch { Err(ResponseError::GroupIdNotFound) } else { Ok(()) };
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use lockgate_catalog::CatalogImage;
 use tokio::time::Instant;
 
-use super::member::MemberDeadlines;
+use super::member::{MemberDeadlines, RevocationDeadline};
 use super::{MemberState, Metadata, ModernGroup, Protocol};
 use crate::group::limits::FENCE_RETRY;
 use crate::group::state::CurrentTime;
@@ -25,7 +25,7 @@ impl<P: Protocol> ModernGroup<P> {
             let Some(member) = self.members.get(id) else { continue };
             let why = if is_due(deadlines.session) {
                 "session timeout"
-            } else if deadlines.revocation.is_some_and(|(epoch, at)| epoch == member.current.epoch && at <= now.at) {
+            } else if is_due(deadlines.revocation_in_epoch(member.current.epoch)) {
                 "partitions not revoked in time"
             } else if is_due(deadlines.join) {
                 "no JoinGroup in time"
@@ -57,7 +57,7 @@ impl<P: Protocol> ModernGroup<P> {
     /// Removes passed revocation deadlines of earlier epochs. The timer would otherwise be due at once.
     pub(in crate::group) fn remove_void_deadlines(&mut self, now: CurrentTime) {
         for (id, deadlines) in &mut self.deadlines {
-            let Some((epoch, at)) = deadlines.revocation else { continue };
+            let Some(RevocationDeadline { epoch, at }) = deadlines.revocation else { continue };
             let is_current = self.members.get(id).is_some_and(|member| member.current.epoch == epoch);
             if at <= now.at && !is_current {
                 deadlines.revocation = None;
@@ -84,7 +84,8 @@ impl<P: Protocol> ModernGroup<P> {
             let deadlines = self.deadlines.entry(Arc::clone(id)).or_default();
             deadlines.session = Some(now.at + member.session_timeout(times.session_timeout));
             if member.current.state == MemberState::UnrevokedPartitions && !member.is_classic() {
-                deadlines.revocation = Some((member.current.epoch, now.at + member.metadata.rebalance_timeout()));
+                let at = now.at + member.metadata.rebalance_timeout();
+                deadlines.revocation = Some(RevocationDeadline { epoch: member.current.epoch, at });
             }
         }
     }

@@ -8,8 +8,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Partitions;
+use crate::group::causes::MemberClient;
 
-/// The epoch in the last heartbeat of a member.
+/// The epoch that a member sends to join the group.
+pub(in crate::group) const JOIN_GROUP_EPOCH: i32 = 0;
+/// The epoch that a member sends to leave the group.
 pub(in crate::group) const LEAVE_GROUP_EPOCH: i32 = -1;
 /// The epoch with which a static member leaves temporarily. It keeps its partitions until its session expires.
 pub(in crate::group) const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
@@ -53,6 +56,7 @@ pub(in crate::group) struct CurrentAssignment<K> {
     pub(in crate::group) since: AssignmentEpochs<K>,
 }
 
+/// The epoch in which a member got each partition, by key and partition index.
 pub(in crate::group) type AssignmentEpochs<K> = BTreeMap<(K, i32), i32>;
 
 impl<K: Clone + Ord> CurrentAssignment<K> {
@@ -70,8 +74,7 @@ impl<K: Clone + Ord> CurrentAssignment<K> {
 /// What a member says about itself.
 pub(in crate::group) trait Metadata: Clone + Debug + Default + PartialEq {
     fn instance(&self) -> Option<&Arc<str>>;
-    /// The client's id and host.
-    fn client(&self) -> [&str; 2];
+    fn client(&self) -> MemberClient<'_>;
     fn rebalance_timeout(&self) -> Duration;
     /// Only members that use the classic protocol have their own session timeout.
     fn classic_session_timeout(&self) -> Option<Duration>;
@@ -94,8 +97,8 @@ impl<K, M: Metadata> Member<K, M> {
         self.current.state == MemberState::Stable && self.current.epoch == epoch
     }
 
-    pub(in crate::group) fn session_timeout(&self, of_group: Duration) -> Duration {
-        self.metadata.classic_session_timeout().unwrap_or(of_group)
+    pub(in crate::group) fn session_timeout(&self, group_timeout: Duration) -> Duration {
+        self.metadata.classic_session_timeout().unwrap_or(group_timeout)
     }
 }
 
@@ -103,17 +106,30 @@ impl<K, M: Metadata> Member<K, M> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::group) struct MemberDeadlines {
     pub(in crate::group) session: Option<Instant>,
-    /// The member has to revoke partitions by this time, if it still has this epoch.
-    pub(in crate::group) revocation: Option<(i32, Instant)>,
+    pub(in crate::group) revocation: Option<RevocationDeadline>,
     /// A classic member has to send its next JoinGroup by this time.
     pub(in crate::group) join: Option<Instant>,
     /// A classic member has to send its next SyncGroup by this time.
     pub(in crate::group) sync: Option<Instant>,
 }
 
+/// The time by which a member has to revoke partitions. It applies only while the member still has this epoch.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct RevocationDeadline {
+    pub(super) epoch: i32,
+    pub(super) at: Instant,
+}
+
 impl MemberDeadlines {
+    /// Returns the revocation deadline, if there is one for this member epoch.
+    pub(super) fn revocation_in_epoch(&self, epoch: i32) -> Option<Instant> {
+        let deadline = self.revocation?;
+        if deadline.epoch == epoch { Some(deadline.at) } else { None }
+    }
+
+    /// Returns the earliest deadline.
     pub(in crate::group) fn next(&self) -> Option<Instant> {
-        let revocation = self.revocation.map(|(_, at)| at);
+        let revocation = self.revocation.map(|deadline| deadline.at);
         [self.session, revocation, self.join, self.sync].into_iter().flatten().min()
     }
 }

@@ -1,13 +1,20 @@
 //! Members that join, stay and leave, and checks for requests with offsets.
+//!
+//! A *dynamic* member is known by its member id alone. A *static* member also has an instance id. It can leave temporarily, and
+//! the next member that joins with that instance id takes over its partitions.
+//!
+//! Each request carries the epoch that the member last received. `owned` is always the set of partitions that the member
+//! reports in its heartbeat, or `None` if the heartbeat omits them.
 
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 
+use super::member::RevocationDeadline;
 use super::{
-    CurrentAssignment, GroupRecord, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, Metadata, ModernGroup, Partitions,
-    Protocol,
+    CurrentAssignment, GroupRecord, JOIN_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, Metadata, ModernGroup,
+    Partitions, Protocol,
 };
 use crate::group::member::MemberIdentity;
 use crate::group::offsets::TopicPartition;
@@ -59,7 +66,8 @@ impl<P: Protocol> ModernGroup<P> {
         Ok(())
     }
 
-    /// Returns the member, after replacing a static one that has left; `None` if it is new.
+    /// Checks the ids and the epoch of a heartbeat, and returns a copy of its member, or `None` if the member is new.
+    /// A static member that joins takes the place of the one that has left with the same instance id.
     pub(in crate::group) fn find_or_replace_member(
         &mut self,
         id: &Arc<str>,
@@ -67,32 +75,58 @@ impl<P: Protocol> ModernGroup<P> {
         epoch: i32,
         owned: Option<&Partitions<P::Key>>,
     ) -> Result<Option<MemberOf<P>>, GroupError> {
-        let joins = epoch == 0;
-
-        // A dynamic member is known by its member id alone.
-        let Some(instance) = instance else {
-            let Some(member) = self.members.get(id) else {
-                return if joins { Ok(None) } else { Err(unknown_member(id, &self.id)) };
-            };
-            check_member_epoch::<P>(member, epoch, owned)?;
-            return Ok(Some(member.clone()));
-        };
-
-        // A static member's instance id is unknown, belongs to another member id, or belongs to this one.
-        let Some(old) = self.static_members.get(instance).cloned() else {
-            return if joins { Ok(self.members.get(id).cloned()) } else { Err(unknown_instance(instance)) };
-        };
-        if old != *id {
-            if !joins {
-                return Err(fenced_instance(id, instance, &old));
-            }
-            self.check_instance_released(id, instance, &old)?;
-            return Ok(self.replace(&old, id));
+        match instance {
+            None => self.find_dynamic_member(id, epoch, owned),
+            Some(instance) => self.find_or_replace_static_member(id, instance, epoch, owned),
         }
+    }
 
+    fn find_dynamic_member(
+        &self,
+        id: &str,
+        epoch: i32,
+        owned: Option<&Partitions<P::Key>>,
+    ) -> Result<Option<MemberOf<P>>, GroupError> {
+        match self.members.get(id) {
+            Some(member) => {
+                check_member_epoch::<P>(member, epoch, owned)?;
+                Ok(Some(member.clone()))
+            }
+            None if epoch == JOIN_GROUP_EPOCH => Ok(None),
+            None => Err(unknown_member(id, &self.id)),
+        }
+    }
+
+    fn find_or_replace_static_member(
+        &mut self,
+        id: &Arc<str>,
+        instance: &str,
+        epoch: i32,
+        owned: Option<&Partitions<P::Key>>,
+    ) -> Result<Option<MemberOf<P>>, GroupError> {
+        let is_joining = epoch == JOIN_GROUP_EPOCH;
+        match self.static_members.get(instance).cloned() {
+            None if is_joining => Ok(self.members.get(id).cloned()),
+            None => Err(unknown_instance(instance)),
+            Some(owner_id) if owner_id == *id => self.resume_static_member(id, epoch, owned),
+            Some(owner_id) if is_joining => {
+                self.check_instance_released(id, instance, &owner_id)?;
+                Ok(self.replace(&owner_id, id))
+            }
+            Some(owner_id) => Err(fenced_instance(id, instance, &owner_id)),
+        }
+    }
+
+    /// Handles a static member whose instance id already belongs to its member id.
+    fn resume_static_member(
+        &mut self,
+        id: &Arc<str>,
+        epoch: i32,
+        owned: Option<&Partitions<P::Key>>,
+    ) -> Result<Option<MemberOf<P>>, GroupError> {
         let Some(member) = self.members.get(id).cloned() else { return Err(unknown_member(id, &self.id)) };
-        if joins && member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
-            // A static member returns with its previous member id.
+        if epoch == JOIN_GROUP_EPOCH && member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+            // The member returns from a temporary leave. Replacing it with itself resets its epochs.
             return Ok(self.replace(id, id));
         }
         check_member_epoch::<P>(&member, epoch, owned)?;
@@ -101,11 +135,11 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Checks that member `id` may take an instance id over from member `old`.
     fn check_instance_released(&self, id: &str, instance: &str, old: &str) -> Result<(), GroupError> {
-        let released = self
+        let is_released = self
             .members
             .get(old)
             .is_none_or(|member| member.is_classic() || member.current.epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH);
-        if released {
+        if is_released {
             return Ok(());
         }
 
@@ -116,7 +150,8 @@ impl<P: Protocol> ModernGroup<P> {
         Err(GroupError::new(ResponseError::UnreleasedInstanceId, message))
     }
 
-    /// Replaces a static member's id, and keeps its target and current assignment.
+    /// Moves a static member from the id `old` to the id `new`. It keeps its partitions, and its epochs are reset.
+    /// Returns a copy of the member, or `None` if `old` does not exist.
     pub(in crate::group) fn replace(&mut self, old: &Arc<str>, new: &Arc<str>) -> Option<MemberOf<P>> {
         let mut member = self.members.get(old)?.clone();
         let target = self.target_assignments.get(old).cloned().unwrap_or_default();
@@ -142,21 +177,27 @@ impl<P: Protocol> ModernGroup<P> {
     ) -> Result<CurrentAssignment<P::Key>, GroupError> {
         let record_count_before = self.pending.len();
         self.reconcile(id, owned)?;
-        let has_changed = self.pending.len() > record_count_before;
+        // `reconcile` adds a pending record only if it changes the assignment.
+        let assignment_changed = self.pending.len() > record_count_before;
 
         let member = self.members.get(id).ok_or(ResponseError::UnknownMemberId)?;
         let current = member.current.clone();
-        let timeout = member.metadata.rebalance_timeout();
-        let session = now.at + P::times(self, image).session_timeout;
+        let rebalance_timeout = member.metadata.rebalance_timeout();
+        let session_deadline = now.at + P::times(self, image).session_timeout;
 
         let deadlines = self.deadlines_of(id);
-        deadlines.session = Some(session);
-        // The member may have used the classic protocol before.
+        deadlines.session = Some(session_deadline);
+        // Clear the deadlines of the classic protocol, which the member may have used before.
         deadlines.join = None;
         deadlines.sync = None;
-        if has_changed || deadlines.revocation.is_none() {
-            deadlines.revocation =
-                if current.revoking.is_empty() { None } else { Some((current.epoch, now.at + timeout)) };
+
+        // A heartbeat that changes nothing must not extend a running revocation deadline.
+        if assignment_changed || deadlines.revocation.is_none() {
+            deadlines.revocation = if current.revoking.is_empty() {
+                None
+            } else {
+                Some(RevocationDeadline { epoch: current.epoch, at: now.at + rebalance_timeout })
+            };
         }
         Ok(current)
     }
@@ -179,13 +220,13 @@ impl<P: Protocol> ModernGroup<P> {
 
         let Some(member) = self.members.get(id) else { return Err(unknown_member(id, &self.id)) };
         if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && instance.is_some() {
-            let left = CurrentAssignment {
+            let kept_assignment = CurrentAssignment {
                 epoch,
                 revoking: Default::default(),
                 since: Default::default(),
                 ..member.current.clone()
             };
-            self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(left)));
+            self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(kept_assignment)));
             self.deadlines_of(id).revocation = None;
         } else {
             self.fence(std::slice::from_ref(id), image);
@@ -195,7 +236,7 @@ impl<P: Protocol> ModernGroup<P> {
         Ok(())
     }
 
-    /// Removes members. The next target assignment has their partitions.
+    /// Removes members. The next target assignment gives their partitions to others.
     pub(in crate::group) fn fence(&mut self, members: &[Arc<str>], image: &CatalogImage) {
         for id in members {
             self.remove(id);
@@ -270,7 +311,7 @@ fn check_member_epoch<P: Protocol>(
     let missed_response = epoch < current.epoch
         && epoch == current.previous_epoch
         && owned.is_some_and(|owned| owned.is_subset(&current.assigned));
-    if epoch == current.epoch || epoch == 0 || missed_response {
+    if epoch == current.epoch || epoch == JOIN_GROUP_EPOCH || missed_response {
         return Ok(());
     }
 

@@ -2,6 +2,9 @@
 //! coordinator computes a target assignment, and each member reconciles its own with it. A [`Protocol`] says what is
 //! assigned, and what members say about themselves.
 //!
+//! The *group epoch* rises whenever members, subscriptions or subscribed topics change. The *target assignment* says what each
+//! member should have in that epoch, and a member's *current assignment* says what it has now.
+//!
 //! The state consists of the group's records ([`ModernGroup::apply`]), so that a restart at any point leads to the
 //! same state. A request applies its records at once. They are rolled back if the request is refused or the append
 //! fails, and the response waits until they are durable.
@@ -30,8 +33,8 @@ use super::state::{CurrentTime, GroupKind, GroupState};
 pub(super) use assignment::{Assignment, Partitions};
 use member::MemberDeadlines;
 pub(super) use member::{
-    AssignmentEpochs, CurrentAssignment, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member, MemberState,
-    Metadata,
+    AssignmentEpochs, CurrentAssignment, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member,
+    MemberState, Metadata,
 };
 pub use membership::GroupError;
 pub(super) use membership::unknown_member;
@@ -50,6 +53,7 @@ pub(super) trait Protocol: Debug + Default + Sized + 'static {
     /// Whether a member that has to revoke partitions twice in a row gets a higher epoch in between.
     const RAISES_EPOCH_AFTER_REVOCATION: bool;
 
+    /// Returns the group inside `kind`, if it has this protocol.
     fn group(kind: &mut GroupKind) -> Option<&mut ModernGroup<Self>>;
 
     fn encode(record: &Record<Self>, group: &str) -> EncodedRecord;
@@ -60,7 +64,7 @@ pub(super) trait Protocol: Debug + Default + Sized + 'static {
     /// What a member has to own to get a partition.
     fn claims(member: &Self::Metadata, key: Self::Key, partition: i32) -> impl Iterator<Item = Self::Claim>;
 
-    /// The standby for an active task. A member changes between the two without revoking the standby.
+    /// For the key of an active streams task, returns the key of its standby. All other keys have none.
     fn standby_of(key: &Self::Key) -> Option<Self::Key>;
 
     /// The key that a member has to be assigned to commit this offset.
@@ -118,7 +122,7 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) next_assignment_at: Option<Instant>,
     /// Version of the catalog's image at the last check of the metadata hash. `None` after a load.
     pub(super) hashed_image_version: Option<u64>,
-    /// Counts the changes of members' metadata and assignments, for what is derived from them.
+    /// Counts the changes of members' metadata and assignments, so that data derived from them can tell when it is outdated.
     pub(super) member_changes: u32,
     deadlines: HashMap<Arc<str>, MemberDeadlines>,
     /// Members with new deadlines since the last [`Self::next_deadline`].
@@ -221,23 +225,33 @@ impl<P: Protocol> ModernGroup<P> {
                 let before = self.change_member(&id, |group| group.set_metadata(&id, metadata));
                 GroupRecord::MemberMetadata(id, before)
             }
-            // A tombstone must not create a member.
-            GroupRecord::CurrentAssignment(id, None) if !self.members.contains_key(&id) => {
-                GroupRecord::CurrentAssignment(id, None)
-            }
-            GroupRecord::CurrentAssignment(id, current) => {
-                let before = self.change_member(&id, |group| {
-                    let member = group.members.entry(Arc::clone(&id)).or_default();
-                    std::mem::replace(&mut member.current, current.unwrap_or_default())
-                });
-                let before = if before == CurrentAssignment::default() { None } else { Some(before) };
+            GroupRecord::CurrentAssignment(id, assignment) => {
+                let before = self.set_current_assignment(&id, assignment);
                 GroupRecord::CurrentAssignment(id, before)
             }
             GroupRecord::Protocol(record) => GroupRecord::Protocol(self.protocol.apply(record)),
         }
     }
 
-    /// Keeps the owners up to date during a change.
+    /// Sets a member's current assignment and returns the previous one. `None` means that the member has none.
+    fn set_current_assignment(
+        &mut self,
+        id: &Arc<str>,
+        assignment: Option<CurrentAssignment<P::Key>>,
+    ) -> Option<CurrentAssignment<P::Key>> {
+        // A tombstone must not create a member.
+        if assignment.is_none() && !self.members.contains_key(id) {
+            return None;
+        }
+
+        let before = self.change_member(id, |group| {
+            let member = group.members.entry(Arc::clone(id)).or_default();
+            std::mem::replace(&mut member.current, assignment.unwrap_or_default())
+        });
+        if before == CurrentAssignment::default() { None } else { Some(before) }
+    }
+
+    /// Calls `change`, which modifies one member, and updates `owners` with that member's new claims.
     fn change_member<T>(&mut self, id: &Arc<str>, change: impl FnOnce(&mut Self) -> T) -> T {
         self.release_claims(id);
         let result = change(self);
@@ -341,13 +355,14 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Called when the request's records are appended.
+    /// Forgets the pending records once they are appended. They can no longer be rolled back.
     pub(super) fn clear_pending(&mut self) {
         for PendingRecord { record, .. } in std::mem::take(&mut self.pending) {
             self.remove_deadlines_of_non_member(&record);
         }
     }
 
+    /// If `record` is the metadata of a member that is no longer in the group, removes that member's deadlines.
     fn remove_deadlines_of_non_member(&mut self, record: &Record<P>) {
         if let GroupRecord::MemberMetadata(id, _) = record
             && !self.members.contains_key(id)
@@ -373,9 +388,9 @@ impl<P: Protocol> ModernGroup<P> {
     }
 
     /// Increases the group epoch if that is requested, or the hash has changed.
-    pub(super) fn set_metadata_hash(&mut self, bump: bool, metadata_hash: i64, image: &CatalogImage) {
+    pub(super) fn set_metadata_hash(&mut self, force_new_epoch: bool, metadata_hash: i64, image: &CatalogImage) {
         self.hashed_image_version = Some(image.version);
-        if bump || metadata_hash != self.epoch.metadata_hash {
+        if force_new_epoch || metadata_hash != self.epoch.metadata_hash {
             self.put(GroupRecord::GroupEpoch(Some(GroupEpoch { epoch: self.epoch.epoch + 1, metadata_hash })));
         }
     }

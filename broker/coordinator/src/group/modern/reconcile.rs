@@ -1,5 +1,12 @@
-//! Reconciles a member's current assignment with its target. The member first revokes partitions and reports that, then
-//! gets those that other members have revoked.
+//! Reconciles a member's current assignment with its target, so that no partition ever has two owners. Each heartbeat
+//! moves the member on as far as it can:
+//!
+//! 1. `UnrevokedPartitions`: the member is told to give up what is not in its target, until it reports that it has.
+//! 2. `UnreleasedPartitions`: it has the target's epoch, but other members still own some of its new partitions.
+//! 3. `Stable`: it has its whole target.
+//!
+//! In a streams group the partitions are tasks, and an *active* task can have *standby* copies on other members. Consumer groups
+//! have no standbys.
 
 use std::sync::Arc;
 
@@ -24,7 +31,7 @@ impl<P: Protocol> ModernGroup<P> {
 
         let current = &member.current;
         // The epoch that the member gets if it has to revoke partitions in this step.
-        let epoch = match current.state {
+        let revocation_epoch = match current.state {
             MemberState::UnrevokedPartitions if may_still_have(owned, &current.revoking) => return Ok(()),
             MemberState::UnrevokedPartitions if P::RAISES_EPOCH_AFTER_REVOCATION => {
                 (current.epoch + 1).min(self.target_assignment_epoch)
@@ -43,7 +50,7 @@ impl<P: Protocol> ModernGroup<P> {
             MemberState::Unknown => self.target_assignment_epoch,
         };
 
-        let next = self.next_assignment(id, member, epoch, owned);
+        let next = self.next_assignment(id, member, revocation_epoch, owned);
         if next != *current {
             self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
         }
@@ -54,56 +61,87 @@ impl<P: Protocol> ModernGroup<P> {
         &self,
         id: &str,
         member: &Member<P::Key, P::Metadata>,
-        epoch: i32,
+        revocation_epoch: i32,
         owned: Option<&Partitions<P::Key>>,
     ) -> CurrentAssignment<P::Key> {
         let current = &member.current;
-        let none = Partitions::default();
-        let target = self.target_assignments.get(id).unwrap_or(&none);
+        let empty_target = Partitions::default();
+        let target = self.target_assignments.get(id).unwrap_or(&empty_target);
         let (assigned, revoking) = Self::split_by_target(&current.assigned, target);
 
-        let mut next = CurrentAssignment { epoch, previous_epoch: current.epoch, assigned, ..Default::default() };
+        let mut next = CurrentAssignment { previous_epoch: current.epoch, assigned, ..Default::default() };
         if !revoking.is_empty() && may_still_have(owned, &revoking) {
-            // An active task becomes a standby in the response that revokes it.
-            for (key, partition) in revoking.partitions() {
-                if let Some(standby) = P::standby_of(&key)
-                    && target.contains(standby.clone(), partition)
-                    && self.is_free_for(id, &member.metadata, &standby, partition)
-                {
-                    next.assigned.insert(standby, partition);
-                }
-            }
+            next.epoch = revocation_epoch;
             next.state = MemberState::UnrevokedPartitions;
             next.revoking = revoking;
+            self.grant_standbys_of_revoked_tasks(id, &member.metadata, target, &mut next);
         } else {
-            // Nothing is left to revoke, so the member gets the partitions of its target that no other member owns.
             next.epoch = self.target_assignment_epoch;
-            for (key, partition) in target.partitions() {
-                let has_already = next.assigned.contains(key.clone(), partition);
-                if !has_already && !self.is_free_for(id, &member.metadata, &key, partition) {
-                    next.state = MemberState::UnreleasedPartitions;
-                    continue;
-                }
-                if let Some(standby) = P::standby_of(&key) {
-                    next.assigned.remove(standby, partition);
-                }
-                next.assigned.insert(key, partition);
-            }
+            self.grant_free_partitions(id, &member.metadata, target, &mut next);
         }
 
-        // The partitions that the member keeps also keep the epochs in which it got them.
-        let mut since = AssignmentEpochs::new();
+        next.since = Self::epochs_of_kept_partitions(current, &next);
+        next
+    }
+
+    /// Where the target turns an active task into a standby, adds the standby to the assignment that revokes the task.
+    fn grant_standbys_of_revoked_tasks(
+        &self,
+        id: &str,
+        metadata: &P::Metadata,
+        target: &Partitions<P::Key>,
+        next: &mut CurrentAssignment<P::Key>,
+    ) {
+        for (key, partition) in next.revoking.partitions() {
+            if let Some(standby) = P::standby_of(&key)
+                && target.contains(standby.clone(), partition)
+                && self.is_free_for(id, metadata, &standby, partition)
+            {
+                next.assigned.insert(standby, partition);
+            }
+        }
+    }
+
+    /// Adds the target's partitions that no other member owns to `next`. If any are left, `next` is marked as waiting for them.
+    fn grant_free_partitions(
+        &self,
+        id: &str,
+        metadata: &P::Metadata,
+        target: &Partitions<P::Key>,
+        next: &mut CurrentAssignment<P::Key>,
+    ) {
+        for (key, partition) in target.partitions() {
+            let is_available =
+                next.assigned.contains(key.clone(), partition) || self.is_free_for(id, metadata, &key, partition);
+            if !is_available {
+                next.state = MemberState::UnreleasedPartitions;
+                continue;
+            }
+
+            // An active task replaces the member's standby of it.
+            if let Some(standby) = P::standby_of(&key) {
+                next.assigned.remove(standby, partition);
+            }
+            next.assigned.insert(key, partition);
+        }
+    }
+
+    /// Returns the epochs in which a member got the partitions that it keeps, where they are earlier than its next epoch.
+    fn epochs_of_kept_partitions(
+        current: &CurrentAssignment<P::Key>,
+        next: &CurrentAssignment<P::Key>,
+    ) -> AssignmentEpochs<P::Key> {
+        let mut epochs = AssignmentEpochs::new();
         for (key, partition) in next.owned() {
             if !current.assigned.contains(key.clone(), partition) {
                 continue;
             }
             let assigned_epoch = current.epoch_of(key.clone(), partition);
             if assigned_epoch < next.epoch {
-                since.insert((key, partition), assigned_epoch);
+                epochs.insert((key, partition), assigned_epoch);
             }
         }
-        next.since = since;
-        next
+        epochs
     }
 
     /// Splits a member's partitions into those that it keeps and those that it has to revoke.

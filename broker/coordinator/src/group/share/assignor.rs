@@ -104,39 +104,40 @@ impl Seating {
 
     /// Gives a member free seats in its previous partitions, until it has `max_seats`.
     fn keep_previous(&mut self, member: usize, previous: &Assignment, max_seats: usize) {
-        let taken = &mut self.taken[member];
+        let member_seats = &mut self.taken[member];
         for partition in previous.partitions() {
             let Some(&position) = self.positions.get(&partition) else { continue };
-            if taken.len() >= max_seats || self.free_seats[position] == 0 {
+            if member_seats.len() >= max_seats || self.free_seats[position] == 0 {
                 continue;
             }
-            // If the free seat is the partition's only one, the member cannot have it yet, and the search is skipped.
-            if self.seats_per_partition > 1 && taken.contains(&position) {
+            // A member gets at most one seat in a partition. The linear search is needed only if partitions have several.
+            if self.seats_per_partition > 1 && member_seats.contains(&position) {
                 continue;
             }
 
             self.free_seats[position] -= 1;
-            taken.push(position);
+            member_seats.push(position);
         }
     }
 }
 
 /// Brings all members up to the quota, and gives each seat that is left to a different member.
-fn fill_free_seats(taken: &mut [Vec<usize>], free_seats: Vec<usize>, quota: usize) {
+fn fill_free_seats(seats_by_member: &mut [Vec<usize>], free_seats: Vec<usize>, quota: usize) {
     // Yields each partition's position once for each of its free seats.
     let mut vacancies =
         free_seats.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats));
 
     // No member gets a partition twice here: if partitions have several seats, the quota is 1.
-    for positions in taken.iter_mut() {
+    for positions in seats_by_member.iter_mut() {
         let missing = quota.saturating_sub(positions.len());
         positions.extend(vacancies.by_ref().take(missing));
     }
 
     for position in vacancies {
-        let with_room = taken.iter_mut().find(|positions| positions.len() == quota && !positions.contains(&position));
-        debug_assert!(with_room.is_some(), "more members have room than share one partition");
-        if let Some(positions) = with_room {
+        let member_with_room =
+            seats_by_member.iter_mut().find(|positions| positions.len() == quota && !positions.contains(&position));
+        debug_assert!(member_with_room.is_some(), "more members have room than share one partition");
+        if let Some(positions) = member_with_room {
             positions.push(position);
         }
     }

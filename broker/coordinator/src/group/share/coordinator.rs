@@ -1,4 +1,7 @@
 //! Heartbeats and timeouts of share groups, and how all their changes are stored.
+//!
+//! Changes go through [`GroupCoordinator::change_share_group`]. A *plan* reads the group and returns records, which are then
+//! checked against the limits, appended and applied. A *state* is the group's delivery state for one partition.
 
 use std::sync::Arc;
 
@@ -6,9 +9,9 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use uuid::Uuid;
 
-use super::ShareGroup;
 use super::heartbeat::{JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeatRequest};
 use super::records::ShareRecord;
+use super::{ShareGroup, ShareGrowth};
 use crate::group::consumer::named;
 use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
 use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP};
@@ -35,6 +38,19 @@ impl Group {
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
                 Err(GroupError::new(ResponseError::GroupIdNotFound, format!("Group {} is not a share group.", self.id)))
             }
+        }
+    }
+}
+
+impl ShareGroup {
+    fn apply_planned_records(&mut self, records: Vec<ShareRecord>, new_state_count: usize) {
+        for record in records {
+            self.apply(record);
+        }
+
+        if new_state_count > self.states.len() / REBUILD_DIVISOR {
+            // Inserting keys in order leaves the B-tree's nodes half empty. Rebuilding it fills them, which saves memory.
+            self.states = std::mem::take(&mut self.states).into_iter().collect();
         }
     }
 }
@@ -78,11 +94,12 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let mut has_new_partitions = false;
-        self.change_share_group(Some(requester), entry, group, request.is_joining(), now, |share| {
+        let may_create = request.is_joining();
+        self.change_share_group(Some(requester), entry, group, may_create, now, |share| {
             let records = share.plan_heartbeat(request, image, self.settings.share.max_size)?;
-            let before = share.members.get(&request.member).map(|member| &member.current.partitions);
+            let old_partitions = share.members.get(&request.member).map(|member| &member.current.partitions);
             has_new_partitions = records.iter().any(|record| match record {
-                ShareRecord::Current(_, Some(current)) => before != Some(&current.partitions),
+                ShareRecord::Current(_, Some(current)) => old_partitions != Some(&current.partitions),
                 _ => false,
             });
             Ok(records)
@@ -148,9 +165,9 @@ impl GroupCoordinator {
 
         let image = self.catalog.image();
         let may_create = false;
-        let removed = self
+        let result = self
             .change_share_group(None, entry, group, may_create, now, |share| Ok(share.plan_removal(&expired, &image)));
-        match removed {
+        match result {
             Ok(()) => {
                 for member in &expired {
                     tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
@@ -188,37 +205,51 @@ impl GroupCoordinator {
         now: CurrentTime,
         plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
     ) -> Result<(), GroupError> {
-        let created = if may_create && group.is_unused() { Some(ShareGroup::create()) } else { None };
-        let share: &ShareGroup = match &created {
-            Some((created, _)) => created,
-            None => group.as_share()?,
-        };
-
-        let mut records = plan(share)?;
-        if let Some((_, first_records)) = &created {
-            records = [first_records.as_slice(), &records].concat();
+        if may_create && group.is_unused() {
+            return self.create_share_group(requester, entry, group, now, plan);
         }
+
+        let share = group.as_share()?;
+        let records = plan(share)?;
         if records.is_empty() {
             return Ok(());
         }
-        let new_states = self.check_share_limits(requester, share, &records)?;
 
+        let new_state_count = self.check_share_limits(requester, share, &records)?;
+        self.append_planned_records(entry, group, &records, now)?;
+        group.as_share()?.apply_planned_records(records, new_state_count);
+        Ok(())
+    }
+
+    /// Turns an unused group into a share group, and makes its first change.
+    fn create_share_group(
+        self: &Arc<Self>,
+        requester: Option<&Requester>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        now: CurrentTime,
+        plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
+    ) -> Result<(), GroupError> {
+        let (share, mut records) = ShareGroup::create();
+        records.extend(plan(&share)?);
+
+        let new_state_count = self.check_share_limits(requester, &share, &records)?;
+        self.append_planned_records(entry, group, &records, now)?;
+        group.kind = GroupKind::Share(Box::new(share));
+        group.as_share()?.apply_planned_records(records, new_state_count);
+        Ok(())
+    }
+
+    fn append_planned_records(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        records: &[ShareRecord],
+        now: CurrentTime,
+    ) -> Result<(), ResponseError> {
         let encoded = records.iter().map(|record| record.encode(&entry.id)).collect();
-        // Responses wait with `DurabilityWait`.
-        drop(self.write_share_records(entry, group, encoded, now)?);
-
-        if let Some((created, _)) = created {
-            group.kind = GroupKind::Share(Box::new(created));
-        }
-        let share = group.as_share()?;
-        for record in records {
-            share.apply(record);
-        }
-
-        if new_states > share.states.len() / REBUILD_DIVISOR {
-            // Inserting keys in order leaves the B-tree's nodes half empty. Rebuilding it fills them, which saves memory.
-            share.states = std::mem::take(&mut share.states).into_iter().collect();
-        }
+        // The receiver is not needed, because responses wait with a `DurabilityWait`.
+        let _receiver = self.write_share_records(entry, group, encoded, now)?;
         Ok(())
     }
 
@@ -229,7 +260,7 @@ impl GroupCoordinator {
         share: &ShareGroup,
         records: &[ShareRecord],
     ) -> Result<usize, GroupError> {
-        let (states, bytes) = share.growth(records);
+        let ShareGrowth { states, bytes } = share.growth(records);
         if states > 0 && share.states.len() + states > MAX_OFFSETS_PER_GROUP {
             let message = format!("A share group can have at most {MAX_OFFSETS_PER_GROUP} partitions.");
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
@@ -241,8 +272,10 @@ impl GroupCoordinator {
         Ok(states)
     }
 
-    /// Changes delivery states with [`Self::change_share_group`], and waits until the change is durable. If any of `topics`
-    /// is acknowledged by the bucket and not by a journal, it also waits until the bucket has the change.
+    /// Changes delivery states with [`Self::change_share_group`], and waits until the change is durable.
+    ///
+    /// The change has to be as safe as the records of `topics`. So if writes to one of them wait for the bucket, and not just for
+    /// a journal on other brokers, this waits for the bucket too.
     pub(super) async fn change_share_states(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -252,13 +285,14 @@ impl GroupCoordinator {
         plan: impl FnOnce(&ShareGroup, CurrentTime) -> Result<Vec<ShareRecord>, GroupError>,
     ) -> Result<(), GroupError> {
         let durability = self.with_group_for(requester, entry, |group, now| {
-            let changed = self.change_share_group(requester, entry, group, may_create, now, |share| plan(share, now));
-            changed.map(|()| DurabilityWait::new(group))
+            let result = self.change_share_group(requester, entry, group, may_create, now, |share| plan(share, now));
+            result.map(|()| DurabilityWait::new(group))
         })?;
         durability.wait().await?;
 
         let image = self.catalog.image();
         let needs_persisting = topics.iter().any(|topic| {
+            // No topic has the empty name, so the log treats it as an unknown topic, which may need the bucket.
             let name = image.topic_names.get(topic).map_or("", |name| name.as_str());
             self.runtime.log.is_outlived_by(name)
         });

@@ -23,13 +23,15 @@ impl GroupCoordinator {
         loads: &[ShareStateLoad],
     ) -> Result<Vec<Result<LoadedShareState, ResponseError>>, ResponseError> {
         let entry = self.find_share_group(group).map_err(leader_error)?;
-        // The epoch is random, so that none returns after a group is recreated or a journal is lost. This half of a UUID
+        // The epoch is random, because a counter could repeat after a group is recreated or a journal is lost. This half of a UUID
         // has its variant bit set, so it is never 0, which stands for a state that was not loaded.
         let (_, state_epoch) = Uuid::new_v4().as_u64_pair();
 
         let mut results = Vec::with_capacity(loads.len());
         let may_create = false;
-        let changed = self.change_share_states(None, &entry, may_create, &[], |share, _| {
+        // A load changes no snapshot, so it does not have to wait for the bucket.
+        let changed_topics = &[];
+        self.change_share_states(None, &entry, may_create, changed_topics, |share, _| {
             let mut records = Vec::new();
             for &ShareStateLoad { topic, partition, leader_epoch } in loads {
                 results.push(match share.states.get(&(topic, partition)) {
@@ -43,9 +45,9 @@ impl GroupCoordinator {
                 });
             }
             Ok(records)
-        });
-
-        changed.await.map_err(leader_error)?;
+        })
+        .await
+        .map_err(leader_error)?;
         Ok(results)
     }
 
@@ -62,32 +64,33 @@ impl GroupCoordinator {
 
         let mut results = Vec::with_capacity(writes.len());
         let may_create = false;
-        let changed = self.change_share_states(None, &entry, may_create, &topics, |share, now| {
-            let mut latest: HashMap<_, StoredState> = HashMap::new();
+        self.change_share_states(None, &entry, may_create, &topics, |share, now| {
+            let mut new_states: HashMap<_, StoredState> = HashMap::new();
             for ShareStateWrite { topic, partition, state_epoch, sequence, snapshot } in writes {
                 let key = (topic, partition);
-                let stored = latest.get(&key).or_else(|| share.states.get(&key));
-                let Some(stored) = stored.filter(|stored| stored.state_epoch == state_epoch) else {
+                let old_state = new_states.get(&key).or_else(|| share.states.get(&key));
+                let Some(old_state) = old_state.filter(|state| state.state_epoch == state_epoch) else {
                     results.push(Err(ResponseError::FencedStateEpoch));
                     continue;
                 };
 
-                if snapshot.is_some() && sequence > stored.sequence {
-                    let leader_epoch = stored.leader_epoch;
+                // A write without a snapshot only checks the epoch. An outdated write succeeds without effect.
+                if snapshot.is_some() && sequence > old_state.sequence {
+                    let leader_epoch = old_state.leader_epoch;
                     let changed_ms = now.wall_ms;
-                    latest.insert(key, StoredState { state_epoch, sequence, leader_epoch, changed_ms, snapshot });
+                    new_states.insert(key, StoredState { state_epoch, sequence, leader_epoch, changed_ms, snapshot });
                 }
                 results.push(Ok(()));
             }
-            Ok(latest.into_iter().map(|(key, state)| ShareRecord::State(key, Some(state))).collect())
-        });
-
-        changed.await.map_err(leader_error)?;
+            Ok(new_states.into_iter().map(|(key, state)| ShareRecord::State(key, Some(state))).collect())
+        })
+        .await
+        .map_err(leader_error)?;
         Ok(results)
     }
 }
 
-/// A leader tries again later if the groups have reached their memory limit.
+/// Converts an error for a partition's leader. A reached limit becomes an error that the leader retries.
 fn leader_error(error: GroupError) -> ResponseError {
     match error.code {
         ResponseError::GroupMaxSizeReached => ResponseError::CoordinatorNotAvailable,

@@ -1,5 +1,9 @@
 //! ShareGroupHeartbeat, with which members join, subscribe, receive partitions and leave. The checks and their messages
 //! are Kafka's.
+//!
+//! The functions here only *plan*: they return records, and the caller appends and applies them. A change of subscriptions or
+//! topics raises the group epoch, and each group epoch gets a *target* assignment for all members. A member's next heartbeat
+//! makes its target its *current* assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +32,7 @@ pub struct ShareHeartbeatRequest {
     pub rack: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
+    /// The names of the subscribed topics.
     pub names: Option<Vec<Arc<str>>>,
 }
 
@@ -77,6 +82,13 @@ struct Subscriber<'a> {
     target: &'a Assignment,
 }
 
+/// The target assignment after a heartbeat.
+struct PlannedTarget {
+    epoch: i32,
+    /// The partitions of the heartbeat's sender, if the heartbeat has computed a new assignment.
+    new_partitions: Option<Assignment>,
+}
+
 impl ShareGroup {
     /// Plans the records for the heartbeat of a member that stays or joins.
     pub(super) fn plan_heartbeat(
@@ -87,8 +99,8 @@ impl ShareGroup {
     ) -> Result<Vec<ShareRecord>, GroupError> {
         let id = &request.member;
         let new_member = ShareMember::default();
-        let known = self.check_member(request, max_size)?;
-        let member = known.unwrap_or(&new_member);
+        let existing_member = self.check_member(request, max_size)?;
+        let member = existing_member.unwrap_or(&new_member);
         let metadata = request.updated_metadata(&member.metadata);
         if self.member_bytes - member.metadata.bytes() + metadata.bytes() > MAX_GROUP_BYTES {
             let message = format!("The subscriptions of the share group exceed {MAX_GROUP_BYTES} bytes.");
@@ -99,15 +111,15 @@ impl ShareGroup {
         let may_be_outdated =
             has_new_names || self.checked_image_version != Some(image.version) || self.epoch.epoch > self.target_epoch;
         let mut records = Vec::new();
-        let (epoch, target) = if may_be_outdated {
+        let PlannedTarget { epoch, new_partitions } = if may_be_outdated {
             let sender = Subscriber { id, names: &metadata.names, target: &member.target };
             self.plan_target(sender, has_new_names, image, &mut records)
         } else {
-            (self.target_epoch, None)
+            PlannedTarget { epoch: self.target_epoch, new_partitions: None }
         };
 
         if epoch != member.current.epoch {
-            let partitions = target.unwrap_or_else(|| member.target.clone());
+            let partitions = new_partitions.unwrap_or_else(|| member.target.clone());
             let current = MemberAssignment { epoch, previous_epoch: member.current.epoch, partitions };
             records.push(ShareRecord::Current(Arc::clone(id), Some(current)));
         }
@@ -118,15 +130,15 @@ impl ShareGroup {
         Ok(records)
     }
 
-    /// Adds the records that bring the group epoch, the states and the target assignment up to date. Returns the group
-    /// epoch, and the target of the heartbeat's sender if there is a new assignment.
+    /// Adds the records that bring the group epoch, the delivery states and the target assignment up to date.
     fn plan_target(
         &self,
         sender: Subscriber<'_>,
         has_new_names: bool,
         image: &CatalogImage,
         records: &mut Vec<ShareRecord>,
-    ) -> (i32, Option<Assignment>) {
+    ) -> PlannedTarget {
+        // The group does not have the sender's new subscription yet, so it is inserted here, in the order of member ids.
         let mut subscribers = self.subscribers(|other| other != sender.id);
         let position = subscribers.partition_point(|other| other.id < sender.id);
         subscribers.insert(position, sender);
@@ -140,7 +152,7 @@ impl ShareGroup {
         }
         records.extend(topics.iter().flat_map(|topic| self.missing_states(topic)));
         if epoch <= self.target_epoch {
-            return (epoch, None);
+            return PlannedTarget { epoch, new_partitions: None };
         }
 
         let mut targets = assign(&subscribers, &topics);
@@ -150,7 +162,7 @@ impl ShareGroup {
             }
         }
         records.push(ShareRecord::TargetEpoch(Some(epoch)));
-        (epoch, Some(targets.swap_remove(position)))
+        PlannedTarget { epoch, new_partitions: Some(targets.swap_remove(position)) }
     }
 
     /// Returns the member; `None` if it is new. The previous epoch is accepted: the last response may have been lost.

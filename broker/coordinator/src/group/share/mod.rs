@@ -51,6 +51,7 @@ pub(super) struct ShareGroup {
     /// The group epoch of the target assignment.
     target_epoch: i32,
     members: BTreeMap<Arc<str>, ShareMember>,
+    /// The delivery state of each partition.
     states: BTreeMap<PartitionKey, StoredState>,
     /// Approximate memory of the members' metadata.
     member_bytes: usize,
@@ -58,8 +59,14 @@ pub(super) struct ShareGroup {
     state_bytes: usize,
     /// Version of the catalog's image at the last check of the subscribed topics.
     checked_image_version: Option<u64>,
-    /// The earliest deadline since the last [`Self::next_deadline`].
+    /// The earliest of the deadlines that were set since the last call of [`Self::next_deadline`].
     new_deadline: Option<Instant>,
+}
+
+/// What some records would add to a group.
+struct ShareGrowth {
+    states: usize,
+    bytes: usize,
 }
 
 impl ShareGroup {
@@ -113,7 +120,7 @@ impl ShareGroup {
             }
             ShareRecord::Target(id, Some(target)) => self.members.entry(id).or_default().target = target,
             ShareRecord::Current(id, Some(current)) => self.members.entry(id).or_default().current = current,
-            // The tombstone of the member follows.
+            // These are written only before the member's own tombstone, which removes its assignments with it.
             ShareRecord::Target(_, None) | ShareRecord::Current(_, None) => {}
             ShareRecord::State(partition, state) => {
                 self.state_bytes += state.as_ref().map_or(0, StoredState::bytes);
@@ -127,7 +134,7 @@ impl ShareGroup {
     }
 
     /// By how many states and bytes these records would increase the group at most.
-    fn growth(&self, records: &[ShareRecord]) -> (usize, usize) {
+    fn growth(&self, records: &[ShareRecord]) -> ShareGrowth {
         let mut states = 0;
         let mut bytes = 0;
         for record in records {
@@ -146,7 +153,7 @@ impl ShareGroup {
                 _ => {}
             }
         }
-        (states, bytes)
+        ShareGrowth { states, bytes }
     }
 
     /// The records that delete a group without members.

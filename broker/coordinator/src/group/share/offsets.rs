@@ -1,5 +1,8 @@
 //! Start offsets of share groups, as administrators, mirrors and metrics see and change them. They do not expire: a
 //! queue that has lost its position would skip records or deliver all of them again.
+//!
+//! A group has a delivery *state* for each partition. The state's *snapshot* has the start offset, and the delivery progress of
+//! the records after it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,15 +33,21 @@ pub struct ShareOffset {
     pub snapshot: Option<Snapshot>,
 }
 
+/// The topic of a state, and whether the state counts as a mirror's copy.
+pub(in crate::group) struct StateOrigin {
+    pub(in crate::group) topic: Uuid,
+    pub(in crate::group) is_copy: bool,
+}
+
 impl ShareGroup {
     pub(in crate::group) fn start_offset(&self, partition: PartitionKey) -> Option<i64> {
         let snapshot = self.states.get(&partition)?.snapshot.as_ref()?;
         Some(snapshot.start_offset())
     }
 
-    /// The topic of each partition with a state, and whether a mirror has copied that.
-    pub(in crate::group) fn topics(&self) -> impl Iterator<Item = (Uuid, bool)> {
-        self.states.iter().map(|((topic, _), state)| (*topic, state.changed_ms == COPIED_MS))
+    /// Returns one item for each state, so a topic appears once for each of its partitions.
+    pub(in crate::group) fn topics(&self) -> impl Iterator<Item = StateOrigin> {
+        self.states.iter().map(|(&(topic, _), state)| StateOrigin { topic, is_copy: state.changed_ms == COPIED_MS })
     }
 
     /// Returns the group's positions. A partition without a state starts at offset 0, which the next heartbeat will store,
@@ -73,8 +82,9 @@ impl ShareGroup {
     fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
         let first = self.states.keys().next().map(|(topic, _)| *topic);
         std::iter::successors(first, |topic| {
-            let ((next, _), _) = self.states.range((*topic, i32::MAX)..).next()?;
-            Some(*next)
+            let (next_key, _) = self.states.range((*topic, i32::MAX)..).next()?;
+            let (next_topic, _) = *next_key;
+            Some(next_topic)
         })
     }
 
@@ -131,7 +141,8 @@ fn reset_records(offsets: &[StartOffset], now: CurrentTime) -> Vec<ShareRecord> 
     let mut seen = BTreeSet::new();
     let mut records = Vec::new();
     for &StartOffset { topic, partition, offset } in offsets.iter().rev() {
-        if seen.insert((topic, partition)) {
+        let is_last_mention = seen.insert((topic, partition));
+        if is_last_mention {
             records.push(ShareRecord::State((topic, partition), Some(reset_state(offset, now.wall_ms))));
         }
     }
@@ -140,7 +151,8 @@ fn reset_records(offsets: &[StartOffset], now: CurrentTime) -> Vec<ShareRecord> 
 
 fn is_topic_deleted(image: &CatalogImage, topic: Uuid) -> bool {
     // In a cluster, an unknown topic need not be deleted: this broker may receive it later than its states.
-    if image.data_shards == 0 { image.stored_topic(topic).is_none() } else { image.deleted_topics.contains(&topic) }
+    let is_cluster = image.data_shards > 0;
+    if is_cluster { image.deleted_topics.contains(&topic) } else { image.stored_topic(topic).is_none() }
 }
 
 impl GroupCoordinator {
@@ -149,7 +161,7 @@ impl GroupCoordinator {
         let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(Vec::new()) };
         let (offsets, durability) = {
             let group = entry.lock();
-            // A deletion may still fail.
+            // The group's deletion may still fail, so the client is told to retry, and not that there are no offsets.
             if group.is_dead() {
                 return Err(ResponseError::CoordinatorLoadInProgress);
             }
@@ -195,17 +207,16 @@ impl GroupCoordinator {
         check_group_id(id)?;
         let entry = self.find_share_group(id)?;
 
-        let mut deleted = BTreeSet::new();
+        let mut deleted_topics = BTreeSet::new();
         let may_create = false;
-        let changed = self.change_share_states(requester, &entry, may_create, topics, |share, _| {
+        self.change_share_states(requester, &entry, may_create, topics, |share, _| {
             share.check_empty()?;
-            deleted.extend(topics.iter().filter(|topic| share.states_of(**topic).next().is_some()));
-            let states = deleted.iter().flat_map(|topic| share.states_of(*topic));
+            deleted_topics.extend(topics.iter().filter(|topic| share.states_of(**topic).next().is_some()));
+            let states = deleted_topics.iter().flat_map(|topic| share.states_of(*topic));
             Ok(states.map(|(key, _)| ShareRecord::State(*key, None)).collect())
-        });
-
-        changed.await?;
-        Ok(deleted)
+        })
+        .await?;
+        Ok(deleted_topics)
     }
 
     /// Stores the start offsets that differ. Returns false, and stores nothing, if the group is of another kind, has
@@ -225,33 +236,47 @@ impl GroupCoordinator {
 
         let entry = self.find_or_create(id, None)?;
         let may_create = true;
-        let changed = self.change_share_states(None, &entry, may_create, &[], |share, _| {
-            if share.is_used_since(mirror_created_ms) {
-                return Err(ResponseError::NonEmptyGroup.into());
-            }
+        let topics_to_persist = &[];
+        let result = self
+            .change_share_states(None, &entry, may_create, topics_to_persist, |share, _| {
+                self.plan_mirrored_states(share, mirror_created_ms, offsets)
+            })
+            .await;
 
-            let image = self.catalog.image();
-            let mut records = Vec::new();
-            for MirroredOffset { topic, partition, offset, .. } in offsets {
-                // The topic may have become writable while the offsets were on their way.
-                let origin = image.topic_by_id(topic).ok_or(ResponseError::UnknownTopicOrPartition)?.active_mirror();
-                let state = reset_state(offset, COPIED_MS);
-                if origin.is_some() && share.states.get(&(topic, partition)) != Some(&state) {
-                    records.push(ShareRecord::State((topic, partition), Some(state)));
-                }
-            }
-
-            let (_, added_bytes) = share.growth(&records);
-            let fits = added_bytes == 0 || self.memory.bytes() + added_bytes <= MAX_BYTES_FOR_MIRRORS;
-            if fits { Ok(records) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
-        });
-
-        match changed.await.map_err(|error| error.code) {
+        match result.map_err(|error| error.code) {
             Ok(()) => Ok(true),
             Err(ResponseError::NonEmptyGroup | ResponseError::GroupIdNotFound) => Ok(false),
             Err(ResponseError::GroupMaxSizeReached) => Err(ResponseError::InvalidCommitOffsetSize),
             Err(code) => Err(code),
         }
+    }
+
+    /// Returns the records for those of a mirror's start offsets that differ from the group's.
+    fn plan_mirrored_states(
+        &self,
+        share: &ShareGroup,
+        mirror_created_ms: i64,
+        offsets: Vec<MirroredOffset>,
+    ) -> Result<Vec<ShareRecord>, GroupError> {
+        if share.is_used_since(mirror_created_ms) {
+            return Err(ResponseError::NonEmptyGroup.into());
+        }
+
+        let image = self.catalog.image();
+        let mut records = Vec::new();
+        for MirroredOffset { topic, partition, offset, .. } in offsets {
+            // The mirroring of the topic may have ended while the offsets were on their way.
+            let is_mirrored =
+                image.topic_by_id(topic).ok_or(ResponseError::UnknownTopicOrPartition)?.active_mirror().is_some();
+            let state = reset_state(offset, COPIED_MS);
+            if is_mirrored && share.states.get(&(topic, partition)) != Some(&state) {
+                records.push(ShareRecord::State((topic, partition), Some(state)));
+            }
+        }
+
+        let added_bytes = share.growth(&records).bytes;
+        let fits = added_bytes == 0 || self.memory.bytes() + added_bytes <= MAX_BYTES_FOR_MIRRORS;
+        if fits { Ok(records) } else { Err(ResponseError::GroupMaxSizeReached.into()) }
     }
 
     /// Removes the states of deleted topics. Those of a topic that can be restored stay.
@@ -267,12 +292,12 @@ impl GroupCoordinator {
 
         let image = self.catalog.image();
         let may_create = false;
-        let removed = self.change_share_group(None, entry, group, may_create, now, |share| {
+        let result = self.change_share_group(None, entry, group, may_create, now, |share| {
             let deleted = share.states.keys().filter(|(topic, _)| is_topic_deleted(&image, *topic));
             Ok(deleted.map(|key| ShareRecord::State(*key, None)).collect())
         });
 
-        if let Err(GroupError { code, .. }) = removed {
+        if let Err(GroupError { code, .. }) = result {
             tracing::warn!(group = %entry.id, %code, "offsets of deleted topics cannot be removed yet");
         }
     }

@@ -63,7 +63,7 @@ pub(in crate::group) struct MemberAssignment {
 /// The delivery state of a partition, and what fences its writers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct StoredState {
-    /// Identifies the last load. 0 if there was none since the state was created or reset.
+    /// A random number, chosen each time a partition's leader loads the state. 0 if none has since it was created or reset.
     pub(super) state_epoch: u64,
     /// Number of the last write since that load.
     pub(super) sequence: u64,
@@ -113,6 +113,7 @@ impl ShareRecord {
             TARGET_EPOCH => Self::TargetEpoch(read_value(value, RecordReader::read_i32)?),
             TARGET => Self::Target(key.read_string()?, read_value(value, read_assignment)?),
             CURRENT => Self::Current(key.read_string()?, read_value(value, read_current)?),
+            // After the check above, only `STATE` is left.
             _ => Self::State((key.read_uuid()?, key.read_i32()?), read_value(value, read_state)?),
         };
 

@@ -4,6 +4,9 @@
 //!
 //! A *copy* of a task is the active task or one of its standbys. A *process* is an instance of the application, whose
 //! members share its disk. A member's *load* is its number of copies. Members and processes are identified by indexes.
+//!
+//! Active tasks are assigned first, and standbys second. Both begin with the members that already have a task's state, as far as
+//! the [`Quota`] allows, and give the rest to the least loaded members.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -39,7 +42,7 @@ struct Task<'a> {
     previous: Vec<PreviousCopy>,
     /// The state that members have on disk, the newest first.
     stored: Vec<StoredCopy>,
-    /// Members with a copy, the active one first.
+    /// The members that have a copy in the new assignment, the active one first.
     copies: Vec<usize>,
 }
 
@@ -121,9 +124,7 @@ fn assign_to_previous_members(tasks: &mut [Task], loads: &mut Loads, quota: &mut
         for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
             let candidates = task.previous.iter().filter(|copy| copy.role == role).map(|copy| copy.member);
             let Some(member) = candidates.min_by_key(|member| loads.of_members[*member]) else { continue };
-            if quota.take(loads.of_members[member]) {
-                loads.add(task, member);
-            }
+            quota.assign_if_allowed(task, member, loads);
         }
     }
 }
@@ -144,8 +145,8 @@ fn assign_to_stored_state(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quo
             candidates.sort_by_key(|copy| (Reverse(copy.offset), loads.of_members[copy.member]));
 
             for StoredCopy { member, .. } in candidates {
-                if quota.take(loads.of_members[member]) {
-                    loads.add(task, member);
+                let is_assigned = quota.assign_if_allowed(task, member, loads);
+                if is_assigned {
                     break;
                 }
             }
@@ -169,7 +170,7 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
 
     let mut by_load = BinaryHeap::new();
     for process in &loads.processes {
-        for (turn, &(load, member)) in process.members.iter().enumerate() {
+        for (turn, &MemberLoad { load, member }) in process.members.iter().enumerate() {
             by_load.push(Reverse(Candidate { load, turn, member }));
         }
     }
@@ -183,25 +184,22 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
 }
 
 fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
-    let processes = loads.processes.len();
-    let wanted_copies = |task: &Task| processes.min(1 + task.subtopology.standbys);
+    // A task has its active copy and its standbys, but at most one copy in each process.
+    let process_count = loads.processes.len();
+    let wanted_copies = |task: &Task| process_count.min(1 + task.subtopology.standbys);
     let mut quota = Quota::new(tasks.iter().map(wanted_copies).sum(), &loads.of_members);
 
     // Members that already have a task's state come first, unless another process would spread the copies better.
     for task in tasks.iter_mut() {
-        let stored = task.stored.iter().map(|copy| loads.least_loaded_beside(copy.member));
-        let candidates: Vec<_> = task.previous.iter().map(|copy| copy.member).chain(stored).collect();
+        let members_with_state = task.stored.iter().map(|copy| loads.least_loaded_beside(copy.member));
+        let candidates: Vec<_> = task.previous.iter().map(|copy| copy.member).chain(members_with_state).collect();
         for member in candidates {
             if task.copies.len() >= wanted_copies(task) {
                 break;
             }
             let process = loads.process_of[member];
-            if loads.has_copy(task, process) || !loads.is_most_diverse(task, process) {
-                continue;
-            }
-
-            if quota.take(loads.of_members[member]) {
-                loads.add(task, member);
+            if !loads.has_copy(task, process) && loads.is_most_diverse(task, process) {
+                quota.assign_if_allowed(task, member, loads);
             }
         }
     }
@@ -210,7 +208,7 @@ fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
     for task in tasks {
         for _ in task.copies.len()..wanted_copies(task) {
             if let Some(process) = loads.best_process(task)
-                && let Some(&(_, member)) = loads.processes[process].members.first()
+                && let Some(&MemberLoad { member, .. }) = loads.processes[process].members.first()
             {
                 loads.add(task, member);
             }
@@ -221,6 +219,7 @@ fn assign_standbys(tasks: &mut [Task], loads: &mut Loads) {
 /// An even share of tasks for each member, and one more for some.
 struct Quota {
     share: usize,
+    /// How many more members may exceed the share by one task.
     remainder: usize,
 }
 
@@ -229,6 +228,15 @@ impl Quota {
         let share = tasks / loads.len();
         let above_share = loads.iter().filter(|load| **load > share).count();
         Self { share, remainder: (tasks % loads.len()).saturating_sub(above_share) }
+    }
+
+    /// Gives a member a copy of the task, unless it has reached its quota. Returns whether the member got the copy.
+    fn assign_if_allowed(&mut self, task: &mut Task, member: usize, loads: &mut Loads) -> bool {
+        let is_allowed = self.take(loads.of_members[member]);
+        if is_allowed {
+            loads.add(task, member);
+        }
+        is_allowed
     }
 
     /// Returns whether a member with this load may have another task. A task above the share uses up one of the remainder.
@@ -241,16 +249,30 @@ impl Quota {
     }
 }
 
+/// A member in a set that is ordered by load.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MemberLoad {
+    load: usize,
+    member: usize,
+}
+
+/// A process in a set that is ordered by [`Process::load`].
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ProcessLoad {
+    load: u64,
+    process: usize,
+}
+
 #[derive(Default)]
 struct Process<'a> {
-    /// Its members as (load, member), so the least loaded one comes first.
-    members: BTreeSet<(usize, usize)>,
+    /// Its members, the least loaded one first.
+    members: BTreeSet<MemberLoad>,
     tasks: usize,
     rack: &'a [Option<&'a str>],
 }
 
 impl Process<'_> {
-    /// Tasks for each member, as a fixed-point number.
+    /// The average load of its members. It is a fixed-point number, because floats cannot be keys of a sorted set.
     fn load(&self) -> u64 {
         ((self.tasks as u64) << LOAD_FRACTION_BITS) / self.members.len() as u64
     }
@@ -258,11 +280,13 @@ impl Process<'_> {
 
 /// The numbers of tasks that members and processes have so far.
 struct Loads<'a> {
+    /// The load of each member.
     of_members: Vec<usize>,
+    /// The process of each member.
     process_of: Vec<usize>,
     processes: Vec<Process<'a>>,
-    /// The processes of each rack as (load, process), so the least loaded one comes first.
-    racks: BTreeMap<&'a [Option<&'a str>], BTreeSet<(u64, usize)>>,
+    /// The processes of each rack, the least loaded one first.
+    racks: BTreeMap<&'a [Option<&'a str>], BTreeSet<ProcessLoad>>,
 }
 
 impl<'a> Loads<'a> {
@@ -274,16 +298,17 @@ impl<'a> Loads<'a> {
 
         for (index, member) in members.iter().enumerate() {
             let process = *indexes.entry(member.process).or_insert_with(|| {
-                racks.entry(&member.rack[..]).or_default().insert((0, processes.len()));
+                racks.entry(&member.rack[..]).or_default().insert(ProcessLoad { load: 0, process: processes.len() });
                 processes.push(Process { rack: &member.rack, ..Process::default() });
                 processes.len() - 1
             });
-            processes[process].members.insert((0, index));
+            processes[process].members.insert(MemberLoad { load: 0, member: index });
             process_of.push(process);
         }
         Self { of_members: vec![0; members.len()], process_of, processes, racks }
     }
 
+    /// Gives a member a copy of the task, and updates the loads.
     fn add(&mut self, task: &mut Task, member: usize) {
         let index = self.process_of[member];
         let load = self.of_members[member];
@@ -291,19 +316,20 @@ impl<'a> Loads<'a> {
         let rack = self.racks.entry(process.rack).or_default();
 
         // The sets are ordered by load, so their entries are removed and inserted again.
-        rack.remove(&(process.load(), index));
-        process.members.remove(&(load, member));
-        process.members.insert((load + 1, member));
+        rack.remove(&ProcessLoad { load: process.load(), process: index });
+        process.members.remove(&MemberLoad { load, member });
+        process.members.insert(MemberLoad { load: load + 1, member });
         process.tasks += 1;
-        rack.insert((process.load(), index));
+        rack.insert(ProcessLoad { load: process.load(), process: index });
 
         self.of_members[member] += 1;
         task.copies.push(member);
     }
 
-    /// The member with the fewest tasks in the process of this one.
+    /// Returns the least loaded member of the process that `member` belongs to.
     fn least_loaded_beside(&self, member: usize) -> usize {
-        self.processes[self.process_of[member]].members.first().map_or(member, |(_, least)| *least)
+        let process = &self.processes[self.process_of[member]];
+        process.members.first().map_or(member, |least_loaded| least_loaded.member)
     }
 
     fn has_copy(&self, task: &Task, process: usize) -> bool {
@@ -330,12 +356,12 @@ impl<'a> Loads<'a> {
         self.best_process(task).is_some_and(|best| self.diversity(task, process) >= self.diversity(task, best))
     }
 
-    /// The process for the next copy: the least loaded of the most different ones.
+    /// Chooses the process for a task's next copy among those without one: by highest diversity, and then by lowest load.
     fn best_process(&self, task: &Task) -> Option<usize> {
         self.racks
             .values()
-            .filter_map(|rack| rack.iter().find(|(_, process)| !self.has_copy(task, *process)))
-            .min_by_key(|(load, process)| (Reverse(self.diversity(task, *process)), *load))
-            .map(|(_, process)| *process)
+            .filter_map(|rack| rack.iter().find(|candidate| !self.has_copy(task, candidate.process)))
+            .min_by_key(|candidate| (Reverse(self.diversity(task, candidate.process)), candidate.load))
+            .map(|candidate| candidate.process)
     }
 }

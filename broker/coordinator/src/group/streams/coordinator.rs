@@ -54,7 +54,7 @@ impl GroupCoordinator {
                 self.append_pending::<StreamsProtocol>(entry, group, now)?;
                 Ok(result)
             }
-            // After an error, the group stays classic.
+            // The heartbeat is applied to a new streams group, which replaces the empty classic one only if all goes well.
             GroupKind::Classic(classic) if may_change_kind => {
                 let mut records = Vec::from_iter(classic.tombstone());
                 let mut streams = Box::new(StreamsGroup::new(Arc::clone(&entry.id), Arc::clone(&self.settings)));

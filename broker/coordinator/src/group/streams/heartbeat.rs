@@ -1,4 +1,12 @@
 //! StreamsGroupHeartbeat, with which members join, report their tasks, receive new ones and leave.
+//!
+//! The heartbeat of a member that joins or stays takes these steps:
+//!
+//! 1. The topology and the member's metadata are stored, if they have changed.
+//! 2. The group epoch rises if anything has changed that the assignment depends on.
+//! 3. A new group epoch gets a new target assignment. A group that was empty first waits for more members, during the
+//!    *initial rebalance delay*.
+//! 4. The member's tasks move one step towards its target, and are sent in the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +26,9 @@ use super::{StreamsGroup, StreamsStatus};
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
 use crate::group::member::duration_to_ms;
 use crate::group::memory::MemoryRoom;
-use crate::group::modern::{GroupEpoch, GroupError, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use crate::group::modern::{
+    GroupEpoch, GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
+};
 use crate::group::state::CurrentTime;
 
 /// The epoch of a new group and its empty assignment. Members have it while they wait; 0 would mean that they join.
@@ -34,6 +44,7 @@ pub struct StreamsHeartbeat<'a> {
     /// What the request says about the member.
     reported: MemberMetadata,
     topology: Option<Arc<StoredTopology>>,
+    /// The tasks that the member says it has, or `None` if the request omits them.
     owned: Option<Tasks>,
 }
 
@@ -92,7 +103,7 @@ impl<'a> StreamsHeartbeat<'a> {
     }
 
     pub fn is_joining(&self) -> bool {
-        self.request.member_epoch == 0
+        self.request.member_epoch == JOIN_GROUP_EPOCH
     }
 
     /// The member's metadata after this heartbeat. Values that it omits stay as they were, unless the member joins.
@@ -125,7 +136,7 @@ impl<'a> StreamsHeartbeat<'a> {
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
     let is_empty = |text: &Option<StrBytes>| text.as_ref().is_some_and(|text| text.is_empty());
     let epoch = request.member_epoch;
-    let is_joining = epoch == 0;
+    let is_joining = epoch == JOIN_GROUP_EPOCH;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let [active_is_empty, standby_is_empty, warmup_is_empty] =
         tasks.map(|list| list.as_ref().is_some_and(Vec::is_empty));
@@ -192,42 +203,41 @@ impl StreamsGroup {
         now: CurrentTime,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         let request = heartbeat.request;
-        let owned = heartbeat.owned.as_ref().map(|reported| self.with_promotions(id, reported));
-        let owned = owned.as_ref();
+        let owned_tasks = heartbeat.owned.as_ref().map(|reported| self.with_promotions(id, reported));
         let config = StreamsConfig::of(&self.id, image);
         let instance = heartbeat.reported.instance.as_ref();
 
         self.check_group_size(id, instance)?;
-        if self.epoch.epoch == 0 {
+        let is_new_group = self.epoch.epoch == 0;
+        if is_new_group {
             self.put(StreamsRecord::GroupEpoch(Some(GroupEpoch { epoch: FIRST_EPOCH, metadata_hash: 0 })));
             self.put(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
         }
 
-        let before = self.find_or_replace_member(id, instance, request.member_epoch, owned)?;
+        let old_member = self.find_or_replace_member(id, instance, request.member_epoch, owned_tasks.as_ref())?;
         if let Some(topology) = &heartbeat.topology {
             self.set_topology(topology)?;
         }
         if self.is_empty() {
             self.protocol.delayed_until = Some(now.at + config.initial_rebalance_delay);
         }
-        let needs_rebalance = self.store_metadata(id, heartbeat, before.as_ref().map(|member| &member.metadata))?;
+        let needs_rebalance = self.store_metadata(id, heartbeat, old_member.as_ref().map(|member| &member.metadata))?;
         self.note_task_offsets(id, heartbeat, room);
 
         self.update_epoch(needs_rebalance, image);
-        let delay = match self.protocol.delayed_until {
-            Some(until) if now.at < until => Some(until - now.at),
-            _ => None,
-        };
-        if delay.is_none() && self.next_assignment_at.is_none_or(|at| at <= now.at) {
+        let initial_delay_left = self.initial_delay_left(now);
+        let has_interval_passed = self.next_assignment_at.is_none_or(|at| at <= now.at);
+        if initial_delay_left.is_none() && has_interval_passed {
             self.update_target_assignment(&config, now);
         }
-        let current = self.keep_member(id, owned, image, now)?;
+        let current = self.keep_member(id, owned_tasks.as_ref(), image, now)?;
 
-        // The tasks are also sent if the member reports another epoch or other tasks: it may have missed a response.
+        // The tasks are sent if they have changed. They are also sent if the member reports another epoch or other tasks,
+        // because it may have missed a response.
         let sends_tasks = request.member_epoch != current.epoch
-            || before.is_none_or(|before| before.current.assigned != current.assigned)
+            || old_member.is_none_or(|old_member| old_member.current.assigned != current.assigned)
             || heartbeat.owned.as_ref().is_some_and(|owned| *owned != current.assigned);
-        let mut response = self.response_without_tasks(id, heartbeat, current.epoch, &config, delay);
+        let mut response = self.response_without_tasks(id, heartbeat, current.epoch, &config, initial_delay_left);
         if sends_tasks {
             response.active_tasks = Some(current.assigned.ids(Role::Active));
             response.standby_tasks = Some(current.assigned.ids(Role::Standby));
@@ -239,6 +249,12 @@ impl StreamsGroup {
             None => Vec::new(),
         };
         Ok(StreamsHeartbeatResult { response, missing_topics })
+    }
+
+    /// Returns the time that is left of the initial rebalance delay, or `None` if it is over.
+    fn initial_delay_left(&self, now: CurrentTime) -> Option<Duration> {
+        let until = self.protocol.delayed_until?;
+        if now.at < until { Some(until - now.at) } else { None }
     }
 
     /// Stores the member's metadata if it has changed. Returns whether the change needs a new assignment.
@@ -258,6 +274,7 @@ impl StreamsGroup {
         let keeps_tasks = is_static && before.is_some_and(|before| before.is_assigned_like(&metadata));
 
         self.put(StreamsRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
+        // Task offsets do not count here, because they are not stored and have a limit of their own.
         if self.bytes() - self.protocol.task_offset_bytes() > MAX_GROUP_BYTES {
             return Err(ResponseError::GroupMaxSizeReached.into());
         }
@@ -319,6 +336,7 @@ impl StreamsGroup {
 
     fn note_task_offsets(&mut self, id: &Arc<str>, heartbeat: &StreamsHeartbeat, room: MemoryRoom<'_>) {
         if heartbeat.is_joining() {
+            // The member may have replaced a static one, whose offsets are no longer needed.
             self.forget_task_offsets();
         }
         if let Some(offsets) = &heartbeat.request.task_offsets {
@@ -329,7 +347,7 @@ impl StreamsGroup {
         }
     }
 
-    /// A group without members takes any topology, so that an application can change while it is stopped.
+    /// Stores a joining member's topology. It may differ from the group's only while the group has no members.
     fn set_topology(&mut self, topology: &Arc<StoredTopology>) -> Result<(), GroupError> {
         match &self.protocol.topology {
             Some(current) if current.encoded == topology.encoded => Ok(()),
@@ -370,17 +388,18 @@ impl StreamsGroup {
             }));
         }
 
-        let none = Tasks::default();
+        let no_tasks = Tasks::default();
         let members = self.members.iter().map(|(id, member)| MemberSpec {
             process: &member.metadata.process,
             rack: config.rack_tags().map(|tag| member.metadata.tags.get(tag).map(AsRef::as_ref)).collect(),
-            previous: self.target_assignments.get(id).unwrap_or(&none),
+            previous: self.target_assignments.get(id).unwrap_or(&no_tasks),
             offsets: self.protocol.task_offsets.of(id),
         });
 
-        let assigned = assignor::assign(&Vec::from_iter(members), &subtopologies);
-        let tasks = assigned.iter().map(Tasks::len).sum();
-        self.set_target_assignment(Vec::from_iter(self.members.keys().cloned().zip(assigned)), tasks, now);
+        let assignments = assignor::assign(&Vec::from_iter(members), &subtopologies);
+        let task_count = assignments.iter().map(Tasks::len).sum();
+        let targets: Vec<_> = self.members.keys().cloned().zip(assignments).collect();
+        self.set_target_assignment(targets, task_count, now);
     }
 
     fn statuses(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use kafka_protocol::protocol::StrBytes;
 use lockgate_messages::streams::TaskIds;
 
+use crate::group::causes::MemberClient;
 use crate::group::limits::TOPOLOGY_ITEM_BYTES;
 use crate::group::member::duration_from_ms;
 use crate::group::modern::{Metadata, Partitions};
@@ -32,8 +33,8 @@ pub(super) type Tasks = Partitions<TaskKey>;
 impl Tasks {
     pub(super) fn from_ids(active: &[TaskIds], standby: &[TaskIds]) -> Self {
         let mut tasks = Self::default();
-        for (role, ids) in [(Role::Active, active), (Role::Standby, standby)] {
-            for ids in ids {
+        for (role, subtopologies) in [(Role::Active, active), (Role::Standby, standby)] {
+            for ids in subtopologies {
                 let key = TaskKey { role, subtopology: ids.subtopology_id.as_str().into() };
                 tasks.extend(ids.partitions.iter().map(|partition| (key.clone(), *partition)));
             }
@@ -74,7 +75,7 @@ pub(in crate::group) struct MemberMetadata {
 }
 
 impl MemberMetadata {
-    /// Whether an assignment for one of the two holds for the other.
+    /// Whether the two are equal in all fields whose change needs a new assignment.
     pub(super) fn is_assigned_like(&self, other: &Self) -> bool {
         self.process == other.process
             && self.rack == other.rack
@@ -97,8 +98,8 @@ impl Metadata for MemberMetadata {
         self.instance.as_ref()
     }
 
-    fn client(&self) -> [&str; 2] {
-        [&self.client_id, &self.client_host]
+    fn client(&self) -> MemberClient<'_> {
+        MemberClient { id: &self.client_id, host: &self.client_host }
     }
 
     fn rebalance_timeout(&self) -> Duration {

@@ -1,5 +1,8 @@
 //! Groups of Kafka Streams (KIP-1071): [modern](super::modern) groups whose members run the tasks of one topology. A task
 //! is one partition of a subtopology's input topics. The rules are those of Kafka's `GroupMetadataManager`.
+//!
+//! A task has one *active* copy, and may have *standby* copies that only keep its state up to date. A *process* is an instance
+//! of the application, and each of its threads is a member.
 
 mod assignor;
 mod coordinator;
@@ -49,7 +52,8 @@ pub(super) struct StreamsProtocol {
     shutdown_by: Option<Arc<str>>,
     /// Number of members with an endpoint for interactive queries.
     endpoints: usize,
-    /// Where the epoch of the endpoints starts. It differs with each load, so that members get them again.
+    /// The base of [`StreamsGroup::endpoint_epoch`]. It is taken from the clock, so that after each load the members see a new
+    /// epoch and are sent the endpoints again.
     first_endpoint_epoch: u32,
     task_offsets: TaskOffsets,
     task_end_offsets: TaskOffsets,
@@ -75,6 +79,7 @@ impl Protocol for StreamsProtocol {
     type Key = TaskKey;
     type Claim = TaskClaim;
     type Metadata = MemberMetadata;
+    /// The topology, or `None` for its tombstone.
     type Record = Option<Arc<StoredTopology>>;
     const NAME: &str = "streams";
     const RAISES_EPOCH_AFTER_REVOCATION: bool = true;
@@ -173,8 +178,9 @@ impl StreamsGroup {
         self.start_sessions(image, now);
     }
 
-    /// Increases the group epoch if members (`bump`), topics or the configs of the assignor have changed.
-    fn update_epoch(&mut self, bump: bool, image: &CatalogImage) {
+    /// Increases the group epoch if members, topics or the configs of the assignor have changed. Also derives the topology's
+    /// topics again if they may be outdated.
+    fn update_epoch(&mut self, members_changed: bool, image: &CatalogImage) {
         let mut hash = self.epoch.metadata_hash;
         let is_current = self.hashed_image_version == Some(image.version) && self.protocol.topics.is_some();
         if !is_current && let Some(topology) = &self.protocol.topology {
@@ -184,7 +190,7 @@ impl StreamsGroup {
             self.protocol.topics = Some(ConfiguredTopics::new(topology, image));
         }
 
-        self.set_metadata_hash(bump, hash, image);
+        self.set_metadata_hash(members_changed, hash, image);
     }
 
     fn is_ready(&self) -> bool {

@@ -19,6 +19,7 @@ impl StreamsGroup {
             return 0;
         }
         let changes = self.protocol.first_endpoint_epoch.wrapping_add(self.member_changes);
+        // Map the counter to `1..=i32::MAX`.
         (changes % i32::MAX as u32) as i32 + 1
     }
 
@@ -43,6 +44,7 @@ impl StreamsGroup {
             .collect()
     }
 
+    /// Returns the partitions that the tasks with this role read.
     fn input_partitions(&self, tasks: &Tasks, role: Role) -> Vec<TopicPartitions> {
         let (Some(topology), Some(topics)) = (&self.protocol.topology, &self.protocol.topics) else {
             return Vec::new();

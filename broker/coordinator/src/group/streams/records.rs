@@ -74,6 +74,7 @@ impl StreamsRecord {
                 key.read_string()?,
                 decode_value(value, |reader| read_current(reader, read_tasks))?,
             ),
+            // After the check above, only `TOPOLOGY` is left.
             _ => Self::Protocol(value.map(|value| decode_topology(value)).transpose()?),
         };
 
@@ -161,13 +162,13 @@ fn put_tasks(value: &mut RecordWriter, tasks: &Tasks, current: Option<&CurrentAs
     value.put_array_len(0);
 }
 
-fn read_tasks(reader: &mut RecordReader, since: &mut AssignmentEpochs<TaskKey>) -> Result<Tasks, RecordError> {
+/// Reads the three lists of [`put_tasks`], and adds the epochs in which the member got the tasks to `epochs`.
+fn read_tasks(reader: &mut RecordReader, epochs: &mut AssignmentEpochs<TaskKey>) -> Result<Tasks, RecordError> {
     let mut tasks = Tasks::default();
-    // A warm-up task is a standby that is about to become active.
+    // The third list has the warm-up tasks, which are treated as standbys.
     for role in [Role::Active, Role::Standby, Role::Standby] {
-        let of_role =
-            read_partitions(reader, since, |reader| Ok(TaskKey { role, subtopology: reader.read_string()? }))?;
-        tasks.extend(of_role.partitions());
+        let list = read_partitions(reader, epochs, |reader| Ok(TaskKey { role, subtopology: reader.read_string()? }))?;
+        tasks.extend(list.partitions());
     }
     Ok(tasks)
 }

@@ -24,13 +24,13 @@ impl TaskOffsets {
 
     /// Replaces a member's offsets. They are only a hint, so they are dropped if there is no room for them.
     pub(super) fn set(&mut self, member: &Arc<str>, offsets: &[TaskOffset], room: MemoryRoom<'_>) {
-        let before = self.bytes;
+        let bytes_before = self.bytes;
         if let Some(previous) = self.by_member.remove(member) {
             self.bytes -= bytes_of(&previous);
         }
 
-        let after = self.bytes + bytes_of(offsets);
-        if after > MAX_GROUP_BYTES || !room.fits(after.saturating_sub(before)) {
+        let bytes_after = self.bytes + bytes_of(offsets);
+        if bytes_after > MAX_GROUP_BYTES || !room.fits(bytes_after.saturating_sub(bytes_before)) {
             return;
         }
 
@@ -42,7 +42,7 @@ impl TaskOffsets {
             ..Default::default()
         });
         self.by_member.insert(Arc::clone(member), copies.collect());
-        self.bytes = after;
+        self.bytes = bytes_after;
     }
 
     pub(super) fn retain(&mut self, is_member: impl Fn(&str) -> bool) {

@@ -1,5 +1,13 @@
 //! Derives the partitions of a topology's internal topics from its source topics, as Kafka Streams does with the classic
 //! protocol, and finds what keeps it from running.
+//!
+//! *Source* topics are the application's input, and have to exist. There are two kinds of *internal* topics: a *repartition* topic
+//! carries records from one subtopology (as its *sink*) to another, and a *changelog* backs up a subtopology's state.
+//! Their partition counts are derived in this order:
+//!
+//! 1. The counts of the source topics are passed downstream to the repartition topics.
+//! 2. Topics that are joined with each other (a *copartition group*) get equal counts.
+//! 3. Each changelog gets one partition for each task of its subtopology.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
 
@@ -8,6 +16,8 @@ use lockgate_messages::streams::{CopartitionGroup, Status, Subtopology, TopicInf
 
 use super::topology::{StoredTopology, internal_topics};
 
+/// The partition count of an internal topic for which the application has not chosen one.
+const UNSPECIFIED_COUNT: i32 = 0;
 /// A status names at most this many topics, and counts the others.
 const NAMED_TOPICS: usize = 3;
 
@@ -108,27 +118,39 @@ fn missing_internal_topics<'a>(
     Ok(missing)
 }
 
+/// An input topic of a subtopology whose partition count is known. Inputs are ordered by that count.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KnownInput {
+    count: i32,
+    /// The index of the subtopology that reads the topic.
+    reader: usize,
+}
+
 /// Returns the partition counts of the repartition topics. A topic without a count of its own gets that of the largest
 /// input of the subtopologies that write it. It is omitted if no source topic leads to it.
 pub(super) fn repartition_counts<'a>(
     subtopologies: std::slice::Iter<'a, Subtopology>,
-    of_source: impl Fn(&str) -> i32,
+    source_partition_count: impl Fn(&str) -> i32,
 ) -> Counts<'a> {
     let subtopologies = subtopologies.as_slice();
     let mut counts = Counts::new();
     // The subtopology that reads each topic whose count is still open.
     let mut readers = HashMap::new();
-    // The inputs with a known count, as (count, subtopology).
     let mut inputs = BinaryHeap::new();
 
     for (index, subtopology) in subtopologies.iter().enumerate() {
-        inputs.extend(subtopology.source_topics.iter().map(|name| (of_source(name), index)));
+        inputs.extend(
+            subtopology
+                .source_topics
+                .iter()
+                .map(|name| KnownInput { count: source_partition_count(name), reader: index }),
+        );
         for topic in &subtopology.repartition_source_topics {
-            if topic.partitions == 0 {
+            if topic.partitions == UNSPECIFIED_COUNT {
                 readers.insert(topic.name.as_str(), index);
             } else {
                 counts.insert(&topic.name, topic.partitions);
-                inputs.push((topic.partitions, index));
+                inputs.push(KnownInput { count: topic.partitions, reader: index });
             }
         }
     }
@@ -136,16 +158,16 @@ pub(super) fn repartition_counts<'a>(
     // Pass the counts downstream, the largest first. So the first count that reaches a topic is its largest, even if the
     // topology has a cycle.
     let mut is_done = vec![false; subtopologies.len()];
-    while let Some((count, index)) = inputs.pop() {
-        if is_done[index] {
+    while let Some(KnownInput { count, reader }) = inputs.pop() {
+        if is_done[reader] {
             continue;
         }
-        is_done[index] = true;
-        for sink in &subtopologies[index].repartition_sink_topics {
-            if let Some(reader) = readers.remove(sink.as_str()) {
-                counts.insert(sink, count);
-                inputs.push((count, reader));
-            }
+        is_done[reader] = true;
+
+        for sink in &subtopologies[reader].repartition_sink_topics {
+            let Some(next_reader) = readers.remove(sink.as_str()) else { continue };
+            counts.insert(sink, count);
+            inputs.push(KnownInput { count, reader: next_reader });
         }
     }
     counts
@@ -162,13 +184,13 @@ fn copartition<'a>(
     let mut fixed_names: Vec<_> = group
         .source_topics
         .iter()
-        .filter_map(|at| subtopology.source_topics.get(*at as usize))
+        .filter_map(|index| subtopology.source_topics.get(*index as usize))
         .map(|name| name.as_str())
         .collect();
     let mut flexible = Vec::new();
-    for at in &group.repartition_source_topics {
-        match subtopology.repartition_source_topics.get(*at as usize) {
-            Some(topic) if topic.partitions == 0 => flexible.push(topic.name.as_str()),
+    for index in &group.repartition_source_topics {
+        match subtopology.repartition_source_topics.get(*index as usize) {
+            Some(topic) if topic.partitions == UNSPECIFIED_COUNT => flexible.push(topic.name.as_str()),
             Some(topic) => fixed_names.push(topic.name.as_str()),
             None => {}
         }

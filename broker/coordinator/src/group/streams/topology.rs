@@ -1,4 +1,5 @@
-//! The topology of a streams group, and its checks that need no topics.
+//! The topology of a streams group: its subtopologies, and the topics that each reads and writes. The checks here do not depend
+//! on which topics exist. Those that do are in [`super::topics`].
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -69,6 +70,7 @@ impl StoredTopology {
             let id: Arc<str> = subtopology.subtopology_id.as_str().into();
             readers.extend(subtopology.inputs().map(|topic| (topic.as_str().into(), Arc::clone(&id))));
             let configs: usize = internal_topics(subtopology).map(|topic| topic.topic_configs.len()).sum();
+            // For the memory estimate, the subtopology itself and each of its parts count as one item.
             items += 1 + subtopology.topics().count() + subtopology.copartition_groups.len() + configs;
         }
 

@@ -1,4 +1,7 @@
 //! A flow of minimum cost through a small network, by successive shortest paths.
+//!
+//! Each step finds the cheapest path from the source to the sink whose edges all have capacity left, and sends as much
+//! along it as fits. The steps repeat until no such path exists. Nodes and edges are identified by indexes.
 
 use std::collections::VecDeque;
 use std::ops::{Add, Neg};
@@ -6,7 +9,7 @@ use std::ops::{Add, Neg};
 pub(super) const SOURCE: usize = 0;
 pub(super) const SINK: usize = 1;
 
-/// What an assignment should avoid, in the order of importance.
+/// What an assignment should avoid. Costs are compared field by field, so an earlier field outweighs all later ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cost {
     pub(super) imbalance: i64,
@@ -73,6 +76,7 @@ impl Network {
         edge
     }
 
+    /// Returns the flow through an edge. Its reverse edge began without room, and has gained exactly that amount.
     pub(super) fn flow(&self, edge: usize) -> usize {
         self.edges[reverse(edge)].room
     }
@@ -91,21 +95,22 @@ impl Network {
     /// Returns the edges of the cheapest path with room, from the sink back to the source. This is Bellman-Ford with a
     /// queue, because reverse edges have negative costs.
     fn cheapest_path(&self) -> Option<Vec<usize>> {
-        let nodes = self.outgoing.len();
-        let mut costs = vec![None; nodes];
-        let mut reached_by = vec![0; nodes];
-        let mut is_queued = vec![false; nodes];
+        let node_count = self.outgoing.len();
+        // For each node, the cost and the last edge of the cheapest path to it that was found so far.
+        let mut costs = vec![None; node_count];
+        let mut last_edges = vec![0; node_count];
+        let mut is_queued = vec![false; node_count];
         costs[SOURCE] = Some(Cost::default());
 
         let mut queue = VecDeque::from([SOURCE]);
         while let Some(node) = queue.pop_front() {
             is_queued[node] = false;
-            let so_far = costs[node].expect("queued nodes have been reached");
+            let path_cost = costs[node].expect("queued nodes have been reached");
             for &edge in &self.outgoing[node] {
                 let Edge { to, room, cost } = self.edges[edge];
-                if room > 0 && costs[to].is_none_or(|known| so_far + cost < known) {
-                    costs[to] = Some(so_far + cost);
-                    reached_by[to] = edge;
+                if room > 0 && costs[to].is_none_or(|best_cost| path_cost + cost < best_cost) {
+                    costs[to] = Some(path_cost + cost);
+                    last_edges[to] = edge;
                     if to != SINK && !is_queued[to] {
                         is_queued[to] = true;
                         queue.push_back(to);
@@ -122,7 +127,7 @@ impl Network {
         let mut path = Vec::new();
         let mut node = SINK;
         while node != SOURCE {
-            let edge = reached_by[node];
+            let edge = last_edges[node];
             path.push(edge);
             node = self.edges[reverse(edge)].to;
         }

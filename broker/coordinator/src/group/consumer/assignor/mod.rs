@@ -21,20 +21,21 @@ use crate::group::modern::Assignment;
 
 /// Returns an assignment for each member.
 pub(super) fn assign(assignor: Assignor, spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
-    let plain = match assignor {
+    let plain_assignment = match assignor {
         Assignor::Range => range::assign(spec),
         Assignor::Uniform if spec.is_homogeneous() => uniform_homogeneous::assign(spec),
         Assignor::Uniform => uniform_heterogeneous::assign(spec),
     };
     if spec.zones.is_empty() {
-        return plain;
+        return plain_assignment;
     }
 
-    let by_zone = match assignor {
+    let zone_aware_assignment = match assignor {
         Assignor::Range => zones::range(spec),
-        Assignor::Uniform => zones::uniform(spec, &plain),
+        Assignor::Uniform => zones::uniform(spec, &plain_assignment),
     };
-    by_zone.unwrap_or(plain)
+    // The zone-aware assignors give up on groups with too many different subscriptions and zones.
+    zone_aware_assignment.unwrap_or(plain_assignment)
 }
 
 /// The number of a zone that has both members and shards.

@@ -1,13 +1,14 @@
 //! Places partitions on members. The goals are, in this order: an even load, partitions in their member's zone, and
 //! few changes of owner.
 //!
-//! - A *unit* is a set of partitions that go to one member together.
-//! - An *audience* is the set of subscriptions that include a unit.
+//! - A *unit* is a set of partitions that go to one member together. Its *owner* is the member that has it now.
+//! - A *subscription* is a set of topics that one or more members subscribe to.
+//! - The *audience* of a unit is the set of subscriptions that include its topics.
 //! - A *class* is all members with the same subscription and zone.
 //! - A *kind* is all units with the same audience and zones.
 //! - A *link* joins a kind to a class that subscribes to it.
 //!
-//! All of these but links are identified by indexes. The first item of a class or kind stands for all its items.
+//! Members, units, subscriptions, audiences, classes and kinds are identified by indexes.
 //!
 //! A flow of minimum cost decides how many units of each kind go to each class. The network is small for any size of
 //! group: nine links for one subscription in three zones. Then the members of each class share its units evenly.
@@ -22,13 +23,13 @@ pub(super) struct Member {
     /// Members with the same number subscribe to the same topics.
     pub(super) subscription: usize,
     pub(super) zone: Option<Zone>,
-    /// Its number of units in a balanced assignment that ignores zones, or one less.
+    /// How many units the member would get in a balanced assignment that ignores zones. It may be too low by one.
     pub(super) share: usize,
 }
 
 /// Partitions that go to one member together.
 pub(super) struct Unit {
-    /// Index of the subscriptions that include it, in the `audiences` of [`place`].
+    /// An index into the `audiences` argument of [`place`].
     pub(super) audience: usize,
     /// The zones of its partitions, sorted. Zones without members are left out.
     pub(super) zones: Vec<Zone>,
@@ -55,10 +56,11 @@ pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]
     placement.distribute(amounts)
 }
 
-/// Items, grouped by equal keys.
+/// Groups the items of a list by equal keys. Items and groups are identified by indexes.
 pub(super) struct Grouping {
     /// The items of each group, in order.
     pub(super) items: Vec<Vec<usize>>,
+    /// The group of each item.
     pub(super) group_of: Vec<usize>,
 }
 
@@ -92,6 +94,48 @@ struct Quota {
     extras: usize,
 }
 
+/// The two edges of a link in the flow network.
+struct LinkEdges {
+    /// Carries the units that the class already owns.
+    keep_edge: usize,
+    /// Carries the units that move to the class, at a higher cost.
+    move_edge: usize,
+}
+
+/// The result of [`Placement::distribute`] while it is being built.
+struct Distribution {
+    /// How many more units each link has to carry.
+    amounts: BTreeMap<Link, usize>,
+    /// The quota of each class.
+    quotas: Vec<Quota>,
+    /// The new member of each unit, once the unit is placed.
+    member_of_unit: Vec<Option<usize>>,
+    /// How many of its current units each member keeps.
+    kept_counts: Vec<usize>,
+}
+
+impl Distribution {
+    /// Leaves a unit with its owner, if the link's amount and the owner's quota allow that.
+    fn keep_with_owner(&mut self, OwnedUnit { unit, owner, link }: OwnedUnit) {
+        let amount = self.amounts.entry(link).or_default();
+        if *amount == 0 {
+            return;
+        }
+
+        let quota = &mut self.quotas[link.class];
+        let kept_count = self.kept_counts[owner];
+        if kept_count == quota.per_member && quota.extras > 0 {
+            quota.extras -= 1;
+        } else if kept_count >= quota.per_member {
+            return;
+        }
+
+        *amount -= 1;
+        self.kept_counts[owner] += 1;
+        self.member_of_unit[unit] = Some(owner);
+    }
+}
+
 struct Placement<'a> {
     members: &'a [Member],
     units: &'a [Unit],
@@ -102,17 +146,30 @@ struct Placement<'a> {
 }
 
 impl Placement<'_> {
+    /// Returns a member of a class. All others have the same subscription and zone.
+    fn first_member(&self, class: usize) -> &Member {
+        let members = &self.classes.items[class];
+        &self.members[members[0]]
+    }
+
+    /// Returns a unit of a kind. All others have the same audience and zones.
+    fn first_unit(&self, kind: usize) -> &Unit {
+        let units = &self.kinds.items[kind];
+        &self.units[units[0]]
+    }
+
     /// Returns all links, each with a count of 0, or `None` if there are too many.
     fn links(&self, audiences: &[Vec<usize>]) -> Option<BTreeMap<Link, usize>> {
-        let mut classes_of: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-        for (class, members) in self.classes.items.iter().enumerate() {
-            classes_of.entry(self.members[members[0]].subscription).or_default().push(class);
+        let mut classes_by_subscription: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        for class in 0..self.classes.items.len() {
+            classes_by_subscription.entry(self.first_member(class).subscription).or_default().push(class);
         }
 
         let mut links = BTreeMap::new();
-        for (kind, units) in self.kinds.items.iter().enumerate() {
-            let subscriptions = &audiences[self.units[units[0]].audience];
-            let classes = subscriptions.iter().filter_map(|subscription| classes_of.get(subscription)).flatten();
+        for kind in 0..self.kinds.items.len() {
+            let subscriptions = &audiences[self.first_unit(kind).audience];
+            let classes =
+                subscriptions.iter().filter_map(|subscription| classes_by_subscription.get(subscription)).flatten();
             links.extend(classes.map(|&class| (Link { kind, class }, 0)));
             if links.len() > MAX_ZONE_LINKS {
                 return None;
@@ -137,7 +194,8 @@ impl Placement<'_> {
         self.owned.contains_key(&link).then_some(OwnedUnit { unit, owner, link })
     }
 
-    /// How many units of each kind go to each class.
+    /// Decides how many units of each kind go to each class. Units flow from the source to the node of their kind, over a
+    /// link to the node of a class, and from there to the sink.
     fn amounts(&self) -> BTreeMap<Link, usize> {
         let mut network = Network::new();
         let mut kind_nodes = Vec::new();
@@ -149,71 +207,82 @@ impl Placement<'_> {
 
         let mut class_nodes = Vec::new();
         for members in &self.classes.items {
-            let node = network.add_node();
-            // A member's n-th unit costs n, so the cheapest flow is the most even one. In a balanced assignment a member
-            // has between `share - 1` and `share + 1` units. So its first `share - 1` units need no cost, and it has
-            // no edge for more than `share + 1`.
-            let share = members.iter().map(|member| self.members[*member].share).sum::<usize>() / members.len();
-            network.add_edge(node, SINK, members.len() * share.saturating_sub(1), Cost::default());
-            for nth in share.max(1)..=share + 1 {
-                network.add_edge(node, SINK, members.len(), Cost { imbalance: nth as i64, ..Cost::default() });
-            }
-            class_nodes.push(node);
+            class_nodes.push(self.add_class_node(&mut network, members));
         }
 
-        // Each link has one edge for the units that stay with the class, and a more expensive one for those that move to it.
-        let mut edges = Vec::with_capacity(self.owned.len());
-        for (&Link { kind, class }, &owned) in &self.owned {
-            let units = &self.kinds.items[kind];
-            let zone = self.members[self.classes.items[class][0]].zone;
-            let remote = self.units[units[0]].zones.iter().filter(|other| Some(**other) != zone).count();
-            let cost = |moves| Cost { imbalance: 0, remote_partitions: remote as i64, moves };
-            let from = kind_nodes[kind];
-            let to = class_nodes[class];
-            let kept = network.add_edge(from, to, owned, cost(0));
-            let moved = network.add_edge(from, to, units.len(), cost(1));
-            edges.push([kept, moved]);
+        let mut link_edges = Vec::with_capacity(self.owned.len());
+        for (&link, &owned_count) in &self.owned {
+            let from = kind_nodes[link.kind];
+            let to = class_nodes[link.class];
+            let unit_count = self.kinds.items[link.kind].len();
+            let keep_cost = Cost { imbalance: 0, remote_partitions: self.remote_partitions(link) as i64, moves: 0 };
+            let move_cost = Cost { moves: 1, ..keep_cost };
+
+            let keep_edge = network.add_edge(from, to, owned_count, keep_cost);
+            let move_edge = network.add_edge(from, to, unit_count, move_cost);
+            link_edges.push(LinkEdges { keep_edge, move_edge });
         }
 
         network.fill();
-        let amounts = edges.into_iter().map(|[kept, moved]| network.flow(kept) + network.flow(moved));
+        let amounts = link_edges.into_iter().map(|edges| network.flow(edges.keep_edge) + network.flow(edges.move_edge));
         self.owned.keys().copied().zip(amounts).collect()
     }
 
+    /// Adds the node for the class of these members, with its edges to the sink.
+    ///
+    /// A member's n-th unit costs n, so the cheapest flow is the most even one. In a balanced assignment a member has between
+    /// `share - 1` and `share + 1` units. So its first `share - 1` units are free, and it cannot get more than `share + 1`.
+    fn add_class_node(&self, network: &mut Network, members: &[usize]) -> usize {
+        let node = network.add_node();
+        let class_share: usize = members.iter().map(|member| self.members[*member].share).sum();
+        let share = class_share / members.len();
+
+        let free_units = members.len() * share.saturating_sub(1);
+        network.add_edge(node, SINK, free_units, Cost::default());
+        for nth in share.max(1)..=share + 1 {
+            network.add_edge(node, SINK, members.len(), Cost { imbalance: nth as i64, ..Cost::default() });
+        }
+        node
+    }
+
+    /// Counts the partitions in one unit of the link's kind that are outside the zone of the link's class.
+    fn remote_partitions(&self, link: Link) -> usize {
+        let member_zone = self.first_member(link.class).zone;
+        self.first_unit(link.kind).zones.iter().filter(|zone| Some(**zone) != member_zone).count()
+    }
+
     /// Returns the member for each unit, so that each link carries its amount. Returns `None` if a unit is left over.
-    fn distribute(&self, mut amounts: BTreeMap<Link, usize>) -> Option<Vec<usize>> {
-        let mut quotas = self.quotas(&amounts);
-        let mut placed = vec![None; self.units.len()];
-        let mut sizes = vec![0; self.members.len()];
+    fn distribute(&self, amounts: BTreeMap<Link, usize>) -> Option<Vec<usize>> {
+        let mut distribution = Distribution {
+            quotas: self.quotas(&amounts),
+            amounts,
+            member_of_unit: vec![None; self.units.len()],
+            kept_counts: vec![0; self.members.len()],
+        };
 
-        // Owners keep their units as far as the amounts and their quotas allow.
-        for OwnedUnit { unit, owner, link } in self.owned_units(&amounts) {
-            let quota = &mut quotas[link.class];
-            let takes_extra = sizes[owner] == quota.per_member && quota.extras > 0;
-            let amount = amounts.entry(link).or_default();
-            if *amount > 0 && (sizes[owner] < quota.per_member || takes_extra) {
-                *amount -= 1;
-                if takes_extra {
-                    quota.extras -= 1;
-                }
-                sizes[owner] += 1;
-                placed[unit] = Some(owner);
-            }
+        for unit in self.owned_units(&distribution.amounts) {
+            distribution.keep_with_owner(unit);
         }
+        self.place_remaining_units(distribution)
+    }
 
-        // The other units go to the members that are below their quotas.
-        let mut vacancies = Vec::new();
+    /// Completes a distribution: the units that no owner has kept go to the members that are below their quotas.
+    fn place_remaining_units(&self, distribution: Distribution) -> Option<Vec<usize>> {
+        let Distribution { amounts, quotas, mut member_of_unit, kept_counts } = distribution;
+        let mut vacancies_by_class = Vec::new();
         for (members, quota) in self.classes.items.iter().zip(quotas) {
-            vacancies.push(list_vacancies(members, quota, &sizes).into_iter());
+            vacancies_by_class.push(list_vacancies(members, quota, &kept_counts).into_iter());
         }
-        let mut units_of: Vec<_> = self.kinds.items.iter().map(|units| units.iter()).collect();
+
+        // These iterators keep their positions, so each link continues where the previous one of its class or kind stopped.
+        let mut units_by_kind: Vec<_> = self.kinds.items.iter().map(|units| units.iter()).collect();
         for (Link { kind, class }, amount) in amounts {
-            for member in vacancies[class].by_ref().take(amount) {
-                let unit = *units_of[kind].find(|unit| placed[**unit].is_none())?;
-                placed[unit] = Some(member);
+            for member in vacancies_by_class[class].by_ref().take(amount) {
+                let unit = *units_by_kind[kind].find(|unit| member_of_unit[**unit].is_none())?;
+                member_of_unit[unit] = Some(member);
             }
         }
-        placed.into_iter().collect()
+        member_of_unit.into_iter().collect()
     }
 
     /// Returns the quota of each class.
@@ -248,15 +317,15 @@ impl Placement<'_> {
 }
 
 /// Lists each member of a class once for every unit that it lacks.
-fn list_vacancies(members: &[usize], mut quota: Quota, sizes: &[usize]) -> Vec<usize> {
+fn list_vacancies(members: &[usize], mut quota: Quota, kept_counts: &[usize]) -> Vec<usize> {
     let mut vacancies = Vec::new();
     for &member in members {
-        let mut wanted = quota.per_member;
-        if sizes[member] <= quota.per_member && quota.extras > 0 {
+        let mut target_count = quota.per_member;
+        if kept_counts[member] <= quota.per_member && quota.extras > 0 {
             quota.extras -= 1;
-            wanted += 1;
+            target_count += 1;
         }
-        vacancies.extend(std::iter::repeat_n(member, wanted.saturating_sub(sizes[member])));
+        vacancies.extend(std::iter::repeat_n(member, target_count.saturating_sub(kept_counts[member])));
     }
     vacancies
 }

@@ -11,13 +11,16 @@ use crate::group::modern::Assignment;
 /// The partitions of a topic that are not assigned yet.
 struct UnassignedRange {
     partitions: i32,
+    /// The number of partitions that each subscriber gets at least.
     quota: i32,
     /// Number of members that still get one more than the quota.
     extra: i32,
+    /// The first unassigned partition.
     next: i32,
 }
 
 impl UnassignedRange {
+    /// Removes and returns the partitions for the next subscriber.
     fn take(&mut self) -> std::ops::Range<i32> {
         let mut quota = self.quota;
         if self.extra > 0 {

@@ -1,6 +1,6 @@
 //! The uniform assignor for groups whose members subscribe to different topics. Members keep their partitions of
 //! subscribed topics, and the least loaded subscribers get the free ones. Then partitions move from the most to the
-//! least loaded subscribers of each topic until nothing changes.
+//! least loaded subscribers of each topic until nothing changes. A member's *load* is its number of partitions in all topics.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -23,11 +23,12 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
     ids.zip(builder.assigned).collect()
 }
 
-/// Members are numbers here, in the order of their ids.
+/// An assignment under construction. It identifies each member by a number: its position in the order of member ids.
 struct UniformAssignmentBuilder<'a> {
     spec: &'a GroupSpec,
     /// Numbers of the members that subscribe to a topic.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
+    /// The new assignment of each member.
     assigned: Vec<Assignment>,
     /// The *load* of each member: the number of partitions in its assignment.
     sizes: Vec<usize>,
@@ -62,12 +63,15 @@ impl<'a> UniformAssignmentBuilder<'a> {
         }
     }
 
+    /// Gives a partition to a member, and takes it from its previous owner. Ignores a partition that does not exist.
     fn assign_partition(&mut self, topic: Uuid, partition: i32, member: usize) {
         let owner = self.owners.get_mut(&topic).and_then(|owners| owners.get_mut(partition as usize));
         let Some(owner) = owner else { return };
-        if let Some(before) = owner.replace(member) {
-            self.assigned[before].remove(topic, partition);
-            self.sizes[before] -= 1;
+
+        let previous_owner = owner.replace(member);
+        if let Some(previous_owner) = previous_owner {
+            self.assigned[previous_owner].remove(topic, partition);
+            self.sizes[previous_owner] -= 1;
         }
         self.assigned[member].insert(topic, partition);
         self.sizes[member] += 1;
@@ -112,17 +116,17 @@ impl<'a> UniformAssignmentBuilder<'a> {
         let mut topics = self.sorted_topics();
         topics.retain(|topic| self.subscribers[topic].len() >= 2);
 
-        // The index of the last topic in which a partition moved, or of the first topic until one does.
-        let mut last_moved = None;
+        // Balancing is done when it comes back to this topic, because a full round has then passed without a move.
+        let mut stop_index = None;
         for _ in 0..MAX_ROUNDS {
             for (index, topic) in topics.iter().enumerate() {
-                // A full round has passed without a move.
-                if last_moved == Some(index) {
+                if stop_index == Some(index) {
                     return;
                 }
-                let moved = self.balance_topic(*topic);
-                if moved || last_moved.is_none() {
-                    last_moved = Some(index);
+
+                let has_moved_partitions = self.balance_topic(*topic);
+                if has_moved_partitions || stop_index.is_none() {
+                    stop_index = Some(index);
                 }
             }
         }
@@ -135,44 +139,54 @@ impl<'a> UniformAssignmentBuilder<'a> {
             return false;
         }
 
-        let mut owned: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
+        let mut partitions_by_owner: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
         for (partition, owner) in self.owners[&topic].iter().enumerate() {
             if let Some(owner) = owner {
-                owned.entry(*owner).or_default().push(partition as i32);
+                partitions_by_owner.entry(*owner).or_default().push(partition as i32);
             }
         }
 
-        let mut moved = false;
+        let mut has_moved_partitions = false;
         while !loads.is_balanced() {
-            let Some(partition) = loads.take_from_most(&self.sizes, &mut owned) else { break };
-            let member = loads.next_least(&self.sizes);
-            // Choosing the two members has updated the loads of both ranges, so the move may no longer help.
+            let Some(partition) = loads.take_from_most(&self.sizes, &mut partitions_by_owner) else { break };
+            let receiver = loads.next_least(&self.sizes);
+            // Choosing the donor and the receiver may have begun new passes, whose loads are too close for a move to help.
             if loads.is_balanced() {
                 break;
             }
-            self.assign_partition(topic, partition, member);
-            moved = true;
+            self.assign_partition(topic, partition, receiver);
+            has_moved_partitions = true;
         }
-        moved
+        has_moved_partitions
     }
 }
 
-/// A topic's subscribers, sorted by load. The range of the least loaded ones grows to the right, that of the most
-/// loaded ones to the left. Before a range grows, each member in it has given or received a partition.
+/// Finds the least and the most loaded subscribers of a topic, without sorting them again after each move.
+///
+/// `members` is sorted once, by ascending load. The least loaded members are the *receivers*, and the most loaded ones are
+/// the *donors*. A donor that has no partition of this topic left is *exhausted*.
+///
+/// ```text
+/// | receivers | other members | donors     | exhausted donors |
+/// 0           least_end       most_start   most_end
+/// ```
+///
+/// In one *pass*, each receiver gets one partition. That raises the receivers' load by one, so the members that already have
+/// this load become receivers for the next pass. The donors give partitions away in the same manner, from right to left.
 struct SubscriberLoads {
     members: Vec<usize>,
-    /// The least loaded members are those before this index.
+    /// The receivers are the members before this index.
     least_end: usize,
-    /// The load that each of them has before it receives a partition.
+    /// The load of each receiver at the start of the current pass.
     least_count: i64,
-    /// Index of the next member to give to.
+    /// The index of the next receiver in the current pass.
     next_least: usize,
-    /// The most loaded members are those in `most_start..most_end`.
+    /// The donors are the members in `most_start..most_end`.
     most_start: usize,
     most_end: usize,
-    /// The load that each of them has before it gives a partition away.
+    /// The load of each donor at the start of the current pass.
     most_count: i64,
-    /// Index after the next member to take from.
+    /// The index of the donor that was chosen last. The next donor is the one before it.
     next_most: usize,
 }
 
@@ -184,7 +198,7 @@ impl SubscriberLoads {
         let count = members.len();
         let load = |at: usize| sizes[members[at]] as i64;
 
-        // Both ranges start empty, one step outside the real loads. The first use of each range takes that step.
+        // There are no receivers or donors yet. Starting a pass changes these loads by one, which makes them the real ones.
         let least_count = load(0) - 1;
         let most_count = load(count - 1) + 1;
 
@@ -200,6 +214,12 @@ impl SubscriberLoads {
         }
     }
 
+    /// Returns the load of the member at an index of `members`.
+    fn load_at(&self, index: usize, sizes: &[usize]) -> i64 {
+        sizes[self.members[index]] as i64
+    }
+
+    /// Returns the difference between the highest and the lowest load.
     fn imbalance(&self, sizes: &[usize]) -> usize {
         let loads = self.members.iter().map(|member| sizes[*member]);
         loads.clone().max().unwrap_or(0) - loads.min().unwrap_or(0)
@@ -212,13 +232,7 @@ impl SubscriberLoads {
     /// Returns the next member that should receive a partition.
     fn next_least(&mut self, sizes: &[usize]) -> usize {
         if self.next_least >= self.least_end {
-            // Each member of the range has received a partition. Widen the range to the members with the new load.
-            self.least_count += 1;
-            while self.least_end < self.members.len() && sizes[self.members[self.least_end]] as i64 == self.least_count
-            {
-                self.least_end += 1;
-            }
-            self.next_least = 0;
+            self.start_receiver_pass(sizes);
         }
 
         let member = self.members[self.next_least];
@@ -226,34 +240,50 @@ impl SubscriberLoads {
         member
     }
 
+    /// Raises the receivers' load by one, and adds the members with that load to the receivers.
+    fn start_receiver_pass(&mut self, sizes: &[usize]) {
+        self.least_count += 1;
+        while self.least_end < self.members.len() && self.load_at(self.least_end, sizes) == self.least_count {
+            self.least_end += 1;
+        }
+        self.next_least = 0;
+    }
+
     /// Returns the next member that should give a partition away.
     fn next_most(&mut self, sizes: &[usize]) -> Option<usize> {
         if self.next_most <= self.most_start {
-            // Each member of the range has had its turn. Lower the load, and widen the range to the members that have it.
-            if self.most_end <= self.most_start && self.most_start > 0 {
-                // No member of the range had a partition of this topic. Continue with the next load.
-                self.most_count = sizes[self.members[self.most_start - 1]] as i64;
-            } else {
-                self.most_count -= 1;
-            }
-            while self.most_start > 0 && sizes[self.members[self.most_start - 1]] as i64 == self.most_count {
-                self.most_start -= 1;
-            }
-            self.next_most = self.most_end;
+            self.start_donor_pass(sizes);
         }
 
         self.next_most = self.next_most.checked_sub(1)?;
         Some(self.members[self.next_most])
     }
 
-    /// Removes the last partition of the most loaded member that has one of this topic.
-    fn take_from_most(&mut self, sizes: &[usize], owned: &mut BTreeMap<usize, Vec<i32>>) -> Option<i32> {
+    /// Lowers the donors' load, and adds the members with that load to the donors.
+    fn start_donor_pass(&mut self, sizes: &[usize]) {
+        let has_no_donors = self.most_end <= self.most_start;
+        if has_no_donors && self.most_start > 0 {
+            // Skip to the highest load among the other members.
+            self.most_count = self.load_at(self.most_start - 1, sizes);
+        } else {
+            self.most_count -= 1;
+        }
+
+        while self.most_start > 0 && self.load_at(self.most_start - 1, sizes) == self.most_count {
+            self.most_start -= 1;
+        }
+        self.next_most = self.most_end;
+    }
+
+    /// Takes a partition of the next donor out of `partitions_by_owner`. Returns `None` if no donor is left.
+    fn take_from_most(&mut self, sizes: &[usize], partitions_by_owner: &mut BTreeMap<usize, Vec<i32>>) -> Option<i32> {
         loop {
-            let member = self.next_most(sizes)?;
-            if let Some(partition) = owned.get_mut(&member).and_then(Vec::pop) {
+            let donor = self.next_most(sizes)?;
+            if let Some(partition) = partitions_by_owner.get_mut(&donor).and_then(Vec::pop) {
                 return Some(partition);
             }
-            // Move the member to the end of the range, then shorten the range.
+
+            // Move this donor to the exhausted ones.
             self.members.swap(self.next_most, self.most_end - 1);
             self.most_end -= 1;
         }

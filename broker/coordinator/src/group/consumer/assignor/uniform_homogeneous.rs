@@ -11,46 +11,49 @@ use crate::group::modern::Assignment;
 pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
     let Some(first) = spec.members.values().next() else { return BTreeMap::new() };
     let topics = &first.topics;
-    let taken: HashSet<(Uuid, i32)> = spec.members.values().flat_map(|member| member.owned.partitions()).collect();
-    let every = topics.iter().flat_map(|topic| (0..spec.partitions(*topic)).map(|partition| (*topic, partition)));
-    let total = every.clone().count();
-    let mut unassigned: Vec<_> = every.filter(|partition| !taken.contains(partition)).collect();
+    let owned_partitions: HashSet<(Uuid, i32)> =
+        spec.members.values().flat_map(|member| member.owned.partitions()).collect();
+    let all_partitions =
+        topics.iter().flat_map(|topic| (0..spec.partitions(*topic)).map(|partition| (*topic, partition)));
+    let partition_count = all_partitions.clone().count();
+    let mut free_partitions: Vec<_> =
+        all_partitions.filter(|partition| !owned_partitions.contains(partition)).collect();
 
-    let quota = total / spec.members.len();
-    let with_extra = members_with_extra_partition(spec, topics, quota, total % spec.members.len());
+    let quota = partition_count / spec.members.len();
+    let members_with_extra = members_with_extra_partition(spec, topics, quota, partition_count % spec.members.len());
 
     // Members keep their partitions up to their quotas, and give up the others.
-    let mut assigned = BTreeMap::new();
-    let mut unfilled = Vec::new();
+    let mut assignments = BTreeMap::new();
+    let mut members_below_quota = Vec::new();
     for (id, member) in &spec.members {
-        let mut quota = if with_extra.contains(id) { quota + 1 } else { quota };
-        let mut kept = Assignment::default();
+        let mut quota_left = if members_with_extra.contains(id) { quota + 1 } else { quota };
+        let mut kept_partitions = Assignment::default();
         for (topic, partition) in member.owned.partitions().filter(|(topic, _)| topics.contains(topic)) {
-            if quota > 0 {
-                quota -= 1;
-                kept.insert(topic, partition);
+            if quota_left > 0 {
+                quota_left -= 1;
+                kept_partitions.insert(topic, partition);
             } else {
-                unassigned.push((topic, partition));
+                free_partitions.push((topic, partition));
             }
         }
-        assigned.insert(Arc::clone(id), kept);
-        if quota > 0 {
-            unfilled.push((id, quota));
+        assignments.insert(Arc::clone(id), kept_partitions);
+        if quota_left > 0 {
+            members_below_quota.push((id, quota_left));
         }
     }
 
-    // The unassigned partitions fill the remaining quotas.
-    let mut unassigned = unassigned.into_iter();
-    for (id, quota) in unfilled {
-        if let Some(assignment) = assigned.get_mut(id) {
-            assignment.extend(unassigned.by_ref().take(quota));
+    // The free partitions fill the remaining quotas.
+    let mut free_partitions = free_partitions.into_iter();
+    for (id, quota_left) in members_below_quota {
+        if let Some(assignment) = assignments.get_mut(id) {
+            assignment.extend(free_partitions.by_ref().take(quota_left));
         }
     }
-    assigned
+    assignments
 }
 
-/// The members that get one partition more than the others. Those that have one more now come first, so that it does
-/// not move.
+/// Chooses the `count` members that get one partition more than the quota. Members that are already above the quota are
+/// preferred, so that fewer partitions move.
 fn members_with_extra_partition<'a>(
     spec: &'a GroupSpec,
     topics: &BTreeSet<Uuid>,

@@ -1,7 +1,13 @@
 //! The assignors for groups with members in the zones of brokers (KIP-881). They are as balanced as the plain ones, and
 //! within that give members as many partitions of their own zone as possible.
 //!
-//! [`super::placement`] does the work, and defines *unit* and *audience*.
+//! This file translates a group into the input of [`place`], and the result back into assignments. In that input:
+//!
+//! - A *unit* is a set of partitions that go to one member together.
+//! - A *subscription* is a set of topics that one or more members subscribe to.
+//! - The *audience* of a topic is the set of subscriptions that include it.
+//!
+//! Members, subscriptions and audiences are identified by indexes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -36,29 +42,37 @@ pub(super) fn uniform(
         }
     }
 
-    let placed = place(&members, &units, &group.audiences)?;
-    let mut assigned = vec![Assignment::default(); members.len()];
-    for ((topic, index), member) in partitions.into_iter().zip(placed) {
-        assigned[member].insert(topic, index);
+    let member_of_unit = place(&members, &units, &group.audiences)?;
+    let mut assignments = vec![Assignment::default(); members.len()];
+    for ((topic, index), member) in partitions.into_iter().zip(member_of_unit) {
+        assignments[member].insert(topic, index);
     }
-    Some(spec.members.keys().cloned().zip(assigned).collect())
+    Some(spec.members.keys().cloned().zip(assignments).collect())
+}
+
+/// What co-partitioned topics have in common.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TopicSetKey {
+    audience: usize,
+    partition_count: i32,
 }
 
 /// Topics with the same subscribers and partition count are co-partitioned: their partitions with one index are a unit.
 /// Each such set of topics is balanced by itself.
 pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> {
     let group = NumberedGroup::new(spec);
-    let mut sets: BTreeMap<(usize, i32), Vec<Uuid>> = BTreeMap::new();
+    let mut topic_sets: BTreeMap<TopicSetKey, Vec<Uuid>> = BTreeMap::new();
     for &(topic, audience) in &group.topics {
-        sets.entry((audience, spec.partitions(topic))).or_default().push(topic);
+        let key = TopicSetKey { audience, partition_count: spec.partitions(topic) };
+        topic_sets.entry(key).or_default().push(topic);
     }
 
-    let mut assigned = vec![Assignment::default(); group.members.len()];
-    for ((audience, count), topics) in sets {
-        // Within one set, a member is known by its position among the subscribers.
+    let mut assignments = vec![Assignment::default(); group.members.len()];
+    for (TopicSetKey { audience, partition_count }, topics) in topic_sets {
+        // `place` gets only the subscribers of this set, so member numbers are converted to positions in `subscribers`.
         let subscribers = group.subscribers(audience);
         let mut units = Vec::new();
-        for index in 0..count {
+        for index in 0..partition_count {
             let mut unit = group.unit(ONLY_AUDIENCE, &topics, index);
             unit.owner = unit.owner.and_then(|owner| subscribers.binary_search(&owner).ok());
             units.push(unit);
@@ -69,25 +83,27 @@ pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> 
             .iter()
             .map(|number| Member { subscription: ONLY_SUBSCRIPTION, ..group.member(*number, share) })
             .collect();
-        let placed = place(&members, &units, &[vec![ONLY_SUBSCRIPTION]])?;
+        let subscriber_of_unit = place(&members, &units, &[vec![ONLY_SUBSCRIPTION]])?;
 
-        for (index, member) in (0..).zip(placed) {
-            assigned[subscribers[member]].extend(topics.iter().map(|topic| (*topic, index)));
+        for (index, position) in (0..).zip(subscriber_of_unit) {
+            let member = subscribers[position];
+            assignments[member].extend(topics.iter().map(|topic| (*topic, index)));
         }
     }
-    Some(spec.members.keys().cloned().zip(assigned).collect())
+    Some(spec.members.keys().cloned().zip(assignments).collect())
 }
 
-/// A group whose members are numbers, in the order of their ids.
+/// A group that identifies each member by a number: its position in the order of member ids.
 struct NumberedGroup<'a> {
     spec: &'a GroupSpec,
     members: Vec<&'a MemberSpec>,
-    /// The members, by their sets of topics.
+    /// The members, grouped by their subscriptions.
     subscriptions: Grouping,
-    /// The different sets of subscriptions that include a topic.
+    /// The subscriptions in each audience.
     audiences: Vec<Vec<usize>>,
     /// The subscribed topics with their audiences.
     topics: Vec<(Uuid, usize)>,
+    /// The member that currently has each partition.
     owners: HashMap<(Uuid, i32), usize>,
 }
 
@@ -98,7 +114,8 @@ impl<'a> NumberedGroup<'a> {
 
         let mut by_topic: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (subscription, numbers) in subscriptions.items.iter().enumerate() {
-            for topic in &members[numbers[0]].topics {
+            let first_member = members[numbers[0]];
+            for topic in &first_member.topics {
                 by_topic.entry(*topic).or_default().push(subscription);
             }
         }
