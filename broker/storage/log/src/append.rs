@@ -1,7 +1,13 @@
 //! Appends to a partition: batches of clients, records of the broker, and transaction markers.
 //!
-//! An append holds the lock of the log's tail from the check of its sequence numbers until the write, so offsets and
-//! producer state have the same order. Readers do not take this lock.
+//! A client's batch goes through these steps:
+//!
+//! 1. Validate it, without a lock.
+//! 2. Lock the log's *tail*, which is the next offset and the producers' state. Readers do not take this lock.
+//! 3. Check its sequence numbers. A duplicate is not written again, and gets the offsets of the original.
+//! 4. Write it to the store, update the producer's state, and unlock the tail.
+//!
+//! The batch need not be durable at that point. The caller waits for that with the returned [`LogAppendInfo`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +19,7 @@ use kafka_protocol::ResponseError;
 use super::codec::{self, Codec};
 use super::config::{TimestampType, WriteMode};
 use super::handle::{LogTail, PartitionHandle};
-use super::header::{Attributes, BatchHeader, NO_TIMESTAMP};
+use super::header::{BatchHeader, NO_TIMESTAMP};
 use super::marker::EndMarker;
 use super::partition::Partition;
 use super::producer_state::{SequenceCheck, has_gap_before};
@@ -29,10 +35,11 @@ const BROKER_ZSTD_LEVEL: i32 = 1;
 /// What the broker knows about the batches that a producer has sent to the partition before this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierBatches {
+    /// Nothing is known, so the partition decides by how long it has been open whether one may still arrive.
     Unknown,
     /// One was refused, and will arrive again.
     Pending,
-    /// The client has begun its retries with this batch.
+    /// None is outstanding: the client has begun its retries with this batch.
     Completed,
 }
 
@@ -41,7 +48,9 @@ pub enum EarlierBatches {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard {
     producer_id: i64,
+    /// The opening of the partition in which the guard was taken.
     opening_id: u64,
+    /// How many of the producer's transactions had ended in that opening.
     ended_transactions: u32,
 }
 
@@ -50,11 +59,6 @@ pub struct VerificationGuard {
 struct ProducerContext {
     guard: Option<VerificationGuard>,
     earlier: EarlierBatches,
-}
-
-impl ProducerContext {
-    /// The context of the broker's own records outside of a transaction.
-    const BROKER: Self = Self { guard: None, earlier: EarlierBatches::Completed };
 }
 
 impl Partition {
@@ -69,7 +73,8 @@ impl Partition {
 
     /// Validates and appends exactly one batch from a client.
     pub fn append(&self, batch: Bytes, acks: Acks) -> Result<LogAppendInfo, LogError> {
-        self.append_verified(batch, acks, None, EarlierBatches::Unknown)
+        let guard = None;
+        self.append_verified(batch, acks, guard, EarlierBatches::Unknown)
     }
 
     /// Appends like [`Self::append`]. With a guard, the batch may begin a transaction that its coordinator has verified.
@@ -97,20 +102,21 @@ impl Partition {
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);
         let context = ProducerContext { guard, earlier };
-        let expires = config.cleanup.delete && config.retention_ms >= 0;
-        let is_expired = expires && (0..now - config.retention_ms).contains(&validated.header.max_timestamp);
+        let has_time_retention = config.cleanup.delete && config.retention_ms >= 0;
+        let is_expired = has_time_retention && (0..now - config.retention_ms).contains(&validated.header.max_timestamp);
 
-        let mut appended =
+        let mut info =
             self.append_batch(&handle, validated.header, &validated.records, flush, log_append_time, context)?;
-        appended.is_expired = is_expired && !appended.duplicate;
-        Ok(appended)
+        info.is_expired = is_expired && !info.duplicate;
+        Ok(info)
     }
 
     /// Appends the broker's own records (offsets, catalog) as one uncompressed batch.
     pub fn append_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (header, body) = validate::build_broker_batch(records, &self.config.load())?;
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, ProducerContext::BROKER)
+        let guard = None;
+        self.append_broker_batch(&handle, header, &body, guard)
     }
 
     /// Appends like [`Self::append_records`], and compresses the records with zstd if that makes them smaller.
@@ -122,11 +128,12 @@ impl Partition {
             && compressed.len() < body.len()
         {
             body = compressed;
-            header.attributes = Attributes::new(Codec::Zstd, false);
+            header.attributes = header.attributes.with_codec(Codec::Zstd);
             header.seal(&body);
         }
 
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, ProducerContext::BROKER)
+        let guard = None;
+        self.append_broker_batch(&handle, header, &body, guard)
     }
 
     /// Appends like [`Self::append_records`] if the log ends at `offset`. Returns `None` if it does not.
@@ -146,7 +153,7 @@ impl Partition {
 
         self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &no_state_changes)?;
         drop(tail);
-        Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
+        Ok(Some(append_info(&handle, &header, FlushTiming::Now)))
     }
 
     /// Waits until the records below the high watermark would also survive the loss of a journal.
@@ -167,8 +174,20 @@ impl Partition {
         header.attributes = header.attributes.with_transactional();
         header.seal(&body);
 
+        self.append_broker_batch(&handle, header, &body, guard)
+    }
+
+    /// Appends a batch that the broker has built. Only a batch that begins a transaction needs a `guard`.
+    fn append_broker_batch(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        header: BatchHeader,
+        body: &[u8],
+        guard: Option<VerificationGuard>,
+    ) -> Result<LogAppendInfo, LogError> {
+        let log_append_time = None;
         let context = ProducerContext { guard, earlier: EarlierBatches::Completed };
-        self.append_batch(&handle, header, &body, FlushTiming::Now, None, context)
+        self.append_batch(handle, header, body, FlushTiming::Now, log_append_time, context)
     }
 
     /// Appends the marker that ends a producer's transaction in this partition.
@@ -184,7 +203,7 @@ impl Partition {
             WriteMode::Mirrored { .. } if !tail.producers.has_open_transaction(marker.producer_id) => {
                 // No marker is written. The result names an offset that is already durable, so the caller does not wait.
                 header.base_offset = handle.bounds().high_watermark - 1;
-                return Ok(append_info(&handle, &header, FlushTiming::Soon, None));
+                return Ok(append_info(&handle, &header, FlushTiming::Soon));
             }
             // The coordinator tries again: the partition may become writable.
             WriteMode::Mirrored { .. } | WriteMode::Sealed { .. } => return Err(LogError::NotLeader),
@@ -192,27 +211,28 @@ impl Partition {
 
         let update = tail.producers.check_marker(&marker, now)?;
         header.base_offset = tail.next_offset;
-        let offset = header.base_offset;
-        let aborted = match update.ended_transaction {
-            Some(first) => handle.transactions.lock().end(marker.producer_id, first, offset, marker.commit),
+        let marker_offset = header.base_offset;
+        let aborted_transaction = match update.ended_transaction {
+            Some(first_offset) => {
+                handle.transactions.lock().end(marker.producer_id, first_offset, marker_offset, marker.commit)
+            }
             None => None,
         };
 
-        let delta = || match aborted {
-            Some(aborted) => vec![update.entry(), aborted.entry()],
+        let state_changes = || match aborted_transaction {
+            Some(transaction) => vec![update.entry(), transaction.entry()],
             None => vec![update.entry()],
         };
-        let written = self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &delta);
-        if written.is_err()
-            && let Some(first) = update.ended_transaction
-        {
-            handle.transactions.lock().undo_end(marker.producer_id, first, offset);
+        if let Err(error) = self.write_batch(&handle, &mut tail, &mut header, &body, FlushTiming::Now, &state_changes) {
+            if let Some(first_offset) = update.ended_transaction {
+                handle.transactions.lock().undo_end(marker.producer_id, first_offset, marker_offset);
+            }
+            return Err(error);
         }
-        written?;
 
         tail.producers.update(update);
         drop(tail);
-        Ok(append_info(&handle, &header, FlushTiming::Now, None))
+        Ok(append_info(&handle, &header, FlushTiming::Now))
     }
 
     /// Checks a batch against its producer's state and writes it, unless it is a duplicate.
@@ -227,24 +247,28 @@ impl Partition {
     ) -> Result<LogAppendInfo, LogError> {
         let now = self.clock.now_ms();
         let mut tail = handle.tail.lock();
-        let verified = match guard {
+        let may_begin_transaction = match guard {
             Some(guard) => guard.allows(handle, &tail, &header)?,
             None => false,
         };
 
-        let sequence_check = tail.producers.check_batch(&header, tail.next_offset, verified, now);
-        // A retry of a batch that was appended before the partition was sealed is still acknowledged.
+        let sequence_check = tail.producers.check_batch(&header, tail.next_offset, may_begin_transaction, now);
+        // A duplicate writes nothing, so it is acknowledged even if a mirror has made the partition read-only since.
         if !matches!(sequence_check, Ok(SequenceCheck::Duplicate { .. })) {
             self.check_writable(&tail)?;
         }
 
-        // An earlier batch is missing and may still arrive, so the client has to retry. OUT_OF_ORDER_SEQUENCE_NUMBER would end a
-        // producer of librdkafka, and make others begin a new epoch, in which duplicates of earlier batches are not detected.
-        // A gap passes the sequence check only if the partition does not know the producer.
-        let is_unknown_producer = sequence_check.is_ok();
-        if has_gap_before(&sequence_check) && handle.may_miss_batches(earlier, is_unknown_producer) {
-            return Err(LogError::NotLeader);
+        if has_gap_before(&sequence_check) {
+            // A gap passes the sequence check only if the partition does not know the producer.
+            let is_unknown_producer = sequence_check.is_ok();
+            if handle.may_miss_batches(earlier, is_unknown_producer) {
+                // The missing batches may still arrive, so answer with an error that clients simply retry.
+                // OUT_OF_ORDER_SEQUENCE_NUMBER is fatal for librdkafka. Other clients would begin a new producer epoch, in
+                // which duplicates of their earlier batches are not detected.
+                return Err(LogError::NotLeader);
+            }
         }
+
         let update = match sequence_check? {
             SequenceCheck::New(update) => update,
             duplicate @ (SequenceCheck::Duplicate { .. } | SequenceCheck::OldDuplicate { .. }) => {
@@ -254,32 +278,35 @@ impl Partition {
 
         // The transaction begins before its records are written, or consumers with `read_committed` could see them.
         let transaction_start = update.as_ref().and_then(|update| update.begun_transaction);
-        if let Some(first) = transaction_start {
-            handle.transactions.lock().begin(header.producer_id, first);
+        if let Some(first_offset) = transaction_start {
+            handle.transactions.lock().begin(header.producer_id, first_offset);
             handle.has_unstable.store(true, Ordering::Release);
         }
 
         // The entries are built on demand, because only some stores write them together with the batch.
-        let delta = || match &update {
+        let state_changes = || match &update {
             Some(update) => vec![update.entry()],
             None => Vec::new(),
         };
-        let written = self.write_batch(handle, &mut tail, &mut header, records, flush, &delta);
-        if written.is_err()
-            && let Some(first) = transaction_start
-        {
-            handle.transactions.lock().undo_begin(first);
+        if let Err(error) = self.write_batch(handle, &mut tail, &mut header, records, flush, &state_changes) {
+            if let Some(first_offset) = transaction_start {
+                handle.transactions.lock().undo_begin(first_offset);
+            }
+            return Err(error);
         }
-        written?;
 
         if let Some(update) = update {
             tail.producers.update(update);
         }
         drop(tail);
-        Ok(append_info(handle, &header, flush, log_append_time))
+
+        let mut info = append_info(handle, &header, flush);
+        info.log_append_time = log_append_time.unwrap_or(NO_TIMESTAMP);
+        Ok(info)
     }
 
-    /// Writes a batch at the log end. `delta` builds the entries of the partition's state that the batch changes.
+    /// Gives a batch its offset and leader epoch, and writes it at the log end.
+    /// `state_changes` builds the entries of the partition's stored state that the batch changes.
     pub(super) fn write_batch(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -287,7 +314,7 @@ impl Partition {
         header: &mut BatchHeader,
         records: &[u8],
         flush: FlushTiming,
-        delta: &dyn Fn() -> Vec<StateEntry>,
+        state_changes: &dyn Fn() -> Vec<StateEntry>,
     ) -> Result<(), LogError> {
         debug_assert!(handle.durable.borrow().end <= tail.next_offset, "the high watermark is not above the log end");
         header.base_offset = tail.next_offset + header.skipped_offsets();
@@ -303,7 +330,7 @@ impl Partition {
             last_offset: header.last_offset(),
             max_timestamp: if lacks_timestamp { now } else { header.max_timestamp },
             parts: [&head, records],
-            delta: &|| epochs.last_entry().into_iter().chain(delta()).collect(),
+            delta: &|| epochs.last_entry().into_iter().chain(state_changes()).collect(),
         };
         handle.bytes.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
 
@@ -341,6 +368,7 @@ impl Partition {
                 handle.bytes.flush();
                 Err(LogError::NotLeader)
             }
+            // The original is durable, but too old for its offsets to be known.
             _ => Err(refusal(ResponseError::DuplicateSequenceNumber, "duplicate batch: it is already in the log")),
         }
     }
@@ -367,7 +395,7 @@ impl VerificationGuard {
     }
 }
 
-/// The `delta` of [`Partition::write_batch`] for a batch without a producer.
+/// The `state_changes` of [`Partition::write_batch`] for a batch without a producer.
 pub(super) fn no_state_changes() -> Vec<StateEntry> {
     Vec::new()
 }
@@ -378,16 +406,12 @@ pub(super) fn can_block_in_place() -> bool {
     runtime.is_ok_and(|runtime| runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread)
 }
 
-pub(super) fn append_info(
-    handle: &PartitionHandle,
-    header: &BatchHeader,
-    flush: FlushTiming,
-    log_append_time: Option<i64>,
-) -> LogAppendInfo {
+/// The result for a newly written batch, without a log append time.
+pub(super) fn append_info(handle: &PartitionHandle, header: &BatchHeader, flush: FlushTiming) -> LogAppendInfo {
     LogAppendInfo {
         base_offset: header.base_offset,
         last_offset: header.last_offset(),
-        log_append_time: log_append_time.unwrap_or(NO_TIMESTAMP),
+        log_append_time: NO_TIMESTAMP,
         log_start: handle.log_start.load(Ordering::Acquire),
         duplicate: false,
         is_expired: false,

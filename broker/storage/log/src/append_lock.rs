@@ -1,4 +1,4 @@
-//! The lock that appends hold. If the disk stalls, it stays locked for as long.
+//! A mutex for state that is locked during appends. If the disk stalls, the mutex stays locked until the write returns.
 
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ impl<T> AppendLock<T> {
         Self(Mutex::new(value))
     }
 
+    /// Waits briefly on this thread. If the wait takes longer, the worker's other tasks first move to another thread.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         if let Some(guard) = self.0.try_lock_for(BRIEF_WAIT) {
             return guard;

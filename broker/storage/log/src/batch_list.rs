@@ -1,4 +1,6 @@
 //! Reads batches together with their offsets, for share groups, which choose among them. Only the headers are read from files.
+//!
+//! The bytes of the batches are in *pieces*: buffers in memory or ranges of files, each with whole batches.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -14,7 +16,8 @@ use super::{FetchDataInfo, IsolationLevel, LogError};
 use crate::linux::read_cached;
 use crate::store::{BatchSlice, ByteSource, ColdRead, FileRange, Offset, StoreError};
 
-/// After a batch smaller than this, copying the next ones costs less than a system call for each header.
+/// After a batch smaller than this, more small ones are likely. Reading [`HEADER_BUFFER_BYTES`] at once then costs less than a
+/// system call for each header.
 const SMALL_BATCH_BYTES: usize = 2 << 10;
 const HEADER_BUFFER_BYTES: usize = 16 << 10;
 
@@ -41,7 +44,7 @@ pub struct BatchList {
 
 impl Partition {
     /// Lists the batches that contain any of `offsets`, or else the next batch. Does not wait for a bucket, like
-    /// [`fetch_buffered`](Self::fetch_buffered).
+    /// [`fetch_buffered`](Self::fetch_buffered): `loaded` is notified when more batches have arrived from there.
     pub async fn list_batches(
         &self,
         offsets: Range<Offset>,
@@ -57,22 +60,24 @@ impl Partition {
         let visible_end = bounds.visible_end(isolation);
         let mut list = BatchList { next_offset: slice.next_offset, cold, pieces: slice.pieces, batches: Vec::new() };
 
-        if cold.is_none() && list.next_offset < offsets.end.min(visible_end) {
+        let ends_early = list.next_offset < offsets.end.min(visible_end);
+        if ends_early && cold.is_none() {
             // Stores return no batch that ends after the range, so the batch with the last offsets needs a read of its own.
-            let (last, last_cold) = self.fetch_one_batch(list.next_offset..visible_end, isolation, loaded).await?;
-            list.cold = last_cold;
+            let (extra_fetch, extra_cold) =
+                self.fetch_one_batch(list.next_offset..visible_end, isolation, loaded).await?;
+            list.cold = extra_cold;
 
-            let fits = fetched_bytes + last.slice.len() <= max_bytes;
+            let fits = fetched_bytes + extra_fetch.slice.len() <= max_bytes;
             let is_required = at_least_one && fetched_bytes == 0;
-            if last.slice.is_empty() && last_cold.is_none() {
+            if extra_fetch.slice.is_empty() && extra_cold.is_none() {
                 // Compaction has removed the rest.
                 list.next_offset = visible_end;
             } else if fits || is_required {
-                list.next_offset = last.slice.next_offset;
-                for piece in last.slice.pieces {
+                list.next_offset = extra_fetch.slice.next_offset;
+                for piece in extra_fetch.slice.pieces {
                     push_joined(&mut list.pieces, piece);
                 }
-                aborted.extend(last.aborted);
+                aborted.extend(extra_fetch.aborted);
             }
         }
 
@@ -146,22 +151,22 @@ fn describe(headers: &[BatchHeader], mut aborted: Vec<(i64, Offset)>) -> Vec<Lis
     aborted.sort_unstable_by_key(|(_, first)| *first);
     let mut aborted = aborted.into_iter().peekable();
     // The producers that are within an aborted transaction at the current batch.
-    let mut aborting = HashSet::new();
-    let mut at = 0;
+    let mut aborting_producers = HashSet::new();
+    let mut position = 0;
 
     let mut batches = Vec::with_capacity(headers.len());
     for header in headers {
         while let Some((producer, _)) = aborted.next_if(|(_, first)| *first <= header.last_offset()) {
-            aborting.insert(producer);
+            aborting_producers.insert(producer);
         }
         let is_marker = header.attributes.control();
-        let is_aborted = header.attributes.transactional() && aborting.contains(&header.producer_id);
+        let is_aborted = header.attributes.transactional() && aborting_producers.contains(&header.producer_id);
         if is_marker && is_aborted {
-            aborting.remove(&header.producer_id);
+            aborting_producers.remove(&header.producer_id);
         }
 
-        let bytes = at..at + header.total_len();
-        at = bytes.end;
+        let bytes = position..position + header.total_len();
+        position = bytes.end;
         let is_for_consumers = header.count > 0 && !is_marker && !is_aborted;
         batches.push(ListedBatch { first: header.base_offset, last: header.last_offset(), is_for_consumers, bytes });
     }
@@ -194,37 +199,44 @@ fn scan(
     let mut headers = Vec::<BatchHeader>::new();
     let mut buffer = Vec::new();
     for piece in pieces {
-        let mut at = 0;
-        while at < piece.len() {
+        let mut position = 0;
+        while position < piece.len() {
             let bytes = match piece {
-                ByteSource::Memory(bytes) => &bytes[at..],
+                ByteSource::Memory(bytes) => &bytes[position..],
                 ByteSource::File(range) => {
-                    let is_small = headers.last().is_some_and(|last| last.total_len() < SMALL_BATCH_BYTES);
-                    let wanted = if is_small { HEADER_BUFFER_BYTES } else { HEADER_LEN };
-                    buffer.resize((range.len - at).min(wanted), 0);
-                    read(range, range.position + at as u64, &mut buffer).map_err(|error| {
+                    let expects_small_batches = headers.last().is_some_and(|last| last.total_len() < SMALL_BATCH_BYTES);
+                    let read_len = if expects_small_batches { HEADER_BUFFER_BYTES } else { HEADER_LEN };
+                    buffer.resize((range.len - position).min(read_len), 0);
+                    read(range, range.position + position as u64, &mut buffer).map_err(|error| {
                         StoreError::Rejected(format!("cannot read a batch header from a segment: {error}").into())
                     })?;
                     &buffer[..]
                 }
             };
-
-            // The first header is parsed even if it is cut short, so that this is an error and no endless loop.
-            let mut used = 0;
-            while used == 0 || used + HEADER_LEN <= bytes.len() {
-                let header = BatchHeader::parse(&bytes[used..]);
-                let header = header.map_err(|error| StoreError::Corrupt(error.to_string().into()))?;
-                used += header.total_len();
-                headers.push(header);
-            }
-            at += used;
+            position += parse_headers(bytes, &mut headers)?;
         }
 
-        if at > piece.len() {
+        if position > piece.len() {
             return Err(StoreError::Corrupt("a record batch is longer than the stored bytes".into()));
         }
     }
     Ok(headers)
+}
+
+/// Adds all complete headers in `bytes` to `headers`, and fails if there is not even one.
+/// Returns the total length of their batches, the last of which may reach beyond `bytes`.
+fn parse_headers(bytes: &[u8], headers: &mut Vec<BatchHeader>) -> Result<usize, StoreError> {
+    let mut position = 0;
+    loop {
+        let header =
+            BatchHeader::parse(&bytes[position..]).map_err(|error| StoreError::Corrupt(error.to_string().into()))?;
+        position += header.total_len();
+        headers.push(header);
+
+        if position + HEADER_LEN > bytes.len() {
+            return Ok(position);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -14,8 +14,9 @@ use super::transactions::AbortedTxn;
 /// The transactions that a cleaning pass has met. It must be given every batch in log order. A clone continues at the same place.
 #[derive(Clone)]
 pub(super) struct CleanedTransactionMetadata {
-    /// The aborted transactions in order of their first offsets. Those from `next` on begin after the last batch.
+    /// The aborted transactions in order of their first offsets.
     aborted: Arc<[AbortedTxn]>,
+    /// The index of the first transaction in `aborted` that the pass has not reached yet.
     next: usize,
     /// The current aborted transactions, by producer id.
     aborting: HashMap<i64, Aborting>,
@@ -23,9 +24,12 @@ pub(super) struct CleanedTransactionMetadata {
     committing: HashSet<i64>,
 }
 
+/// An aborted transaction whose first offset the pass has reached, but not yet its marker.
 #[derive(Clone, Copy)]
 struct Aborting {
+    /// The offset of its abort marker.
     marker: Offset,
+    /// Whether the pass has met a batch of it.
     has_batches: bool,
 }
 
@@ -34,8 +38,8 @@ struct Aborting {
 pub(super) enum MarkerUse {
     /// Its transaction has batches.
     Batches,
-    /// The index of aborted transactions has its transaction, because no pass has got as far as removing the entry.
-    /// Without the marker, consumers would take the producer's later batches for aborted.
+    /// Its transaction has no batches left, but is still in the partition's index of aborted transactions, which consumers get.
+    /// Without the marker, they would take the producer's later batches for aborted.
     Index,
     Unused,
 }
@@ -46,7 +50,7 @@ impl CleanedTransactionMetadata {
         Self { aborted: aborted.into(), next: 0, aborting: HashMap::new(), committing: HashSet::new() }
     }
 
-    /// Returns whether the data batch belongs to an aborted transaction.
+    /// Notes that the transaction of a data batch has batches. Returns whether that transaction is aborted.
     pub(super) fn on_batch_read(&mut self, header: &BatchHeader) -> bool {
         if !header.attributes.transactional() {
             return false;
@@ -54,7 +58,8 @@ impl CleanedTransactionMetadata {
 
         self.start_aborted_transactions(header);
         match self.aborting.get_mut(&header.producer_id) {
-            // The offset is compared because earlier releases could remove the marker of a transaction that is in the index.
+            // A batch after the marker's offset is not aborted. The pass may not have met the marker, because earlier releases
+            // could remove it too soon.
             Some(aborting) if header.base_offset < aborting.marker => {
                 aborting.has_batches = true;
                 true
@@ -69,6 +74,7 @@ impl CleanedTransactionMetadata {
     /// Ends the transaction of a marker, and returns what the marker is still needed for.
     pub(super) fn on_control_batch_read(&mut self, header: &BatchHeader, batch: &[u8]) -> MarkerUse {
         self.start_aborted_transactions(header);
+        // A control batch that cannot be read as a marker is kept.
         let Some(marker) = EndMarker::read(header, batch) else { return MarkerUse::Batches };
 
         if marker.commit {
@@ -84,10 +90,10 @@ impl CleanedTransactionMetadata {
 
     /// Starts the aborted transactions that begin up to the end of this batch.
     fn start_aborted_transactions(&mut self, header: &BatchHeader) {
-        while let Some(begun) = self.aborted.get(self.next)
-            && begun.first <= header.last_offset()
+        while let Some(transaction) = self.aborted.get(self.next)
+            && transaction.first <= header.last_offset()
         {
-            self.aborting.insert(begun.producer_id, Aborting { marker: begun.last, has_batches: false });
+            self.aborting.insert(transaction.producer_id, Aborting { marker: transaction.last, has_batches: false });
             self.next += 1;
         }
     }

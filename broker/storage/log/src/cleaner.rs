@@ -1,7 +1,12 @@
 //! Log compaction, as in Kafka's `LogCleaner`: keeps the newest record of each key.
 //!
-//! A pass cleans only closed and durable segments. It replaces them in groups, oldest first, so that a tombstone is
-//! never removed before the records that it deletes.
+//! The *dirty* part of a log is what no earlier pass has cleaned. A *pass* has these steps:
+//!
+//! 1. Find the cleanable segments, which are closed and durable, and check that enough of them is dirty.
+//! 2. Read the dirty part, and build the *offset map*: the newest offset of each key. If the map fills up, the pass ends there.
+//! 3. Rewrite the segments up to the end of the map, by the rules in [`super::compact`]. Small neighbours are merged in *groups*.
+//!    The oldest group comes first, so that a tombstone is never removed before the records that it deletes.
+//! 4. Store where the dirty part now begins.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,6 +31,8 @@ const READ_BYTES: usize = 4 << 20;
 const READ_GROWTH: usize = 256;
 /// Maximum offset range of a segment: indexes have 32-bit relative offsets.
 const MAX_OFFSET_SPAN: i64 = i32::MAX as i64;
+/// The offset in the error message for a batch whose header cannot be read.
+const UNKNOWN_OFFSET: Offset = -1;
 
 impl Partition {
     /// Runs one pass if enough of the log is dirty.
@@ -44,8 +51,8 @@ impl Partition {
         let Some(log) = self.find_log_to_clean(&handle, &config).await? else { return Ok(()) };
 
         let offset_map = self.build_offset_map(&handle, &log, stop).await?;
-        let end = offset_map.end;
-        if end <= log.first_dirty {
+        let pass_end = offset_map.end;
+        if pass_end <= log.first_dirty {
             return Ok(());
         }
 
@@ -57,7 +64,7 @@ impl Partition {
             last_records,
         });
 
-        let segment_count = log.segments.partition_point(|segment| segment.offsets.start < end);
+        let segment_count = log.segments.partition_point(|segment| segment.offsets.start < pass_end);
         let log_start = handle.bounds().log_start;
         let mut transaction_metadata =
             CleanedTransactionMetadata::new(handle.transactions.lock().aborted_transactions_from(log_start));
@@ -65,14 +72,13 @@ impl Partition {
             if stop.is_cancelled() {
                 return Ok(());
             }
-            // Ends the pass if the partition is no longer open here.
-            self.handle()?;
+            self.check_open()?;
             transaction_metadata = self.clean_segments(&handle, group, &rules, transaction_metadata).await?;
         }
 
-        handle.tail.lock().cleaned = end;
-        // Aborted transactions are forgotten one pass late. The previous pass removed their records, and by now no read
-        // uses the segments that it replaced.
+        handle.tail.lock().cleaned = pass_end;
+        // Forget only the aborted transactions that the previous pass has removed. Running reads may still use the segments that
+        // this pass has replaced, and need to know the aborted transactions in them.
         handle.transactions.lock().forget_aborted_below(log.first_dirty);
         self.checkpoint(maintenance).await
     }
@@ -85,32 +91,36 @@ impl Partition {
             return Ok(());
         }
 
-        let all_old = (0..cutoff).contains(&active.max_timestamp);
-        if all_old || self.first_timestamp(handle, active.offsets).await?.is_some_and(|first| first < cutoff) {
-            let _appending = handle.tail.lock();
+        // The largest timestamp is known without a read, so it is checked first.
+        let is_overdue = (0..cutoff).contains(&active.max_timestamp)
+            || self.first_timestamp(handle, active.offsets).await?.is_some_and(|timestamp| timestamp < cutoff);
+        if is_overdue {
+            let _append_lock = handle.tail.lock();
             handle.bytes.roll().map_err(|error| self.store_error(handle, error))?;
         }
         Ok(())
     }
 
+    /// Returns the cleanable segments if a pass is due, by the dirty ratio or by `max.compaction.lag.ms`.
     async fn find_log_to_clean(
         &self,
         handle: &Arc<PartitionHandle>,
         config: &LogConfig,
     ) -> Result<Option<LogToClean>, LogError> {
         let bounds = handle.bounds();
-        let cleaned = handle.tail.lock().cleaned;
+        let first_dirty = handle.tail.lock().cleaned.max(bounds.log_start);
         let now = self.clock.expiry_now_ms();
-        let Some(log) =
-            LogToClean::find(handle.bytes.segments(), cleaned.max(bounds.log_start), bounds.last_stable, config, now)
-        else {
+        let Some(log) = LogToClean::find(handle.bytes.segments(), first_dirty, bounds.last_stable, config, now) else {
             return Ok(None);
         };
 
+        if log.ratio() > config.min_cleanable_dirty_ratio {
+            return Ok(Some(log));
+        }
+
         let cutoff = now.saturating_sub(config.max_compaction_lag_ms);
-        // Timestamps are read only if there is a maximum lag.
-        let is_due = log.ratio() > config.min_cleanable_dirty_ratio
-            || (cutoff > 0 && self.begins_before(handle, &log, cutoff).await?);
+        let has_max_lag = cutoff > 0;
+        let is_due = has_max_lag && self.begins_before(handle, &log, cutoff).await?;
         Ok(is_due.then_some(log))
     }
 
@@ -131,13 +141,15 @@ impl Partition {
         Ok(false)
     }
 
-    /// Timestamp of the first batch that is not a mirror's gap; `None` if it has none.
+    /// The timestamp of the first batch in `offsets`, or `None` if there is no batch or it has no timestamp.
+    /// It skips empty batches without a timestamp, with which a mirror fills gaps in the offsets.
     async fn first_timestamp(
         &self,
         handle: &Arc<PartitionHandle>,
         offsets: Range<Offset>,
     ) -> Result<Option<i64>, LogError> {
         let from = offsets.start.max(handle.bounds().log_start);
+        // One batch is usually enough, so the first read asks for no more.
         let mut read = ReadRange { from, until: offsets.end, max_bytes: 1, at_least_one: true };
         loop {
             let slice = self.read(handle, read).await?;
@@ -174,19 +186,19 @@ impl Partition {
         while from < log.end && !offset_map.is_full() && !stop.is_cancelled() {
             let read = ReadRange { from, until: log.end, max_bytes: READ_BYTES, at_least_one: true };
             let slice = self.read(handle, read).await?;
-            let next = slice.next_offset;
+            let next_offset = slice.next_offset;
             (offset_map, transaction_metadata) = run_blocking(move || {
                 add_keys(&slice, from, &mut offset_map, &mut transaction_metadata)?;
                 Ok((offset_map, transaction_metadata))
             })
             .await?;
 
-            if next <= from {
+            if next_offset <= from {
                 // Earlier passes have removed all batches up to the end.
                 offset_map.end = log.end;
                 break;
             }
-            from = next;
+            from = next_offset;
         }
         Ok(offset_map)
     }
@@ -207,23 +219,14 @@ impl Partition {
         }
 
         // A dry run finds out whether compaction would change any batch.
-        let rules = Arc::clone(rules);
-        let source = slices.clone();
-        let mut dry_run = CleanedBatches::new(source, Arc::clone(&rules), transaction_metadata.clone());
-        let (has_changes, metadata_at_end) = run_blocking(move || {
-            let mut has_changes = false;
-            while let Some((_, retention)) = dry_run.next_batch()? {
-                if retention != BatchRetention::Retain {
-                    has_changes = true;
-                }
-            }
-            Ok((has_changes, dry_run.transaction_metadata))
-        })
-        .await?;
+        let dry_run = CleanedBatches::new(slices.clone(), Arc::clone(rules), transaction_metadata.clone());
+        let DryRunResult { has_changes, metadata_at_end } = run_blocking(move || dry_run.finish_dry_run()).await?;
 
+        // Unchanged segments are rewritten to merge them, or to take them out of the shard that had the partition before a move.
         if has_changes || group.len() > 1 || handle.bytes.is_foreign(offsets.clone()) {
+            // Compaction may leave empty batches, which fetches have to know before they can read one.
             handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
-            let batches = Box::new(CleanedBatches::new(slices, rules, transaction_metadata));
+            let batches = Box::new(CleanedBatches::new(slices, Arc::clone(rules), transaction_metadata));
             handle.bytes.replace(offsets, batches).await.map_err(|error| self.store_error(handle, error))?;
         }
         Ok(metadata_at_end)
@@ -238,7 +241,7 @@ impl Partition {
     ) -> Result<(), LogError> {
         let until = segment.offsets.end;
         let mut from = segment.offsets.start.max(handle.bounds().log_start);
-        let whole = from == segment.offsets.start;
+        let reads_whole_segment = from == segment.offsets.start;
         let mut bytes = 0;
 
         while from < until {
@@ -252,7 +255,7 @@ impl Partition {
         }
 
         // Batches that were not read would be lost with the old segment.
-        if whole && bytes != segment.bytes {
+        if reads_whole_segment && bytes != segment.bytes {
             let text = format!("{bytes} of {} bytes were read from offset {}", segment.bytes, segment.offsets.start);
             return Err(StoreError::Rejected(Arc::from(text)).into());
         }
@@ -302,7 +305,7 @@ impl LogToClean {
     ) -> Option<Self> {
         let cutoff = now_ms.saturating_sub(config.min_compaction_lag_ms);
         let is_dirty = |segment: &LogSegment| segment.offsets.end > first_dirty;
-        let cleanable = segments
+        let cleanable_count = segments
             .iter()
             .take_while(|segment| {
                 let is_too_recent =
@@ -310,7 +313,7 @@ impl LogToClean {
                 segment.closed && segment.offsets.end <= last_stable && !is_too_recent
             })
             .count();
-        segments.truncate(cleanable);
+        segments.truncate(cleanable_count);
 
         let end = segments.last()?.offsets.end;
         let dirty_bytes = segments.iter().filter(|segment| is_dirty(segment)).map(|segment| segment.bytes).sum();
@@ -330,8 +333,8 @@ impl LogToClean {
 /// Groups neighbouring segments that fit into one. With retention by time, their ages differ by at most `segment.ms`: a
 /// segment is deleted as a whole, so recent records in it would keep old ones.
 fn group_segments<'a>(segments: &'a [LogSegment], config: &LogConfig, max_segment_bytes: u64) -> Vec<&'a [LogSegment]> {
-    let by_time = config.cleanup.delete && config.retention_ms >= 0;
-    let max_age_difference = if by_time { config.segment_ms } else { i64::MAX };
+    let has_time_retention = config.cleanup.delete && config.retention_ms >= 0;
+    let max_age_difference = if has_time_retention { config.segment_ms } else { i64::MAX };
 
     let mut groups = Vec::new();
     let mut rest = segments;
@@ -358,12 +361,20 @@ fn group_segments<'a>(segments: &'a [LogSegment], config: &LogConfig, max_segmen
     groups
 }
 
+struct DryRunResult {
+    /// Whether compaction would change or delete any batch.
+    has_changes: bool,
+    metadata_at_end: CleanedTransactionMetadata,
+}
+
 /// The batches that compaction keeps. Reads one slice at a time.
 struct CleanedBatches {
     slices: std::vec::IntoIter<BatchSlice>,
+    /// The rest of the current slice.
     bytes: Bytes,
     rules: Arc<CompactionRules>,
     transaction_metadata: CleanedTransactionMetadata,
+    /// Reused memory for decompressed records.
     buffer: Vec<u8>,
 }
 
@@ -376,6 +387,17 @@ impl CleanedBatches {
         Self { slices: slices.into_iter(), bytes: Bytes::new(), rules, transaction_metadata, buffer: Vec::new() }
     }
 
+    /// Decides on all batches without keeping the results. Blocks.
+    fn finish_dry_run(mut self) -> Result<DryRunResult, StoreError> {
+        let mut has_changes = false;
+        while let Some((_, retention)) = self.next_batch()? {
+            if retention != BatchRetention::Retain {
+                has_changes = true;
+            }
+        }
+        Ok(DryRunResult { has_changes, metadata_at_end: self.transaction_metadata })
+    }
+
     /// The next batch, and what compaction does with it.
     fn next_batch(&mut self) -> Result<Option<(Bytes, BatchRetention)>, StoreError> {
         while self.bytes.is_empty() {
@@ -386,7 +408,7 @@ impl CleanedBatches {
         }
 
         let Some(batch) = RecordBatches::new(&self.bytes).next() else { return Ok(None) };
-        let (header, batch) = batch.map_err(|error| cleaning_error(-1, error))?;
+        let (header, batch) = batch.map_err(|error| cleaning_error(UNKNOWN_OFFSET, error))?;
         let batch = self.bytes.slice_ref(batch);
         self.bytes = self.bytes.slice(batch.len()..);
 
@@ -401,12 +423,16 @@ impl Iterator for CleanedBatches {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            match self.next_batch() {
-                Ok(Some((_, BatchRetention::Delete))) => {}
-                Ok(Some((batch, BatchRetention::Retain))) => return Some(Ok(batch)),
-                Ok(Some((_, BatchRetention::Replace(batch)))) => return Some(Ok(batch)),
+            let (batch, retention) = match self.next_batch() {
+                Ok(Some(decision)) => decision,
                 Ok(None) => return None,
                 Err(error) => return Some(Err(error)),
+            };
+
+            match retention {
+                BatchRetention::Delete => {}
+                BatchRetention::Retain => return Some(Ok(batch)),
+                BatchRetention::Replace(replacement) => return Some(Ok(replacement)),
             }
         }
     }

@@ -1,10 +1,14 @@
 //! Decides what compaction keeps of one batch: a pure function of the batch, the newest offset of each key, and the
 //! time.
 //!
-//! The rules are Kafka's. Offsets never change. A tombstone is kept until the delete horizon, which its batch gets when
-//! it is first compacted and stores in the base timestamp. The same holds for the marker of a transaction without
-//! batches. Two batches are kept as empty headers if they lose all records: the last one of a producer, which has its
-//! sequence number, and the last one of the pass, because consumers must be able to reach the log end.
+//! The rules are Kafka's:
+//!
+//! - A record stays if it is the newest one of its key, and its transaction was not aborted. Its offset never changes.
+//! - A tombstone stays until the *delete horizon*. A batch gets this time when it is first compacted, and stores it in place of
+//!   its base timestamp.
+//! - A transaction marker gets a delete horizon once its transaction has no batches left.
+//! - A batch that loses all records is deleted, with two exceptions that stay as empty headers. A producer's last batch has its
+//!   sequence number. The last batch of the pass lets consumers reach the log end.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
@@ -80,6 +84,7 @@ impl OffsetMap {
         buffer: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
         let has_live_records = if header.attributes.control() {
+            // A marker has no keys, but it ends its transaction in the metadata.
             transaction_metadata.on_control_batch_read(header, batch);
             false
         } else {
@@ -127,7 +132,14 @@ pub(super) enum BatchRetention {
     Replace(Bytes),
 }
 
+enum BatchKind {
+    Marker(MarkerUse),
+    AbortedRecords,
+    Records,
+}
+
 impl CompactionRules {
+    /// Decides on a batch, and notes it in `transaction_metadata`. `buffer` is reused memory for decompressed records.
     pub(super) fn apply(
         &self,
         header: &BatchHeader,
@@ -136,13 +148,12 @@ impl CompactionRules {
         buffer: &mut Vec<u8>,
     ) -> Result<BatchRetention, RecordError> {
         // The transaction metadata has to see every batch, also those that this pass leaves alone.
-        let mut marker_use = None;
-        let mut is_aborted = false;
-        if header.attributes.control() {
-            marker_use = Some(transaction_metadata.on_control_batch_read(header, batch));
+        let kind = if header.attributes.control() {
+            BatchKind::Marker(transaction_metadata.on_control_batch_read(header, batch))
         } else {
-            is_aborted = transaction_metadata.on_batch_read(header);
-        }
+            let is_aborted = transaction_metadata.on_batch_read(header);
+            if is_aborted { BatchKind::AbortedRecords } else { BatchKind::Records }
+        };
 
         // The offset map does not cover this batch: the next pass will.
         if header.last_offset() >= self.offset_map.end {
@@ -151,37 +162,37 @@ impl CompactionRules {
         if header.count == 0 {
             return Ok(if self.retains_empty_batch(header) { BatchRetention::Retain } else { BatchRetention::Delete });
         }
-        if let Some(marker_use) = marker_use {
-            return self.retain_marker(header, batch, marker_use);
+
+        match kind {
+            BatchKind::Marker(marker_use) => self.retain_marker(header, batch, marker_use),
+            BatchKind::AbortedRecords => Ok(self.remove_records(header)),
+            BatchKind::Records => self.filter_records(header, records::plain(header, batch, buffer)?),
         }
-        if is_aborted {
-            return Ok(self.remove_records(header));
-        }
-        self.filter_records(header, records::plain(header, batch, buffer)?)
     }
 
     /// Decides on a data batch by its decompressed records.
     fn filter_records(&self, header: &BatchHeader, plain: &[u8]) -> Result<BatchRetention, RecordError> {
-        let mut kept = 0;
+        let mut retained_count = 0;
         let mut has_tombstones = false;
         for record in records::views(plain, header.count) {
             let record = record?;
             if self.retains_record(header, &record) {
-                kept += 1;
+                retained_count += 1;
                 has_tombstones |= record.value.is_none();
             }
         }
 
-        if kept == 0 {
+        if retained_count == 0 {
             return Ok(self.remove_records(header));
         }
         let needs_horizon = has_tombstones && !header.attributes.delete_horizon();
-        if kept == header.count && !needs_horizon {
+        if retained_count == header.count && !needs_horizon {
             return Ok(BatchRetention::Retain);
         }
 
         let horizon = needs_horizon.then(|| self.now_ms.saturating_add(self.delete_retention_ms));
-        rebuild(header, plain, kept, horizon, |record| self.retains_record(header, record)).map(BatchRetention::Replace)
+        rebuild(header, plain, retained_count, horizon, |record| self.retains_record(header, record))
+            .map(BatchRetention::Replace)
     }
 
     /// Keeps a marker for `delete.retention.ms` after the last batch of its transaction was removed.
@@ -195,7 +206,7 @@ impl CompactionRules {
             return Ok(BatchRetention::Retain);
         }
         if header.attributes.delete_horizon() {
-            let is_removable = marker_use == MarkerUse::Unused && header.base_timestamp <= self.now_ms;
+            let is_removable = marker_use == MarkerUse::Unused && self.is_past_delete_horizon(header);
             return Ok(if is_removable { self.remove_records(header) } else { BatchRetention::Retain });
         }
 
@@ -215,13 +226,17 @@ impl CompactionRules {
     fn retains_record(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
         let offset = header.offset(record.offset_delta);
         let is_newest = record.key.is_some_and(|key| self.offset_map.is_newest(key, offset));
-        let is_expired_tombstone =
-            record.value.is_none() && header.attributes.delete_horizon() && header.base_timestamp <= self.now_ms;
+        let is_expired_tombstone = record.value.is_none() && self.is_past_delete_horizon(header);
         is_newest && !is_expired_tombstone
     }
 
+    fn is_past_delete_horizon(&self, header: &BatchHeader) -> bool {
+        header.attributes.delete_horizon() && header.base_timestamp <= self.now_ms
+    }
+
     fn retains_empty_batch(&self, header: &BatchHeader) -> bool {
-        header.last_offset() + 1 == self.offset_map.end || self.is_last_of_producer(header)
+        let is_last_of_pass = header.last_offset() + 1 == self.offset_map.end;
+        is_last_of_pass || self.is_last_of_producer(header)
     }
 
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
@@ -234,6 +249,7 @@ impl CompactionRules {
 }
 
 /// Builds the batch again with only the `count` records that `retains` selects.
+/// `plain` has the decompressed records, and `horizon` is the delete horizon if the batch gets one now.
 fn rebuild(
     header: &BatchHeader,
     plain: &[u8],

@@ -62,16 +62,16 @@ impl Descriptors {
 
     /// Whether one more descriptor may be used. Existing partitions do not ask for their necessary files.
     pub fn allow(&self, purpose: DescriptorPurpose) -> bool {
-        let left = self.limit.saturating_sub(limits::OTHER_DESCRIPTORS + self.files + self.connections);
+        let free_count = self.limit.saturating_sub(limits::OTHER_DESCRIPTORS + self.files + self.connections);
         let reserve = limits::RESERVED_DESCRIPTORS.min(self.limit / MAX_RESERVE_DIVISOR);
 
-        // As descriptors run out, connections are refused first, then new partitions, and then early segments.
+        // As descriptors run out, connections are refused first, then new partitions, and then segments that can wait.
         match purpose {
             DescriptorPurpose::Connection => {
-                left > reserve || self.connections < self.limit / GUARANTEED_CONNECTIONS_DIVISOR
+                free_count > reserve || self.connections < self.limit / GUARANTEED_CONNECTIONS_DIVISOR
             }
-            DescriptorPurpose::Partition => left > reserve / 2,
-            DescriptorPurpose::Segment => left > reserve / 4,
+            DescriptorPurpose::Partition => free_count > reserve / 2,
+            DescriptorPurpose::Segment => free_count > reserve / 4,
         }
     }
 }

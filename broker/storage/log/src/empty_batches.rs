@@ -20,6 +20,7 @@ const MAX_READS: usize = 1_000;
 /// The result of [`Partition::fetch_without_empty_batches`].
 pub struct FilteredFetch {
     pub fetched: FetchDataInfo,
+    /// What is known of the batches that follow, if they are in a bucket.
     pub cold: Option<ColdRead>,
     /// Whether the result is one empty batch and nothing else.
     pub is_gap: bool,
@@ -37,10 +38,13 @@ impl Partition {
         loaded: &Arc<Notify>,
     ) -> Result<FilteredFetch, LogError> {
         let (fetched, cold) = self.fetch_buffered(from, max_bytes, at_least_one, isolation, loaded).await?;
-        if fetched.slice.is_empty() || from >= self.handle()?.empty_batches_end.load(Ordering::Acquire) {
+        let may_have_empty_batches =
+            !fetched.slice.is_empty() && from < self.handle()?.empty_batches_end.load(Ordering::Acquire);
+        if !may_have_empty_batches {
             return Ok(FilteredFetch { fetched, cold, is_gap: false });
         }
 
+        // Read on for as long as there are only empty batches.
         let mut result = filter(fetched, cold).await;
         for _ in 0..MAX_READS {
             if !result.is_gap {
@@ -52,14 +56,16 @@ impl Partition {
             if next.slice.is_empty() {
                 break;
             }
-            result = filter(next, None).await;
+            let cold = None;
+            result = filter(next, cold).await;
         }
         Ok(result)
     }
 }
 
+/// Removes the empty batches of a fetch, except for the last batch.
 async fn filter(mut fetched: FetchDataInfo, cold: Option<ColdRead>) -> FilteredFetch {
-    // The client gets the records before a damaged batch, and its CRC check reports the damage.
+    // Damaged data is passed on unfiltered: the client gets the records before the damage, and its CRC check reports the rest.
     let Ok(headers) = read_headers(&fetched.slice.pieces).await else {
         return FilteredFetch { fetched, cold, is_gap: false };
     };
@@ -75,27 +81,29 @@ fn is_empty(header: &BatchHeader) -> bool {
 
 /// Cuts the empty batches out of `pieces`, except for the last batch. `headers` are those of all their batches.
 fn without_empty_batches(pieces: &[ByteSource], headers: &[BatchHeader]) -> Vec<ByteSource> {
-    let mut kept = Vec::new();
+    let mut kept_parts = Vec::new();
     let mut headers = headers.iter().peekable();
     for piece in pieces {
-        let mut kept_from = 0;
-        let mut at = 0;
-        while at < piece.len()
+        // The start of the run of batches that is being kept.
+        let mut run_start = 0;
+        let mut batch_start = 0;
+        while batch_start < piece.len()
             && let Some(header) = headers.next()
         {
-            let end = at + header.total_len();
-            if is_empty(header) && headers.peek().is_some() {
-                if kept_from < at {
-                    kept.push(part_of(piece, kept_from..at));
+            let batch_end = batch_start + header.total_len();
+            let is_last_batch = headers.peek().is_none();
+            if is_empty(header) && !is_last_batch {
+                if run_start < batch_start {
+                    kept_parts.push(part_of(piece, run_start..batch_start));
                 }
-                kept_from = end;
+                run_start = batch_end;
             }
-            at = end;
+            batch_start = batch_end;
         }
 
-        if kept_from < piece.len() {
-            kept.push(part_of(piece, kept_from..piece.len()));
+        if run_start < piece.len() {
+            kept_parts.push(part_of(piece, run_start..piece.len()));
         }
     }
-    kept
+    kept_parts
 }

@@ -1,6 +1,9 @@
 //! Reads of a partition: fetches, and lookups by timestamp that find the exact record.
 //!
 //! Clients never get records at or above the high watermark.
+//!
+//! In a cluster, batches that are only in the bucket are *cold*. A *buffered* fetch does not wait for them: it returns what is in
+//! memory, and a [`ColdRead`] that describes the rest. The caller starts a load, and fetches again when `loaded` is notified.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -28,7 +31,8 @@ impl Partition {
         at_least_one: bool,
         isolation: IsolationLevel,
     ) -> Result<FetchDataInfo, LogError> {
-        let (fetched, _cold) = self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, None).await?;
+        let loaded = None;
+        let (fetched, _cold) = self.fetch_with(from..Offset::MAX, max_bytes, at_least_one, isolation, loaded).await?;
         Ok(fetched)
     }
 
@@ -68,9 +72,9 @@ impl Partition {
         } else {
             let read = ReadRange { from, until, max_bytes, at_least_one };
             // A store whose reads need no network has no buffered reads, and is read directly.
-            let buffered = loaded.and_then(|loaded| handle.bytes.read_buffered(read, loaded));
-            let BufferedRead { slice, cold } = match buffered {
-                Some(found) => self.check_read(&handle, from, found)?,
+            let buffered_result = loaded.and_then(|loaded| handle.bytes.read_buffered(read, loaded));
+            let BufferedRead { slice, cold } = match buffered_result {
+                Some(result) => self.check_read(&handle, from, result)?,
                 None => BufferedRead { slice: self.read(&handle, read).await?, cold: None },
             };
             (self.with_readable_lz4(&handle, read, slice).await?, cold)
@@ -100,22 +104,23 @@ impl Partition {
     }
 
     pub(super) async fn read(&self, handle: &Arc<PartitionHandle>, read: ReadRange) -> Result<BatchSlice, LogError> {
-        let found = handle.bytes.read(read).await;
-        self.check_read(handle, read.from, found)
+        let result = handle.bytes.read(read).await;
+        self.check_read(handle, read.from, result)
     }
 
+    /// Passes on the store's result for a read at `from`, unless the log start has passed that offset meanwhile.
     fn check_read<T>(
         &self,
         handle: &Arc<PartitionHandle>,
         from: Offset,
-        found: Result<T, StoreError>,
+        result: Result<T, StoreError>,
     ) -> Result<T, LogError> {
         // The records at `from` may have been deleted during the read. Returning the next ones would hide that.
         let start = handle.pending_log_start.load(Ordering::Acquire);
         if from < start {
             return Err(LogError::OffsetOutOfRange { wanted: from, start, end: handle.bounds().log_end });
         }
-        found.map_err(|error| self.read_error(handle, error))
+        result.map_err(|error| self.read_error(handle, error))
     }
 
     /// Converts the error of a read. Unlike a failed append, it does not end the handle.
@@ -131,8 +136,17 @@ impl Partition {
         let handle = self.handle()?;
         let start = handle.bytes.seek_time(timestamp).await.map_err(|error| self.read_error(&handle, error))?;
         let Some(start) = start else { return Ok(None) };
+        self.find_timestamp(&handle, start, timestamp).await
+    }
 
-        self.find_in_batches(&handle, start, move |header, batch, log_start| {
+    /// Scans from the offset `start` for the first record with this timestamp or a later one.
+    async fn find_timestamp(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        start: Offset,
+        timestamp: i64,
+    ) -> Result<Option<TimestampOffset>, LogError> {
+        self.find_in_batches(handle, start, move |header, batch, log_start| {
             if header.max_timestamp < timestamp {
                 return Ok(None);
             }
@@ -144,19 +158,13 @@ impl Partition {
     /// The first record from this offset on that every consumer gets: markers and aborted transactions are skipped.
     pub async fn next_record(&self, from: Offset) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
-        let shared = Arc::clone(&handle);
+        let visitor_handle = Arc::clone(&handle);
         self.find_in_batches(&handle, from, move |header, batch, log_start| {
-            if header.attributes.control() {
+            if header.attributes.control() || is_aborted(&visitor_handle, header) {
                 return Ok(None);
             }
-            if header.attributes.transactional() {
-                let aborted =
-                    shared.transactions.lock().aborted_transactions_in(header.base_offset, header.base_offset + 1);
-                if aborted.iter().any(|(producer_id, _)| *producer_id == header.producer_id) {
-                    return Ok(None);
-                }
-            }
-            first_record_at(header, batch, i64::MIN, from.max(log_start))
+            let any_timestamp = i64::MIN;
+            first_record_at(header, batch, any_timestamp, from.max(log_start))
         })
         .await
     }
@@ -166,32 +174,25 @@ impl Partition {
         let handle = self.handle()?;
         let segments = handle.bytes.segments();
         let Some(newest) = segments.iter().map(|segment| segment.max_timestamp).max() else { return Ok(None) };
-        // The largest timestamp of the segments may be that of a batch which is not durable, or below the log start.
         if let Some(found) = self.offset_for_time(newest).await? {
             return Ok(Some(found));
         }
 
-        let largest = self.largest_timestamp(&handle).await?;
-        let Some(largest) = largest else { return Ok(None) };
-        self.find_in_batches(&handle, handle.bounds().log_start, move |header, batch, log_start| {
-            if header.max_timestamp < largest {
-                return Ok(None);
-            }
-            first_record_at(header, batch, largest, log_start)
-        })
-        .await
+        // The segments' largest timestamp belongs to a record that is not durable or is below the log start, so scan all records.
+        let Some(largest) = self.largest_timestamp(&handle).await? else { return Ok(None) };
+        self.find_timestamp(&handle, handle.bounds().log_start, largest).await
     }
 
     async fn largest_timestamp(&self, handle: &Arc<PartitionHandle>) -> Result<Option<i64>, LogError> {
         // The visitor runs on blocking threads, hence the mutex. It never returns a result, so it sees every batch.
         let largest = Arc::new(parking_lot::Mutex::new(None));
-        let shared = Arc::clone(&largest);
+        let visitor_largest = Arc::clone(&largest);
         self.find_in_batches(handle, handle.bounds().log_start, move |header, batch, log_start| {
-            let mut so_far = shared.lock();
-            if so_far.is_none_or(|max| header.max_timestamp > max) {
+            let mut largest_so_far = visitor_largest.lock();
+            if largest_so_far.is_none_or(|max| header.max_timestamp > max) {
                 for_each_record(header, batch, |offset, timestamp| {
-                    if offset >= log_start && so_far.is_none_or(|max| timestamp > max) {
-                        *so_far = Some(timestamp);
+                    if offset >= log_start && largest_so_far.is_none_or(|max| timestamp > max) {
+                        *largest_so_far = Some(timestamp);
                     }
                     ControlFlow::Continue(())
                 })?;
@@ -225,21 +226,22 @@ impl Partition {
                 slice => slice?,
             };
 
-            let next = slice.next_offset;
+            let next_offset = slice.next_offset;
             let visit = Arc::clone(&visit);
             let search = run_blocking(move || {
                 let bytes = read_slice_blocking(&slice)?;
                 Ok(visit_batches(&bytes, bounds.log_start, &*visit))
             });
-            let visited = search.await.map_err(|error| self.read_error(handle, error))?;
-            if let Some(found) = visited? {
-                return Ok(Some(found));
+            // The outer error is from reading the bytes, and the inner one from decoding them.
+            let visit_result = search.await.map_err(|error| self.read_error(handle, error))?;
+            if let Some(record) = visit_result? {
+                return Ok(Some(record));
             }
 
-            if next <= from {
+            if next_offset <= from {
                 break;
             }
-            from = next;
+            from = next_offset;
         }
         Ok(None)
     }
@@ -260,6 +262,16 @@ fn visit_batches(
     Ok(None)
 }
 
+/// Whether a batch belongs to an aborted transaction.
+fn is_aborted(handle: &PartitionHandle, header: &BatchHeader) -> bool {
+    if !header.attributes.transactional() {
+        return false;
+    }
+    let transactions = handle.transactions.lock().aborted_transactions_in(header.base_offset, header.base_offset + 1);
+    transactions.iter().any(|(producer_id, _)| *producer_id == header.producer_id)
+}
+
+/// Returns the log's bounds, or `OffsetOutOfRange` if `from` is outside of them.
 fn check_in_range(handle: &PartitionHandle, from: Offset) -> Result<LogBounds, LogError> {
     let bounds = handle.bounds();
     if (bounds.log_start..=bounds.log_end).contains(&from) {

@@ -2,6 +2,9 @@
 //!
 //! [`Partition`](super::Partition) owns one handle at a time and replaces it after a failure. The state always matches
 //! the batches that were appended through the handle.
+//!
+//! The store keeps that state as key-value *entries*, as of its last checkpoint. Opening a handle *restores* these entries, and
+//! then *replays* the batches that were appended after the checkpoint.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -38,6 +41,7 @@ static OPENINGS: AtomicU64 = AtomicU64::new(0);
 pub(super) struct PartitionHandle {
     /// The store that holds the partition's batches.
     pub(super) bytes: Arc<dyn PartitionStore>,
+    /// The store's durable end, which is the high watermark.
     pub(super) durable: watch::Receiver<DurableEnd>,
     pub(super) leader_epoch: i32,
     /// Identifies this opening among all of this process.
@@ -74,7 +78,7 @@ pub(super) struct LogTail {
 }
 
 impl LogTail {
-    /// The state of all batches below `next_offset`, without aborted transactions.
+    /// The entries for a checkpoint at `next_offset`. The caller adds those of [`PartitionTransactions`].
     pub(super) fn state(&self) -> Vec<StateEntry> {
         let cleaned = StateEntry {
             key: Bytes::from_static(CLEANED_KEY),
@@ -83,6 +87,7 @@ impl LogTail {
         self.epochs.entries().chain(self.producers.entries()).chain([cleaned]).collect()
     }
 
+    /// Rebuilds the state from stored entries, for a log that ends at `end`.
     fn restore(state: &[StateEntry], end: Offset) -> Result<(Self, PartitionTransactions), String> {
         let mut tail = Self {
             next_offset: end,
@@ -93,18 +98,7 @@ impl LogTail {
         let mut transactions = PartitionTransactions::default();
 
         for entry in state {
-            if entry.key == CLEANED_KEY {
-                let value = entry.value.as_ref().try_into().map_err(|_| "the cleaned offset has an invalid length")?;
-                tail.cleaned = i64::from_be_bytes(value);
-                continue;
-            }
-
-            // Each part of the state restores the entry if it is of its kind, and returns whether it was.
-            let is_known =
-                tail.epochs.restore(entry)? || tail.producers.restore(entry)? || transactions.restore(entry)?;
-            if !is_known {
-                return Err(format!("the stored state has an entry of unknown kind ({:?})", entry.key));
-            }
+            tail.restore_entry(entry, &mut transactions)?;
         }
 
         // The stored state may cover batches that were lost in a crash.
@@ -116,13 +110,37 @@ impl LogTail {
         Ok((tail, transactions))
     }
 
+    /// Offers an entry to each part of the state, until one recognises and restores it.
+    fn restore_entry(&mut self, entry: &StateEntry, transactions: &mut PartitionTransactions) -> Result<(), String> {
+        if entry.key == CLEANED_KEY {
+            let value = entry.value.as_ref().try_into().map_err(|_| "the cleaned offset has an invalid length")?;
+            self.cleaned = i64::from_be_bytes(value);
+            return Ok(());
+        }
+
+        let is_epoch = self.epochs.restore(entry)?;
+        if is_epoch {
+            return Ok(());
+        }
+        let is_producer = self.producers.restore(entry)?;
+        if is_producer {
+            return Ok(());
+        }
+        let is_transaction = transactions.restore(entry)?;
+        if is_transaction {
+            return Ok(());
+        }
+        Err(format!("the stored state has an entry of unknown kind ({:?})", entry.key))
+    }
+
     /// Updates the state for a batch that is already in the log.
     fn replay(&mut self, header: &BatchHeader, batch: &[u8], transactions: &mut PartitionTransactions, now_ms: i64) {
         self.epochs.assign(header.leader_epoch, header.base_offset.saturating_sub(header.skipped_offsets()));
 
         if let Some(marker) = EndMarker::read(header, batch) {
-            if let Some(first) = self.producers.replay_marker(&marker, now_ms) {
-                transactions.end(marker.producer_id, first, header.base_offset, marker.commit);
+            let transaction_start = self.producers.replay_marker(&marker, now_ms);
+            if let Some(first_offset) = transaction_start {
+                transactions.end(marker.producer_id, first_offset, header.base_offset, marker.commit);
             }
             return;
         }
@@ -144,43 +162,43 @@ impl PartitionHandle {
         now_ms: i64,
     ) -> Result<Self, StoreError> {
         let options = partition_options(id, config);
-        let (bytes, loaded) = match location {
+        let (partition_store, loaded_log) = match location {
             Some(location) => location.open(id, options).await?,
             None => store.open(id, options).await?,
         };
-        debug_assert!(loaded.log_start <= loaded.end, "the log start of an opened log is not above its end");
+        debug_assert!(loaded_log.log_start <= loaded_log.end, "the log start of an opened log is not above its end");
 
-        let (mut tail, mut transactions) = LogTail::restore(&loaded.state, loaded.end).map_err(|reason| {
+        let (mut tail, mut transactions) = LogTail::restore(&loaded_log.state, loaded_log.end).map_err(|reason| {
             StoreError::Corrupt(Arc::from(format!("{reason}; restore this partition from a copy")))
         })?;
         for (producer_id, first) in tail.producers.open_transactions() {
             transactions.begin(producer_id, first);
         }
-        replay(&*bytes, &loaded, &mut tail, &mut transactions, now_ms).await?;
+        replay(&*partition_store, &loaded_log, &mut tail, &mut transactions, now_ms).await?;
 
         if let Some(location) = location {
-            location.check_leader_epoch(loaded.leader_epoch, tail.epochs.epoch_for_offset(loaded.end))?;
+            location.check_leader_epoch(loaded_log.leader_epoch, tail.epochs.epoch_for_offset(loaded_log.end))?;
         }
-        tail.epochs.assign(loaded.leader_epoch, loaded.end);
-        tail.epochs.truncate_from_start(loaded.log_start);
-        transactions.forget_aborted_below(loaded.log_start);
+        tail.epochs.assign(loaded_log.leader_epoch, loaded_log.end);
+        tail.epochs.truncate_from_start(loaded_log.log_start);
+        transactions.forget_aborted_below(loaded_log.log_start);
 
-        let has_unstable = transactions.first_unstable(loaded.end).is_some();
+        let has_unstable = transactions.first_unstable(loaded_log.end).is_some();
         Ok(Self {
             transactions: Mutex::new(transactions),
             has_unstable: AtomicBool::new(has_unstable),
-            durable: bytes.durable_end(),
-            bytes,
-            leader_epoch: loaded.leader_epoch,
+            durable: partition_store.durable_end(),
+            bytes: partition_store,
+            leader_epoch: loaded_log.leader_epoch,
             opening_id: OPENINGS.fetch_add(1, Ordering::Relaxed),
             opened_at: Instant::now(),
             is_takeover: store.is_shared(),
             is_new: AtomicBool::new(false),
-            checked_lz4: CheckedLz4Ranges::new(loaded.end),
-            empty_batches_end: AtomicI64::new(loaded.end),
-            log_start: AtomicI64::new(loaded.log_start),
-            pending_log_start: AtomicI64::new(loaded.log_start),
-            log_end: AtomicI64::new(loaded.end),
+            checked_lz4: CheckedLz4Ranges::new(loaded_log.end),
+            empty_batches_end: AtomicI64::new(loaded_log.end),
+            log_start: AtomicI64::new(loaded_log.log_start),
+            pending_log_start: AtomicI64::new(loaded_log.log_start),
+            log_end: AtomicI64::new(loaded_log.end),
             seen_high_watermark: AtomicI64::new(i64::MIN),
             tail: AppendLock::new(tail),
         })
@@ -232,11 +250,11 @@ impl PartitionHandle {
         match earlier {
             EarlierBatches::Pending => true,
             EarlierBatches::Completed => false,
-            // Shortly after the opening, the missing batches may have gone to another broker, or to this one before its
-            // restart. The client would then send them again.
+            // Shortly after the opening, the client may still resend batches that it had sent before the opening: to the
+            // previous handle after a takeover, or to the previous process after a restart.
             EarlierBatches::Unknown => {
-                let may_predate_opening =
-                    self.is_takeover || (is_unknown_producer && !self.is_new.load(Ordering::Relaxed));
+                let existed_before_restart = !self.is_new.load(Ordering::Relaxed);
+                let may_predate_opening = self.is_takeover || (is_unknown_producer && existed_before_restart);
                 may_predate_opening && self.opened_at.elapsed() < RETRY_WINDOW
             }
         }
@@ -244,7 +262,8 @@ impl PartitionHandle {
 
     pub(super) fn has_failed(&self) -> bool {
         // The store drops the sender when it closes the handle.
-        self.durable.has_changed().is_err() || self.durable.borrow().failed.is_some()
+        let is_closed = self.durable.has_changed().is_err();
+        is_closed || self.durable.borrow().failed.is_some()
     }
 
     /// Waits until everything below `end` is durable.
@@ -259,31 +278,31 @@ impl PartitionHandle {
 
 /// Updates the restored state with the batches after the last checkpoint.
 async fn replay(
-    bytes: &dyn PartitionStore,
-    loaded: &LoadedLog,
+    store: &dyn PartitionStore,
+    loaded_log: &LoadedLog,
     tail: &mut LogTail,
     transactions: &mut PartitionTransactions,
     now_ms: i64,
 ) -> Result<(), StoreError> {
-    let mut from = loaded.state_end.max(loaded.log_start);
-    while from < loaded.end {
-        let read = ReadRange { from, until: loaded.end, max_bytes: REPLAY_READ_BYTES, at_least_one: true };
-        let slice = bytes.read(read).await?;
-        let next = slice.next_offset;
+    let mut from = loaded_log.state_end.max(loaded_log.log_start);
+    while from < loaded_log.end {
+        let read = ReadRange { from, until: loaded_log.end, max_bytes: REPLAY_READ_BYTES, at_least_one: true };
+        let slice = store.read(read).await?;
+        let next_offset = slice.next_offset;
         let batches = read_slice(slice).await?;
         for batch in RecordBatches::new(&batches) {
             let (header, batch) = batch.map_err(|error| {
                 StoreError::Corrupt(Arc::from(format!("no record batch after offset {from}: {error}")))
             })?;
-            if header.base_offset >= loaded.state_end {
+            if header.base_offset >= loaded_log.state_end {
                 tail.replay(&header, batch, transactions, now_ms);
             }
         }
 
-        if next <= from {
+        if next_offset <= from {
             break;
         }
-        from = next;
+        from = next_offset;
     }
     Ok(())
 }

@@ -20,6 +20,8 @@ const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
 /// The CRC covers everything from here to the end.
 const ATTRIBUTES_AT: usize = 21;
+/// The low byte of the attributes, which has all bits that are in use.
+const ATTRIBUTES_LOW_BYTE_AT: usize = ATTRIBUTES_AT + 1;
 const LAST_DELTA_AT: usize = 23;
 const BASE_TIMESTAMP_AT: usize = 27;
 const MAX_TIMESTAMP_AT: usize = 35;
@@ -204,7 +206,8 @@ impl BatchHeader {
         self.offset(self.last_offset_delta)
     }
 
-    /// Offsets before the base offset that belong to this batch: 0, unless it stands for a gap of more than 2^31.
+    /// The number of offsets before the base offset that this batch also covers. It is 0, except for an empty batch that fills a
+    /// gap too wide for `last_offset_delta`: see [`skipped_offsets`].
     pub fn skipped_offsets(&self) -> i64 {
         skipped_offsets(self.count, self.attributes.delete_horizon(), self.base_timestamp)
     }
@@ -231,12 +234,12 @@ pub fn sequence_after(sequence: i32, by: i32) -> i32 {
 
 /// Whether a batch is transactional. The bytes need not be a valid batch.
 pub fn is_transactional(batch: &[u8]) -> bool {
-    batch.get(ATTRIBUTES_AT + 1).is_some_and(|low| i16::from(*low) & TRANSACTIONAL_BIT != 0)
+    batch.get(ATTRIBUTES_LOW_BYTE_AT).is_some_and(|byte| i16::from(*byte) & TRANSACTIONAL_BIT != 0)
 }
 
 /// Whether a batch is compressed. The bytes need not be a valid batch.
 pub(super) fn is_compressed(batch: &[u8]) -> bool {
-    batch.get(ATTRIBUTES_AT + 1).is_some_and(|low| i16::from(*low) & CODEC_BITS != 0)
+    batch.get(ATTRIBUTES_LOW_BYTE_AT).is_some_and(|byte| i16::from(*byte) & CODEC_BITS != 0)
 }
 
 /// The CRC-32C that a header declares. The other fields need not be valid.

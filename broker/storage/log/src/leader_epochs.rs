@@ -12,17 +12,24 @@ const KEY_TAG: u8 = b'e';
 /// Epochs with their start offsets, ascending in both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LeaderEpochCache {
-    starts: Vec<(i32, Offset)>,
+    starts: Vec<EpochStart>,
+}
+
+/// A leader epoch and its first offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct EpochStart {
+    epoch: i32,
+    offset: Offset,
 }
 
 impl LeaderEpochCache {
     /// Adds an epoch that begins at `start`, unless it or a later one is known. Epochs without records are removed.
     pub(super) fn assign(&mut self, epoch: i32, start: Offset) {
-        if self.starts.last().is_some_and(|(latest, _)| *latest >= epoch) {
+        if self.starts.last().is_some_and(|latest| latest.epoch >= epoch) {
             return;
         }
-        self.starts.retain(|(_, other)| *other < start);
-        self.starts.push((epoch, start));
+        self.starts.retain(|other| other.offset < start);
+        self.starts.push(EpochStart { epoch, offset: start });
     }
 
     /// The largest known epoch up to `epoch`, with its end offset; `None` for future epochs. An epoch before the first
@@ -32,52 +39,56 @@ impl LeaderEpochCache {
             return None;
         }
 
-        let next = self.starts.partition_point(|(other, _)| *other <= epoch);
-        let floor = next.checked_sub(1).map(|index| self.starts[index].0);
-        match self.starts.get(next) {
-            Some((_, start)) => Some(EpochEnd { leader_epoch: floor.unwrap_or(epoch), end_offset: *start }),
-            None if floor == Some(epoch) => Some(EpochEnd { leader_epoch: epoch, end_offset: log_end }),
+        let next_index = self.starts.partition_point(|start| start.epoch <= epoch);
+        let known_epoch = self.starts[..next_index].last().map(|start| start.epoch);
+        match self.starts.get(next_index) {
+            Some(next_start) => {
+                Some(EpochEnd { leader_epoch: known_epoch.unwrap_or(epoch), end_offset: next_start.offset })
+            }
+            // The current epoch reaches to the log end.
+            None if known_epoch == Some(epoch) => Some(EpochEnd { leader_epoch: epoch, end_offset: log_end }),
             None => None,
         }
     }
 
     /// The epoch of an offset; -1 below the first known epoch.
     pub(super) fn epoch_for_offset(&self, offset: Offset) -> i32 {
-        let next = self.starts.partition_point(|(_, start)| *start <= offset);
-        if next == 0 { -1 } else { self.starts[next - 1].0 }
+        let begun_count = self.starts.partition_point(|start| start.offset <= offset);
+        self.starts[..begun_count].last().map_or(-1, |start| start.epoch)
     }
 
     /// Removes epochs that ended at or below the log start.
     pub(super) fn truncate_from_start(&mut self, log_start: Offset) {
-        let ended = self.starts.partition_point(|(_, start)| *start <= log_start).saturating_sub(1);
-        self.starts.drain(..ended);
-        if let Some((_, start)) = self.starts.first_mut() {
-            *start = (*start).max(log_start);
+        // Of the epochs that began up to the log start, the last one continues there.
+        let begun_count = self.starts.partition_point(|start| start.offset <= log_start);
+        self.starts.drain(..begun_count.saturating_sub(1));
+        if let Some(oldest) = self.starts.first_mut() {
+            oldest.offset = oldest.offset.max(log_start);
         }
     }
 
     /// Removes epochs that begin above `end`.
     pub(super) fn truncate_from_end(&mut self, end: Offset) {
-        self.starts.retain(|(_, start)| *start <= end);
+        self.starts.retain(|start| start.offset <= end);
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = StateEntry> {
-        self.starts.iter().map(|(epoch, start)| entry(*epoch, *start))
+        self.starts.iter().map(|start| entry(start.epoch, start.offset))
     }
 
     pub(super) fn last_entry(&self) -> Option<StateEntry> {
-        self.starts.last().map(|(epoch, start)| entry(*epoch, *start))
+        self.starts.last().map(|start| entry(start.epoch, start.offset))
     }
 
     /// Restores an entry and returns true, or returns false if it is not a leader epoch's. The order does not matter.
     pub(super) fn restore(&mut self, state: &StateEntry) -> Result<bool, String> {
-        let Some((&KEY_TAG, epoch)) = state.key.split_first() else { return Ok(false) };
-        let wrong = || "a leader epoch's state has an invalid length".to_owned();
-        let epoch = i32::from_be_bytes(epoch.try_into().map_err(|_| wrong())?);
-        let start = i64::from_be_bytes(state.value.as_ref().try_into().map_err(|_| wrong())?);
+        let Some((&KEY_TAG, epoch_bytes)) = state.key.split_first() else { return Ok(false) };
+        let length_error = |_| "a leader epoch's state has an invalid length".to_owned();
+        let epoch = i32::from_be_bytes(epoch_bytes.try_into().map_err(length_error)?);
+        let offset = i64::from_be_bytes(state.value.as_ref().try_into().map_err(length_error)?);
 
-        let at = self.starts.partition_point(|(other, _)| *other < epoch);
-        self.starts.insert(at, (epoch, start));
+        let index = self.starts.partition_point(|start| start.epoch < epoch);
+        self.starts.insert(index, EpochStart { epoch, offset });
         Ok(true)
     }
 }
@@ -91,6 +102,10 @@ fn entry(epoch: i32, start: Offset) -> StateEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn starts(epochs: &LeaderEpochCache) -> Vec<(i32, Offset)> {
+        epochs.starts.iter().map(|start| (start.epoch, start.offset)).collect()
+    }
 
     fn known(starts: &[(i32, Offset)]) -> LeaderEpochCache {
         let mut epochs = LeaderEpochCache::default();
@@ -118,17 +133,17 @@ mod tests {
 
     #[test]
     fn epoch_without_records_is_replaced() {
-        assert_eq!(known(&[(1, 0), (2, 10), (3, 10)]).starts, [(1, 0), (3, 10)]);
-        assert_eq!(known(&[(3, 0), (2, 10), (3, 20)]).starts, [(3, 0)]);
+        assert_eq!(starts(&known(&[(1, 0), (2, 10), (3, 10)])), [(1, 0), (3, 10)]);
+        assert_eq!(starts(&known(&[(3, 0), (2, 10), (3, 20)])), [(3, 0)]);
     }
 
     #[test]
     fn truncate_from_start_keeps_epoch_of_log_start() {
         let mut epochs = known(&[(1, 0), (2, 10), (3, 20)]);
         epochs.truncate_from_start(15);
-        assert_eq!(epochs.starts, [(2, 15), (3, 20)]);
+        assert_eq!(starts(&epochs), [(2, 15), (3, 20)]);
         epochs.truncate_from_start(20);
-        assert_eq!(epochs.starts, [(3, 20)]);
+        assert_eq!(starts(&epochs), [(3, 20)]);
         epochs.truncate_from_end(19);
         assert_eq!(epochs, LeaderEpochCache::default());
     }

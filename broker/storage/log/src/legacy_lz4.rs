@@ -39,6 +39,7 @@ impl CheckedLz4Ranges {
         Self { checked_from, checked_ranges: Mutex::default() }
     }
 
+    /// Whether all of these offsets are known to have no legacy frames.
     pub(crate) fn covers(&self, offsets: &Range<Offset>) -> bool {
         let end = offsets.end.min(self.checked_from);
         if offsets.start >= end {
@@ -80,18 +81,19 @@ impl Partition {
         }
 
         // Headers in memory are checked faster than another thread wakes up.
-        let found = if slice.pieces.iter().all(|piece| matches!(piece, ByteSource::Memory(_))) {
+        let scan_result = if slice.pieces.iter().all(|piece| matches!(piece, ByteSource::Memory(_))) {
             has_legacy_lz4(&slice).map_err(read_failed)
         } else {
-            let checked = slice.clone();
-            run_blocking(move || has_legacy_lz4(&checked).map_err(read_failed)).await
+            let slice = slice.clone();
+            run_blocking(move || has_legacy_lz4(&slice).map_err(read_failed)).await
         };
-        let has_legacy_frames = found.map_err(|error| self.read_error(handle, error))?;
+        let has_legacy_frames = scan_result.map_err(|error| self.read_error(handle, error))?;
         if !has_legacy_frames {
             handle.checked_lz4.add(offsets);
             return Ok(slice);
         }
 
+        // Recompressed batches are held in memory, so read again with a lower limit.
         let read = ReadRange { max_bytes: read.max_bytes.min(MAX_RECOMPRESSED_BYTES), ..read };
         let slice = self.read(handle, read).await?;
         run_blocking(move || recompress_legacy_lz4(slice, &read)).await.map_err(|error| self.read_error(handle, error))
@@ -121,27 +123,28 @@ fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
     let mut buffer = [0; READ_BYTES];
     // Position of the buffer's bytes in the range.
     let mut window = 0..0;
-    let mut at = 0;
-    while at < range.len {
+    let mut batch_start = 0;
+    while batch_start < range.len {
         // Refill the buffer unless it has the batch's header and the start of its frame.
-        let needed_end = (at + HEADER_LEN + lz4::START_LEN).min(range.len);
+        let needed_end = (batch_start + HEADER_LEN + lz4::START_LEN).min(range.len);
         if needed_end > window.end {
-            window = at..range.len.min(at + READ_BYTES);
-            range.file.read_exact_at(&mut buffer[..window.len()], range.position + at as u64)?;
+            window = batch_start..range.len.min(batch_start + READ_BYTES);
+            range.file.read_exact_at(&mut buffer[..window.len()], range.position + batch_start as u64)?;
         }
 
-        let batch = &buffer[at - window.start..window.len()];
-        // The client's CRC check reports damaged batches.
+        let batch = &buffer[batch_start - window.start..window.len()];
+        // Damaged data is sent as it is, so that the client's CRC check reports it.
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(false) };
-        at += header.total_len();
+        let batch_end = batch_start + header.total_len();
 
-        if is_lz4(&header) && at <= range.len {
+        if is_lz4(&header) && batch_end <= range.len {
             let mut frame_end = [0; lz4::END_LEN];
-            range.file.read_exact_at(&mut frame_end, range.position + (at - lz4::END_LEN) as u64)?;
+            range.file.read_exact_at(&mut frame_end, range.position + (batch_end - lz4::END_LEN) as u64)?;
             if lz4::is_legacy_frame(&batch[HEADER_LEN..], &frame_end) {
                 return Ok(true);
             }
         }
+        batch_start = batch_end;
     }
     Ok(false)
 }
@@ -154,15 +157,15 @@ fn is_legacy_lz4(header: &BatchHeader, batch: &[u8]) -> bool {
     is_lz4(header) && lz4::is_legacy_frame(&batch[HEADER_LEN..], batch)
 }
 
-/// The batches of a slice with independent lz4 blocks, as many as fit into `read.max_bytes`.
+/// Copies as many batches of a slice as fit into `read.max_bytes`, and recompresses the legacy ones among them.
 fn recompress_legacy_lz4(slice: BatchSlice, read: &ReadRange) -> Result<BatchSlice, StoreError> {
     let bytes = read_slice_blocking(&slice)?;
     let mut rebuilt = Vec::with_capacity(bytes.len());
     let mut next_offset = read.from;
     for batch in RecordBatches::new(&bytes) {
         let Ok((header, batch)) = batch else { return Ok(slice) };
-        let replaced = if is_legacy_lz4(&header, batch) { with_independent_blocks(&header, batch) } else { None };
-        let batch = replaced.as_deref().unwrap_or(batch);
+        let replacement = if is_legacy_lz4(&header, batch) { with_independent_blocks(&header, batch) } else { None };
+        let batch = replacement.as_deref().unwrap_or(batch);
 
         if !read.fits(rebuilt.len(), batch.len()) {
             return Ok(BatchSlice { pieces: vec![ByteSource::Memory(rebuilt.into())], next_offset });

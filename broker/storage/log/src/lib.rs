@@ -94,7 +94,8 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether the partition has left this broker, as at every hand-over, or is opened again after a failure that was logged.
+    /// Whether the partition has moved to another broker, or is being reopened. Callers need not log that: a move is routine, and
+    /// the reopening logs its cause.
     pub fn is_not_leader(&self) -> bool {
         self.code() == ResponseError::NotLeaderOrFollower
     }
@@ -105,8 +106,9 @@ impl LogError {
             LogError::Refused { code, .. } => *code,
             LogError::BadRecords(records) => {
                 // An invalid timestamp takes precedence, as in Kafka's LogValidator.
-                let timestamp = records.iter().any(|record| matches!(record.fault, RecordFault::Timestamp { .. }));
-                if timestamp { ResponseError::InvalidTimestamp } else { ResponseError::InvalidRecord }
+                let has_bad_timestamp =
+                    records.iter().any(|record| matches!(record.fault, RecordFault::Timestamp { .. }));
+                if has_bad_timestamp { ResponseError::InvalidTimestamp } else { ResponseError::InvalidRecord }
             }
             LogError::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange,
             LogError::NotLeader => ResponseError::NotLeaderOrFollower,
@@ -164,12 +166,13 @@ impl LogAppendInfo {
 
 /// A flush that has not been requested yet. It is requested when a caller begins to wait, or when this is dropped:
 /// batches that are appended until then share the flush.
+/// It holds the store to flush, or `None` if no request is needed any more.
 struct PendingFlush(Option<Arc<dyn PartitionStore>>);
 
 impl PendingFlush {
     fn request(&mut self) {
-        if let Some(bytes) = self.0.take() {
-            bytes.flush();
+        if let Some(store) = self.0.take() {
+            store.flush();
         }
     }
 }

@@ -1,6 +1,9 @@
 //! The broker's partitions: opens, finds, configures, deletes and closes them.
 //!
 //! [`LogManager`] owns every [`Partition`]; no partition is ever open twice.
+//!
+//! The store is either a local disk, or a bucket that is *shared* by the brokers of a cluster. A *stray* is a stored partition that
+//! the catalog does not know. To *set it aside* is to take it out of the store while keeping its data.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -42,7 +45,7 @@ pub struct LogManager {
     opening_locks: Vec<tokio::sync::Mutex<()>>,
     /// Wakes maintenance when a partition's handle has failed.
     pub(super) failure_signal: Arc<Notify>,
-    /// The running changes, which must be complete before the store closes.
+    /// The tasks of [`Self::run_to_completion`], which must be complete before the store closes.
     changes: TaskTracker,
 }
 
@@ -79,15 +82,15 @@ impl LogManager {
         let wanted: HashSet<PartitionId> = known.iter().map(|(id, _)| *id).chain(keep.iter().copied()).collect();
         self.remove_strays(&wanted).await?;
 
-        let opened = known.into_iter().map(|(id, config)| self.load_one(id, config));
-        let mut opened = stream::iter(opened).buffer_unordered(MAX_CONCURRENT);
-        while opened.next().await.is_some() {}
+        let openings = known.into_iter().map(|(id, config)| self.load_one(id, config));
+        let mut openings = stream::iter(openings).buffer_unordered(MAX_CONCURRENT);
+        while openings.next().await.is_some() {}
         Ok(())
     }
 
     /// Sets aside or deletes the partitions in the store that are neither wanted nor open.
     async fn remove_strays(&self, wanted: &HashSet<PartitionId>) -> Result<(), LogError> {
-        let mut unused = 0;
+        let mut deleted_count = 0;
         for stray in self.store.list().await?.into_iter().filter(|id| !wanted.contains(id)) {
             if self.partitions.read().contains_key(&stray) {
                 continue;
@@ -96,7 +99,7 @@ impl LogManager {
             // it added the topic to the catalog.
             let is_deleted = self.store.delete_unused(stray).await.unwrap_or(false);
             if is_deleted {
-                unused += 1;
+                deleted_count += 1;
                 continue;
             }
 
@@ -112,9 +115,9 @@ impl LogManager {
             }
         }
 
-        if unused > 0 {
+        if deleted_count > 0 {
             tracing::info!(
-                partitions = unused,
+                partitions = deleted_count,
                 "empty partitions deleted: the creation of their topics was interrupted"
             );
         }
@@ -124,7 +127,8 @@ impl LogManager {
     async fn load_one(&self, id: PartitionId, config: Arc<LogConfig>) {
         let _opening = self.opening_lock(id).lock().await;
         if !self.partitions.read().contains_key(&id) {
-            let partition = self.open_stored(id, config, None).await;
+            let shard_location = None;
+            let partition = self.open_stored(id, config, shard_location).await;
             self.partitions.write().insert(id, Arc::new(partition));
         }
     }
@@ -148,10 +152,10 @@ impl LogManager {
         create: bool,
     ) -> Result<Arc<Partition>, LogError> {
         let _opening = self.opening_lock(id).lock().await;
-        let known = self.partitions.read().get(&id).cloned();
-        if let Some(partition) = known {
+        let existing_partition = self.partitions.read().get(&id).cloned();
+        if let Some(partition) = existing_partition {
             partition.configure(config);
-            partition.handle()?;
+            partition.check_open()?;
             return Ok(partition);
         }
 
@@ -163,7 +167,8 @@ impl LogManager {
             }
         }
 
-        let partition = Arc::new(self.open_stored(id, config, None).await);
+        let shard_location = None;
+        let partition = Arc::new(self.open_stored(id, config, shard_location).await);
         partition.handle()?.is_new.store(create, Ordering::Relaxed);
         self.partitions.write().insert(id, Arc::clone(&partition));
         Ok(partition)
@@ -183,7 +188,7 @@ impl LogManager {
     /// The partition, if it is open.
     pub fn get(&self, id: PartitionId) -> Result<Arc<Partition>, LogError> {
         let partition = self.partitions.read().get(&id).cloned().ok_or(LogError::UnknownPartition)?;
-        partition.handle()?;
+        partition.check_open()?;
         Ok(partition)
     }
 
@@ -200,10 +205,10 @@ impl LogManager {
 
     /// Deletes partitions. Waiting fetches end with `UnknownPartition`.
     pub async fn delete(&self, ids: &[PartitionId]) -> Result<(), LogError> {
-        let mut deleted = stream::iter(ids.to_vec()).map(|id| self.delete_one(id)).buffer_unordered(MAX_CONCURRENT);
+        let mut deletions = stream::iter(ids.to_vec()).map(|id| self.delete_one(id)).buffer_unordered(MAX_CONCURRENT);
         // All deletions run to their end, and the first error is returned.
         let mut outcome = Ok(());
-        while let Some(result) = deleted.next().await {
+        while let Some(result) = deletions.next().await {
             outcome = outcome.and(result);
         }
         outcome
@@ -245,13 +250,13 @@ impl LogManager {
     }
 
     pub fn high_watermarks(&self) -> HashMap<PartitionId, crate::store::Offset> {
-        let mut found = HashMap::new();
+        let mut high_watermarks = HashMap::new();
         for partition in self.all_partitions() {
             if let Ok(handle) = partition.handle() {
-                found.insert(partition.id(), handle.bounds().high_watermark);
+                high_watermarks.insert(partition.id(), handle.bounds().high_watermark);
             }
         }
-        found
+        high_watermarks
     }
 
     /// Number of partitions whose data is damaged or cannot be read.
@@ -290,16 +295,15 @@ pub(super) async fn close_deleted(partition: &Partition) {
 
 async fn close_partition(partition: &Partition) {
     let mut maintenance = partition.maintenance.lock().await;
-    if partition.handle().is_ok_and(|handle| handle.bytes.replay_bytes() > MAX_REPLAY_BYTES_AT_START)
-        && let Err(error) = partition.checkpoint(&mut maintenance).await
-    {
+    let needs_checkpoint =
+        partition.handle().is_ok_and(|handle| handle.bytes.replay_bytes() > MAX_REPLAY_BYTES_AT_START);
+    if needs_checkpoint && let Err(error) = partition.checkpoint(&mut maintenance).await {
         let id = partition.id();
         tracing::warn!(topic = %id.topic, partition = id.index, %error, "checkpoint at shutdown failed: the next start replays more batches");
     }
 
-    if let Some(handle) = partition.close()
-        && let Err(error) = handle.bytes.close().await
-    {
+    let Some(handle) = partition.close() else { return };
+    if let Err(error) = handle.bytes.close().await {
         let id = partition.id();
         tracing::warn!(topic = %id.topic, partition = id.index, %error, "partition did not close cleanly");
     }

@@ -14,13 +14,16 @@ use crate::store::{Offset, StateEntry};
 pub fn aborted_producers(state: impl Iterator<Item = StateEntry>) -> BTreeMap<Offset, i64> {
     let mut transactions = PartitionTransactions::default();
     for entry in state {
+        // Damaged entries and those of other kinds are skipped.
         let _ = transactions.restore(&entry);
     }
     transactions.aborted_transactions_from(0).iter().map(|aborted| (aborted.last, aborted.producer_id)).collect()
 }
 
-/// Returns empty batches for a gap, with their last offsets. Abort markers are restored: without one, a consumer also
-/// drops the producer's later transactions.
+/// Returns the batches that fill a gap of lost offsets, each with its last offset. `aborted` comes from [`aborted_producers`].
+///
+/// The batches are empty, except that lost abort markers are rebuilt. Without its marker, an aborted transaction would never end
+/// for consumers, and they would also drop the producer's later transactions.
 pub fn lost_batches(gap: Range<Offset>, aborted: &BTreeMap<Offset, i64>, timestamp: i64) -> Vec<(Offset, Bytes)> {
     let mut batches = Vec::new();
     let mut next = gap.start;

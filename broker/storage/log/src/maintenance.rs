@@ -45,6 +45,7 @@ impl LogManager {
             for partition in partitions {
                 if partition.needs_reopening() && !stop.is_cancelled() {
                     partition.reopen_when_due().await;
+                    // The attempt may have failed or been put off, so look again soon.
                     pause = Backoff::FIRST;
                 }
             }
@@ -80,9 +81,13 @@ impl LogManager {
     async fn maintain_once(&self, stop: &CancellationToken) {
         let at_once = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
         let partitions = self.all_partitions();
-        let until_stopped = || stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()));
-        until_stopped().for_each_concurrent(at_once, |partition| partition.expire()).await;
-        until_stopped().for_each_concurrent(at_once, |partition| partition.checkpoint_when_due()).await;
+
+        stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()))
+            .for_each_concurrent(at_once, |partition| partition.expire())
+            .await;
+        stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()))
+            .for_each_concurrent(at_once, |partition| partition.checkpoint_when_due())
+            .await;
     }
 }
 
@@ -103,8 +108,8 @@ impl Partition {
         let id = self.id();
         let failure = self.failure_reason();
         match self.reopen().await {
-            // It was sealed for a move or deleted meanwhile.
-            Ok(()) if self.handle().is_err() => {}
+            // The partition was closed for a move, or deleted, during the attempt.
+            Ok(()) if self.check_open().is_err() => {}
             Ok(()) => {
                 maintenance.reopen = ReopenBackoff::default();
                 let epoch = self.leader_epoch();
@@ -137,13 +142,15 @@ impl Partition {
         let mut maintenance = self.maintenance.lock().await;
         let Ok(handle) = self.handle() else { return };
         handle.tail.lock().producers.remove_expired(PRODUCER_EXPIRATION_MS, self.clock.expiry_now_ms());
-        self.log_failure(self.delete_old_segments(&mut maintenance).await, "retention");
+        let result = self.delete_old_segments(&mut maintenance).await;
+        self.log_failure(result, "retention");
     }
 
     async fn compact_when_due(&self, stop: &CancellationToken) {
         let mut maintenance = self.maintenance.lock().await;
-        if self.handle().is_ok() {
-            self.log_failure(self.compact(&mut maintenance, stop).await, "compaction");
+        if self.check_open().is_ok() {
+            let result = self.compact(&mut maintenance, stop).await;
+            self.log_failure(result, "compaction");
         }
     }
 
@@ -157,7 +164,8 @@ impl Partition {
         // The difference is absolute, so that a clock that was set back does not stop checkpoints.
         let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpointed_at) >= CHECKPOINT_MS;
         if has_new_batches && (has_new_segment || is_overdue) {
-            self.log_failure(self.checkpoint(&mut maintenance).await, "checkpoint");
+            let result = self.checkpoint(&mut maintenance).await;
+            self.log_failure(result, "checkpoint");
         }
     }
 

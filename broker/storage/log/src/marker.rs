@@ -19,8 +19,8 @@ pub struct EndMarker {
     /// Leader epoch of the coordinator's partition. Markers of previous coordinators are refused.
     pub coordinator_epoch: i32,
     pub commit: bool,
-    /// Ascending number of a marker that was sent by another broker, to detect late copies; 0 for others. It is not
-    /// stored.
+    /// A coordinator on another broker numbers its attempts to send markers, so that a delayed copy of an earlier attempt can be
+    /// refused. All other markers have 0. The number is not stored in the log.
     pub attempt: u64,
     /// The marker's timestamp, so that a transaction has the same time in all its partitions. By default the time of the append.
     pub decided_ms: Option<i64>,

@@ -3,6 +3,8 @@
 //! A mirror keeps the offsets of its source. Offsets without records form a *gap*, which is stored as an empty batch.
 //! Every write names the log end that it expects. Otherwise, if the partition lost records when it was reopened, the
 //! next write would cover their offsets with a gap.
+//!
+//! A partition is *sealed* if neither the mirror nor producers may write it, so that its log end is final.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,16 +33,16 @@ impl Partition {
         batch: &[u8],
         until: Offset,
     ) -> Result<Option<LogAppendInfo>, LogError> {
-        let wanted = expected_end..until;
+        let offsets = expected_end..until;
         let is_compacted = self.config.load().cleanup.compact;
-        let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &wanted, is_compacted);
-        let prepared = if is_slow && can_block_in_place() {
-            tokio::task::block_in_place(|| prepare(batch, wanted, is_compacted))
+        let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &offsets, is_compacted);
+        let result = if is_slow && can_block_in_place() {
+            tokio::task::block_in_place(|| prepare(batch, offsets, is_compacted))
         } else {
-            prepare(batch, wanted, is_compacted)
+            prepare(batch, offsets, is_compacted)
         };
-        let MirroredBatch { end, stored } = prepared.map_err(|error| error.at(expected_end))?;
-        let Some((mut header, records)) = stored else { return self.advance_to(expected_end, end) };
+        let MirroredBatch { end, stored: batch_to_store } = result.map_err(|error| error.at(expected_end))?;
+        let Some((mut header, records)) = batch_to_store else { return self.advance_to(expected_end, end) };
 
         let handle = self.handle()?;
         let mut tail = handle.tail.lock();
@@ -52,7 +54,7 @@ impl Partition {
         }
         self.write_batch(&handle, &mut tail, &mut header, &records, FlushTiming::Now, &no_state_changes)?;
         drop(tail);
-        Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
+        Ok(Some(append_info(&handle, &header, FlushTiming::Now)))
     }
 
     /// Advances the log end to `end` like [`Self::append_mirrored`], over offsets that have no records.
@@ -71,7 +73,7 @@ impl Partition {
 
         let header = self.write_gap(&handle, &mut tail, expected_end..end, FlushTiming::Now)?;
         drop(tail);
-        Ok(Some(append_info(&handle, &header, FlushTiming::Now, None)))
+        Ok(Some(append_info(&handle, &header, FlushTiming::Now)))
     }
 
     /// Makes a partition without records begin at `start`, and returns the log end. A partition with records does not change.
@@ -90,17 +92,25 @@ impl Partition {
                 return Ok(bounds.log_end);
             }
 
-            let end = if is_empty { start } else { bounds.log_end };
-            drop(self.advance_to(bounds.log_end, end)?);
-            handle.bytes.flush();
-            handle.wait_until_durable(end).await?;
-
-            {
-                let _appending = handle.tail.lock();
-                handle.bytes.roll().map_err(|error| self.store_error(&handle, error))?;
-            }
-            self.follow_log_start(start.min(end)).await?;
+            let gap_end = if is_empty { start } else { bounds.log_end };
+            self.close_segment_at(&handle, bounds.log_end, gap_end).await?;
+            self.follow_log_start(start.min(gap_end)).await?;
         }
+    }
+
+    /// Fills the log with a gap up to `end` if it is shorter, waits until it is durable, and closes the active segment.
+    async fn close_segment_at(
+        &self,
+        handle: &Arc<PartitionHandle>,
+        expected_end: Offset,
+        end: Offset,
+    ) -> Result<(), LogError> {
+        self.advance_to(expected_end, end)?;
+        handle.bytes.flush();
+        handle.wait_until_durable(end).await?;
+
+        let _append_lock = handle.tail.lock();
+        handle.bytes.roll().map_err(|error| self.store_error(handle, error))
     }
 
     /// Moves the log start of a mirrored partition to `start`, at most to the high watermark, and returns the new one. Unlike
@@ -124,7 +134,7 @@ impl Partition {
     pub async fn sealed_end(&self) -> Result<Option<Offset>, LogError> {
         let handle = self.handle()?;
         let end = {
-            // Writers check the mode under this lock.
+            // Writers check the mode under this lock, so no append can follow once the partition is seen as sealed here.
             let tail = handle.tail.lock();
             if !matches!(self.config.load().mode, WriteMode::Sealed { .. }) {
                 return Ok(None);

@@ -1,6 +1,8 @@
 //! Turns a batch of another cluster into the one that is stored here: a pure function of its bytes and the wanted offsets.
 //!
 //! Unlike a client's batch it may have been compacted, so it may have fewer records than offsets, none, or a delete horizon.
+//!
+//! The *source* is the mirrored cluster. A batch is *cut* if only some of its offsets are wanted.
 
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
@@ -9,7 +11,7 @@ use kafka_protocol::ResponseError;
 use thiserror::Error;
 
 use super::codec::{self, Codec};
-use super::header::{Attributes, BatchHeader, BatchHeaderError, HEADER_LEN, NO_PRODUCER, NO_TIMESTAMP, crc_of};
+use super::header::{BatchHeader, BatchHeaderError, HEADER_LEN, NO_PRODUCER, NO_TIMESTAMP, crc_of};
 use super::records::{self, RecordError, RecordView};
 use super::{LogError, refusal};
 use crate::limits::MAX_MIRRORED_OFFSET;
@@ -20,7 +22,8 @@ use crate::store::Offset;
 pub struct MirroredBatch<'a> {
     /// The log end after it.
     pub end: Offset,
-    /// The header, without leader epoch, and everything after it. `None` if it has no wanted record.
+    /// The batch to store: its header, whose leader epoch is still to be set, and its encoded records.
+    /// `None` if the source's batch has no wanted record.
     pub stored: Option<(BatchHeader, Cow<'a, [u8]>)>,
 }
 
@@ -54,21 +57,22 @@ impl MirroredBatchError {
 
 /// Checks exactly one batch, and keeps its records with `wanted` offsets, without their producer.
 ///
-/// Compressed records are read only if the batch is cut, or if the topic `is_compacted`: one unreadable batch would stop its
-/// compaction for good. Other readers of records fail only for the request that meets such a batch.
+/// Compressed records are checked only if the batch is cut, or if the topic `is_compacted`, where one unreadable batch would stop
+/// compaction for good. Elsewhere such a batch only fails the requests that read it, so the decompression is saved.
 pub fn prepare(
     batch: &[u8],
     wanted: Range<Offset>,
     is_compacted: bool,
 ) -> Result<MirroredBatch<'_>, MirroredBatchError> {
     let source = parse(batch)?;
-    let offsets = source.base_offset.max(wanted.start)..(source.last_offset() + 1).min(wanted.end);
+    let source_offsets = source.base_offset..source.last_offset() + 1;
+    let offsets = source_offsets.start.max(wanted.start)..source_offsets.end.min(wanted.end);
     if source.attributes.control() || source.count == 0 || offsets.is_empty() {
         return Ok(MirroredBatch { end: offsets.end, stored: None });
     }
 
     let codec = source.attributes.codec().ok_or(RecordError::UnknownCodec)?;
-    let is_cut = offsets != (source.base_offset..source.last_offset() + 1);
+    let is_cut = offsets != source_offsets;
     if codec == Codec::None || is_compacted || is_cut {
         check_records(&source, codec, &batch[HEADER_LEN..])?;
     }
@@ -122,7 +126,7 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
     if header.count < 0 || has_more_records_than_offsets || lacks_record_bytes {
         return Err(MirroredBatchError::Count(header.count));
     }
-    // An empty batch with a negative delete horizon encodes a wide gap (see `gap_batch`), and compaction could empty this one.
+    // If compaction emptied a batch with a negative delete horizon, it would be mistaken for a wide gap (see `gap_batch`).
     if header.count > 0 && header.attributes.delete_horizon() && header.base_timestamp < 0 {
         return Err(MirroredBatchError::DeleteHorizon(header.base_timestamp));
     }
@@ -131,18 +135,18 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
 
 /// Checks that the records can be read, and that their offsets ascend within those of the batch.
 fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(), RecordError> {
-    let mut previous = -1;
-    let mut wrong = None;
+    let mut previous_delta = -1;
+    let mut invalid_delta = None;
     records::walk(codec, records, header.count, |record| {
-        if record.offset_delta <= previous || record.offset_delta > header.last_offset_delta {
-            wrong = Some(record.offset_delta);
+        if record.offset_delta <= previous_delta || record.offset_delta > header.last_offset_delta {
+            invalid_delta = Some(record.offset_delta);
             return ControlFlow::Break(());
         }
-        previous = record.offset_delta;
+        previous_delta = record.offset_delta;
         ControlFlow::Continue(())
     })?;
 
-    match wrong {
+    match invalid_delta {
         Some(delta) => Err(RecordError::OffsetDelta(delta)),
         None => Ok(()),
     }
@@ -151,14 +155,14 @@ fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(
 /// Narrows `header` to `offsets`, and returns the records that are left.
 fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Offset>) -> Result<Vec<u8>, RecordError> {
     let mut buffer = Vec::new();
-    let mut kept = Vec::new();
+    let mut kept_records = Vec::new();
     let mut count = 0;
     let mut max_timestamp = NO_TIMESTAMP;
     for record in records::views(records::plain(header, batch, &mut buffer)?, header.count) {
         let record = record?;
         let offset = header.offset(record.offset_delta);
         if offsets.contains(&offset) {
-            records::encode(&mut kept, &RecordView { offset_delta: (offset - offsets.start) as i32, ..record });
+            records::encode(&mut kept_records, &RecordView { offset_delta: (offset - offsets.start) as i32, ..record });
             count += 1;
             max_timestamp = max_timestamp.max(header.timestamp(record.timestamp_delta));
         }
@@ -166,7 +170,7 @@ fn cut(header: &mut BatchHeader, codec: Codec, batch: &[u8], offsets: &Range<Off
 
     let last_offset_delta = (offsets.end - 1 - offsets.start) as i32;
     *header = BatchHeader { base_offset: offsets.start, last_offset_delta, count, max_timestamp, ..*header };
-    Ok(codec::compress(codec, &kept)?)
+    Ok(codec::compress(codec, &kept_records)?)
 }
 
 /// Builds the empty batch that stands for `offsets`, of which there is at least one. Consumers continue after it.
@@ -186,7 +190,7 @@ pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
             header.base_offset = last;
             header.last_offset_delta = 0;
             // The number of skipped offsets is stored as a negative delete horizon.
-            header.attributes = Attributes::new(Codec::None, false).with_delete_horizon();
+            header.attributes = header.attributes.with_delete_horizon();
             header.base_timestamp = offsets.start - last;
         }
     }

@@ -28,6 +28,7 @@ impl OwnedRecord {
         Self(encoded)
     }
 
+    /// Fails unless `encoded` is exactly one valid record.
     pub fn parse(encoded: Vec<u8>) -> Result<Self, RecordError> {
         for view in records::views(&encoded, 1) {
             view?;
@@ -45,6 +46,7 @@ impl OwnedRecord {
 
     /// An uncompressed batch with only this record, as a producer without an id sends it.
     pub fn to_batch(&self, timestamp: i64) -> Vec<u8> {
+        // A placeholder record yields the right header. Its body is replaced.
         let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp }]);
         let mut body = Vec::new();
         records::encode(&mut body, &RecordView { timestamp_delta: 0, offset_delta: 0, ..self.view() });
@@ -80,11 +82,13 @@ pub fn read_small_records<'a>(
         }
         Some(record)
     });
+    // Leave out the skipped records, which are `Ok(None)`.
     Ok(records.filter_map(Result::transpose))
 }
 
 /// Reads the next record. Skips it and returns `None` if it has more than `max_bytes`.
 fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<Option<OwnedRecord>, RecordError> {
+    // The length is part of the encoded record, so its bytes are kept as they are read.
     let mut encoded = Vec::new();
     let length = records::varint(|| {
         let mut byte = [0];
@@ -97,7 +101,8 @@ fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<Option<OwnedRe
     let mut rest = input.take(length as u64);
     if length > max_bytes {
         io::copy(&mut rest, &mut io::sink())?;
-        return if rest.limit() == 0 { Ok(None) } else { Err(RecordError::Malformed) };
+        let is_complete = rest.limit() == 0;
+        return if is_complete { Ok(None) } else { Err(RecordError::Malformed) };
     }
 
     encoded.reserve_exact(length.min(RESERVED_BYTES));

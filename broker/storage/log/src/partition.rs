@@ -1,5 +1,8 @@
 //! One partition of this broker and its phases: open, failed, not opened, offline, closed, deleted.
 //!
+//! An open partition has a *handle* ([`PartitionHandle`]): its access to the store, and the state built from its batches.
+//! *Maintenance* is the background task in [`super::maintenance`].
+//!
 //! After its handle has failed, a partition answers NOT_LEADER_OR_FOLLOWER until maintenance has reopened it. Reopening
 //! runs recovery and begins a new leader epoch, so an offset that was acknowledged as durable never gets another
 //! record.
@@ -149,9 +152,9 @@ impl Partition {
         clock: Arc<dyn Clock>,
         failure_signal: Arc<Notify>,
     ) -> Self {
-        let opened = PartitionHandle::open(&*store, location.as_ref(), id, &config, clock.now_ms()).await;
+        let open_result = PartitionHandle::open(&*store, location.as_ref(), id, &config, clock.now_ms()).await;
         let maintenance = MaintenanceState { checkpointed_at: clock.now_ms(), ..MaintenanceState::default() };
-        let phase = match opened {
+        let phase = match open_result {
             Ok(handle) => PartitionPhase::Open(Arc::new(handle)),
             Err(error) => phase_after_open_error(id, &error),
         };
@@ -173,7 +176,13 @@ impl Partition {
         self.id
     }
 
-    /// The open handle, or the error for clients.
+    /// Fails with the error for clients unless the partition is open and its handle works.
+    pub(super) fn check_open(&self) -> Result<(), LogError> {
+        self.handle()?;
+        Ok(())
+    }
+
+    /// The open handle, or the error for clients. If the store has failed the handle, this moves the partition to `Failed`.
     pub(super) fn handle(&self) -> Result<Arc<PartitionHandle>, LogError> {
         let handle = match &*self.phase.read() {
             PartitionPhase::Open(handle) => Arc::clone(handle),
@@ -193,6 +202,7 @@ impl Partition {
         Ok(handle)
     }
 
+    /// The error for a client that has met a failed handle. The phase is read again, because it may have changed meanwhile.
     fn unavailable_error<T>(&self) -> Result<T, LogError> {
         match &*self.phase.read() {
             PartitionPhase::Deleted => Err(LogError::UnknownPartition),
@@ -254,22 +264,23 @@ impl Partition {
     }
 
     pub(super) fn needs_reopening(&self) -> bool {
-        // `handle()` also notices a handle that has failed since.
-        self.handle().is_err() && self.phase.read().may_reopen()
+        // The order matters: `check_open` moves a partition whose handle has just failed to the phase `Failed`.
+        self.check_open().is_err() && self.phase.read().may_reopen()
     }
 
     /// Opens the partition again: with recovery, a new leader epoch, and state rebuilt from the store.
     pub(super) async fn reopen(&self) -> Result<(), LogError> {
         let config = self.config.load_full();
-        let opened =
+        let open_result =
             PartitionHandle::open(&*self.store, self.location.as_ref(), self.id, &config, self.clock.now_ms()).await;
 
         let mut phase = self.phase.write();
+        // The partition may have been closed or deleted during the opening.
         if !phase.may_reopen() {
             return Ok(());
         }
 
-        match opened {
+        match open_result {
             Ok(mut handle) => {
                 debug_assert!(
                     phase.last_handle().is_none_or(|last| last.leader_epoch <= handle.leader_epoch),
@@ -279,10 +290,9 @@ impl Partition {
                 *phase = PartitionPhase::Open(Arc::new(handle));
             }
             Err(error) => {
-                // A partition that was open keeps its last bounds unless the error is permanent.
-                if is_permanent(&error)
-                    || matches!(&*phase, PartitionPhase::OpenFailed(_) | PartitionPhase::OnOtherBroker)
-                {
+                // After a temporary error, a partition stays in `Failed`, so that its old handle still provides the last bounds.
+                let has_old_handle = phase.last_handle().is_some();
+                if is_permanent(&error) || !has_old_handle {
                     *phase = phase_after_open_error(self.id, &error);
                 }
                 return Err(LogError::Store(error));

@@ -23,6 +23,7 @@ const MAX_CONTIGUOUS_SEQUENCES: u32 = 1 << 30;
 /// The offset that is stored for producers without an open transaction.
 pub(super) const NO_OFFSET: Offset = -1;
 
+/// What is remembered of a batch, to recognise its retry and to answer it like the original.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BatchMetadata {
     pub(super) first_sequence: i32,
@@ -73,18 +74,17 @@ impl ProducerStateEntry {
         &self.batches[..self.batch_count]
     }
 
-    /// Whether this state continues `previous` without a gap in sequence numbers. It always does in another epoch, or
-    /// without a new batch.
+    /// Whether this state continues `previous` without a gap in sequence numbers.
     pub(super) fn follows(&self, previous: &Self) -> bool {
-        match (previous.last_batch(), self.last_batch()) {
-            (Some(old), Some(new)) if self.epoch == previous.epoch && old != new => {
-                new.first_sequence == sequence_after(old.last_sequence(), 1)
-            }
-            _ => true,
+        let (Some(old_batch), Some(new_batch)) = (previous.last_batch(), self.last_batch()) else { return true };
+        // Only a new batch in the same epoch can leave a gap.
+        if self.epoch != previous.epoch || old_batch == new_batch {
+            return true;
         }
+        new_batch.first_sequence == sequence_after(old_batch.last_sequence(), 1)
     }
 
-    /// Compares a batch with the earlier ones of its epoch.
+    /// Compares a batch with the earlier ones of its epoch. Returns `None` if it repeats none of them.
     pub(super) fn find_duplicate(&self, header: &BatchHeader) -> Option<SequenceCheck> {
         if has_no_sequence(header) {
             return None;
@@ -102,20 +102,26 @@ impl ProducerStateEntry {
                 timestamp: batch.timestamp,
             });
         }
+        self.find_old_duplicate(header)
+    }
 
-        // A batch before the retained ones is a duplicate if its sequence numbers are among those appended without a gap.
-        // Sequence numbers wrap, so they are compared by how far they are behind the last one.
-        let oldest = self.batches().first()?;
-        let last = self.last_batch()?;
-        let first_behind = sequence_distance(header.base_sequence, last.last_sequence());
-        let last_behind = sequence_distance(header.last_sequence(), last.last_sequence());
-        let retained_behind = sequence_distance(oldest.first_sequence, last.last_sequence());
+    /// Recognises a duplicate of a batch that is older than the retained ones. Its sequence numbers have to be among those that
+    /// were appended without a gap.
+    fn find_old_duplicate(&self, header: &BatchHeader) -> Option<SequenceCheck> {
+        let oldest_batch = self.batches().first()?;
+        let newest_sequence = self.last_batch()?.last_sequence();
 
-        let is_wholly_behind = first_behind >= last_behind;
-        let begins_in_appended = first_behind < self.contiguous_sequences;
-        let ends_before_retained = last_behind > retained_behind;
-        let is_duplicate = is_wholly_behind && begins_in_appended && ends_before_retained;
-        is_duplicate.then_some(SequenceCheck::OldDuplicate { below: oldest.base_offset })
+        // Sequence numbers wrap, so they are compared by their *age*: how many steps they are behind the newest one.
+        let first_record_age = sequence_distance(header.base_sequence, newest_sequence);
+        let last_record_age = sequence_distance(header.last_sequence(), newest_sequence);
+        let oldest_retained_age = sequence_distance(oldest_batch.first_sequence, newest_sequence);
+
+        // If the batch reached beyond the newest sequence number, the age of its last record would wrap and be the larger one.
+        let is_wholly_in_past = first_record_age >= last_record_age;
+        let was_appended = first_record_age < self.contiguous_sequences;
+        let ends_before_retained = last_record_age > oldest_retained_age;
+        let is_duplicate = is_wholly_in_past && was_appended && ends_before_retained;
+        is_duplicate.then_some(SequenceCheck::OldDuplicate { below: oldest_batch.base_offset })
     }
 
     pub(super) fn check_epoch(&self, producer_id: i64, epoch: i16) -> Result<(), LogError> {
@@ -127,22 +133,22 @@ impl ProducerStateEntry {
     }
 
     pub(super) fn check_sequence(&self, header: &BatchHeader) -> Result<(), LogError> {
-        let next = match self.last_batch() {
+        let expected_sequence = match self.last_batch() {
             Some(last) if header.producer_epoch == self.epoch => sequence_after(last.last_sequence(), 1),
             _ => 0,
         };
-        let in_order = has_no_sequence(header) || header.base_sequence == next;
-        if in_order { Ok(()) } else { Err(out_of_order_error(header, next)) }
+        let in_order = has_no_sequence(header) || header.base_sequence == expected_sequence;
+        if in_order { Ok(()) } else { Err(out_of_order_error(header, expected_sequence)) }
     }
 
     /// Returns the producer's state after this batch is appended at `base_offset`.
     pub(super) fn after_batch(
-        known: Option<&ProducerStateEntry>,
+        previous_state: Option<&ProducerStateEntry>,
         header: &BatchHeader,
         base_offset: Offset,
         now_ms: i64,
     ) -> ProducerStateEntry {
-        let mut producer = ProducerStateEntry::in_epoch(known, header.producer_epoch, now_ms);
+        let mut producer = ProducerStateEntry::in_epoch(previous_state, header.producer_epoch, now_ms);
         if header.attributes.transactional() && producer.open_transaction.is_none() {
             producer.open_transaction = Some(base_offset);
         }
@@ -150,13 +156,14 @@ impl ProducerStateEntry {
             return producer;
         }
 
-        let sequences = header.last_offset_delta.max(0) as u32 + 1;
+        let sequence_count = header.last_offset_delta.max(0) as u32 + 1;
         let is_contiguous =
             producer.last_batch().is_some_and(|last| sequence_after(last.last_sequence(), 1) == header.base_sequence);
-        let earlier = if is_contiguous { producer.contiguous_sequences } else { 0 };
-        producer.contiguous_sequences = earlier.saturating_add(sequences).min(MAX_CONTIGUOUS_SEQUENCES);
+        let earlier_count = if is_contiguous { producer.contiguous_sequences } else { 0 };
+        producer.contiguous_sequences = earlier_count.saturating_add(sequence_count).min(MAX_CONTIGUOUS_SEQUENCES);
 
         if producer.batch_count == BATCHES_TO_RETAIN {
+            // Drop the oldest batch.
             producer.batches.rotate_left(1);
             producer.batch_count -= 1;
         }
@@ -171,8 +178,8 @@ impl ProducerStateEntry {
     }
 
     /// The state before a batch or marker of this epoch. In a new epoch, sequence numbers begin at 0 again.
-    fn in_epoch(known: Option<&ProducerStateEntry>, epoch: i16, now_ms: i64) -> ProducerStateEntry {
-        let mut producer = known.cloned().unwrap_or(ProducerStateEntry {
+    fn in_epoch(previous_state: Option<&ProducerStateEntry>, epoch: i16, now_ms: i64) -> ProducerStateEntry {
+        let mut producer = previous_state.cloned().unwrap_or(ProducerStateEntry {
             epoch,
             last_seen: now_ms,
             contiguous_sequences: 0,
@@ -195,11 +202,11 @@ impl ProducerStateEntry {
     }
 
     pub(super) fn after_marker(
-        known: Option<&ProducerStateEntry>,
+        previous_state: Option<&ProducerStateEntry>,
         marker: &EndMarker,
         now_ms: i64,
     ) -> ProducerStateEntry {
-        let mut producer = ProducerStateEntry::in_epoch(known, marker.producer_epoch, now_ms);
+        let mut producer = ProducerStateEntry::in_epoch(previous_state, marker.producer_epoch, now_ms);
         producer.open_transaction = None;
         producer.coordinator_epoch = marker.coordinator_epoch;
         producer.attempt = marker.attempt;
@@ -213,8 +220,8 @@ impl ProducerStateEntry {
         self.open_transaction = self.open_transaction.filter(|first| *first < end);
         while self.last_batch().is_some_and(|batch| batch.last_offset() >= end) {
             self.batch_count -= 1;
-            let lost = self.batches[self.batch_count].delta as u32 + 1;
-            self.contiguous_sequences = self.contiguous_sequences.saturating_sub(lost);
+            let lost_sequences = self.batches[self.batch_count].delta as u32 + 1;
+            self.contiguous_sequences = self.contiguous_sequences.saturating_sub(lost_sequences);
         }
         self.batch_count > 0 || !had_batches
     }
@@ -241,18 +248,18 @@ impl ProducerStateEntry {
     }
 
     pub(super) fn decode(mut value: &[u8]) -> Result<Self, String> {
-        let wrong = |_| "a producer's state is truncated".to_owned();
-        let version = value.try_get_u8().map_err(wrong)?;
+        let truncation_error = |_| "a producer's state is truncated".to_owned();
+        let version = value.try_get_u8().map_err(truncation_error)?;
         if !(1..=VALUE_VERSION).contains(&version) {
             return Err(format!("unsupported version {version} of a producer's state"));
         }
 
         let mut producer = ProducerStateEntry {
-            epoch: value.try_get_i16().map_err(wrong)?,
-            last_seen: value.try_get_i64().map_err(wrong)?,
-            contiguous_sequences: value.try_get_u32().map_err(wrong)?,
+            epoch: value.try_get_i16().map_err(truncation_error)?,
+            last_seen: value.try_get_i64().map_err(truncation_error)?,
+            contiguous_sequences: value.try_get_u32().map_err(truncation_error)?,
             batches: Default::default(),
-            batch_count: usize::from(value.try_get_u8().map_err(wrong)?),
+            batch_count: usize::from(value.try_get_u8().map_err(truncation_error)?),
             open_transaction: None,
             coordinator_epoch: -1,
             attempt: 0,
@@ -263,10 +270,10 @@ impl ProducerStateEntry {
             producer.batches.get_mut(..producer.batch_count).ok_or("a producer's state has too many batches")?;
         for batch in batches {
             *batch = BatchMetadata {
-                first_sequence: value.try_get_i32().map_err(wrong)?,
-                delta: value.try_get_i32().map_err(wrong)?,
-                base_offset: value.try_get_i64().map_err(wrong)?,
-                timestamp: value.try_get_i64().map_err(wrong)?,
+                first_sequence: value.try_get_i32().map_err(truncation_error)?,
+                delta: value.try_get_i32().map_err(truncation_error)?,
+                base_offset: value.try_get_i64().map_err(truncation_error)?,
+                timestamp: value.try_get_i64().map_err(truncation_error)?,
             };
             if batch.first_sequence < 0 || batch.delta < 0 || batch.base_offset < 0 {
                 return Err("a producer's state has a negative sequence or offset".to_owned());
@@ -274,8 +281,8 @@ impl ProducerStateEntry {
         }
 
         if version >= 2 {
-            producer.coordinator_epoch = value.try_get_i32().map_err(wrong)?;
-            let first = value.try_get_i64().map_err(wrong)?;
+            producer.coordinator_epoch = value.try_get_i32().map_err(truncation_error)?;
+            let first = value.try_get_i64().map_err(truncation_error)?;
             if first != NO_OFFSET {
                 producer.open_transaction = Some(first);
             }

@@ -2,6 +2,9 @@
 //! in sequence numbers, and batches outside of a transaction.
 //!
 //! As in Kafka, the last five batches of each producer are kept, so that a producer may have five requests in flight.
+//!
+//! An append has two steps. `check_batch` or `check_marker` computes the producer's next state without changing anything, and
+//! `update` applies that state once the write has succeeded.
 
 use std::collections::HashMap;
 
@@ -43,15 +46,10 @@ pub(super) enum SequenceCheck {
     /// The next batch. Pass the info to [`ProducerStateManager::update`] once it is appended; producers without an id
     /// have none.
     New(Option<ProducerAppendInfo>),
-    Duplicate {
-        base_offset: Offset,
-        last_offset: Offset,
-        timestamp: i64,
-    },
+    /// A retry of one of the retained batches. The fields are those of the original.
+    Duplicate { base_offset: Offset, last_offset: Offset, timestamp: i64 },
     /// A duplicate of a batch below this offset, whose own offset is not known any more.
-    OldDuplicate {
-        below: Offset,
-    },
+    OldDuplicate { below: Offset },
 }
 
 /// Whether batches are missing before this one: its sequence number is out of order, or is not 0 in the first batch of
@@ -60,6 +58,7 @@ pub(super) fn has_gap_before(check: &Result<SequenceCheck, LogError>) -> bool {
     match check {
         Err(LogError::Refused { code, .. }) => *code == ResponseError::OutOfOrderSequenceNumber,
         Ok(SequenceCheck::New(Some(ProducerAppendInfo { producer, .. }))) => {
+            // The new state has only this batch if it is the first one that the partition knows of the producer.
             matches!(producer.batches(), [batch] if batch.first_sequence > 0)
         }
         _ => false,
@@ -70,6 +69,7 @@ pub(super) fn has_gap_before(check: &Result<SequenceCheck, LogError>) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProducerAppendInfo {
     producer_id: i64,
+    /// The producer's state after the append.
     producer: ProducerStateEntry,
     /// First offset of the transaction that the batch begins.
     pub(super) begun_transaction: Option<Offset>,
@@ -97,25 +97,25 @@ impl ProducerStateManager {
             return Ok(SequenceCheck::New(None));
         }
 
-        let known = self.by_id.get(&header.producer_id);
-        if let Some(known) = known {
-            known.check_epoch(header.producer_id, header.producer_epoch)?;
-            if header.producer_epoch == known.epoch
-                && let Some(check) = known.find_duplicate(header)
+        let state = self.by_id.get(&header.producer_id);
+        if let Some(state) = state {
+            state.check_epoch(header.producer_id, header.producer_epoch)?;
+            if header.producer_epoch == state.epoch
+                && let Some(check) = state.find_duplicate(header)
             {
                 return Ok(check);
             }
         }
 
         let is_in_transaction =
-            known.is_some_and(|known| known.epoch == header.producer_epoch && known.open_transaction.is_some());
+            state.is_some_and(|state| state.epoch == header.producer_epoch && state.open_transaction.is_some());
         if header.attributes.transactional() && !is_in_transaction && !verified {
             return Err(refusal(ResponseError::InvalidTxnState, "the batch is not part of an open transaction"));
         }
 
-        if let Some(known) = known {
-            known.check_sequence(header)?;
-            if known.open_transaction.is_some() && !header.attributes.transactional() {
+        if let Some(state) = state {
+            state.check_sequence(header)?;
+            if state.open_transaction.is_some() && !header.attributes.transactional() {
                 let text = format!(
                     "producer {} has an open transaction, but this batch is not transactional",
                     header.producer_id
@@ -124,8 +124,8 @@ impl ProducerStateManager {
             }
         }
 
-        let producer = ProducerStateEntry::after_batch(known, header, base_offset, now_ms);
-        let had_open_transaction = known.is_some_and(|known| known.open_transaction.is_some());
+        let producer = ProducerStateEntry::after_batch(state, header, base_offset, now_ms);
+        let had_open_transaction = state.is_some_and(|state| state.open_transaction.is_some());
         let begun_transaction = if had_open_transaction { None } else { producer.open_transaction };
         Ok(SequenceCheck::New(Some(ProducerAppendInfo {
             producer_id: header.producer_id,
@@ -138,16 +138,17 @@ impl ProducerStateManager {
     /// Checks a marker. Writing the same one twice is harmless. A late copy, whose coordinator has sent the marker
     /// again since, is refused: it would end the producer's next transaction.
     pub(super) fn check_marker(&self, marker: &EndMarker, now_ms: i64) -> Result<ProducerAppendInfo, LogError> {
-        let known = self.by_id.get(&marker.producer_id);
-        if let Some(known) = known {
-            known.check_epoch(marker.producer_id, marker.producer_epoch)?;
-            if marker.coordinator_epoch < known.coordinator_epoch {
-                let text = format!("the coordinator is fenced: the current epoch is {}", known.coordinator_epoch);
+        let state = self.by_id.get(&marker.producer_id);
+        if let Some(state) = state {
+            state.check_epoch(marker.producer_id, marker.producer_epoch)?;
+            if marker.coordinator_epoch < state.coordinator_epoch {
+                let text = format!("the coordinator is fenced: the current epoch is {}", state.coordinator_epoch);
                 return Err(refusal(ResponseError::TransactionCoordinatorFenced, text));
             }
 
-            let is_late = marker.coordinator_epoch == known.coordinator_epoch && marker.attempt <= known.attempt;
-            if marker.attempt > 0 && is_late {
+            let is_numbered = marker.attempt > 0;
+            let is_superseded = marker.coordinator_epoch == state.coordinator_epoch && marker.attempt <= state.attempt;
+            if is_numbered && is_superseded {
                 return Err(refusal(
                     ResponseError::InvalidTxnState,
                     "stale transaction marker: a later attempt was already written",
@@ -155,16 +156,16 @@ impl ProducerStateManager {
             }
         }
 
-        let producer = ProducerStateEntry::after_marker(known, marker, now_ms);
-        let ended_transaction = known.and_then(|known| known.open_transaction);
+        let producer = ProducerStateEntry::after_marker(state, marker, now_ms);
+        let ended_transaction = state.and_then(|state| state.open_transaction);
         Ok(ProducerAppendInfo { producer_id: marker.producer_id, producer, begun_transaction: None, ended_transaction })
     }
 
     /// Number of transactions that the producer has ended; `None` if one is open in this epoch.
     pub(super) fn ended_transactions_unless_open(&self, producer_id: i64, epoch: i16) -> Option<u32> {
         match self.by_id.get(&producer_id) {
-            Some(known) if known.epoch == epoch && known.open_transaction.is_some() => None,
-            Some(known) => Some(known.ended_transactions),
+            Some(state) if state.epoch == epoch && state.open_transaction.is_some() => None,
+            Some(state) => Some(state.ended_transactions),
             None => Some(0),
         }
     }
@@ -193,10 +194,10 @@ impl ProducerStateManager {
     }
 
     pub(super) fn update(&mut self, update: ProducerAppendInfo) {
-        if let Some(known) = self.by_id.get(&update.producer_id) {
-            debug_assert!(known.epoch <= update.producer.epoch, "a producer's epoch never goes back");
+        if let Some(state) = self.by_id.get(&update.producer_id) {
+            debug_assert!(state.epoch <= update.producer.epoch, "a producer's epoch never goes back");
             debug_assert!(
-                update.producer.follows(known),
+                update.producer.follows(state),
                 "a producer's sequence numbers are contiguous within an epoch"
             );
         }
@@ -219,8 +220,8 @@ impl ProducerStateManager {
             return;
         }
 
-        let known = self.by_id.get(&header.producer_id).filter(|known| known.epoch <= header.producer_epoch);
-        let producer = ProducerStateEntry::after_batch(known, header, header.base_offset, now_ms);
+        let state = self.by_id.get(&header.producer_id).filter(|state| state.epoch <= header.producer_epoch);
+        let producer = ProducerStateEntry::after_batch(state, header, header.base_offset, now_ms);
         self.insert(ProducerAppendInfo {
             producer_id: header.producer_id,
             producer,
@@ -231,9 +232,9 @@ impl ProducerStateManager {
 
     /// Updates the state for a marker that is already in the log. Returns the first offset of the transaction that it ends.
     pub(super) fn replay_marker(&mut self, marker: &EndMarker, now_ms: i64) -> Option<Offset> {
-        let known = self.by_id.get(&marker.producer_id).filter(|known| known.epoch <= marker.producer_epoch);
-        let ended_transaction = known.and_then(|known| known.open_transaction);
-        let producer = ProducerStateEntry::after_marker(known, marker, now_ms);
+        let state = self.by_id.get(&marker.producer_id).filter(|state| state.epoch <= marker.producer_epoch);
+        let ended_transaction = state.and_then(|state| state.open_transaction);
+        let producer = ProducerStateEntry::after_marker(state, marker, now_ms);
         self.insert(ProducerAppendInfo {
             producer_id: marker.producer_id,
             producer,
@@ -254,7 +255,7 @@ impl ProducerStateManager {
         self.by_id.retain(|_, producer| producer.last_seen >= cutoff_ms || producer.open_transaction.is_some());
     }
 
-    /// Removes state of batches at or above `end`, which are not in the log.
+    /// Forgets the batches at or above `end`, which are not in the log, and the producers that lose all their batches by that.
     pub(super) fn truncate(&mut self, end: Offset) {
         self.by_id.retain(|_, producer| producer.truncate(end));
     }
@@ -290,17 +291,19 @@ impl ProducerStateManager {
 
     /// Removes up to [`EVICTED_PRODUCERS`] of the producers that have been idle longest, but none with an open transaction.
     fn evict_longest_idle(&mut self) {
-        let mut seen: Vec<i64> = self.by_id.values().map(|producer| producer.last_seen).collect();
-        let (_, &mut cutoff, _) = seen.select_nth_unstable(EVICTED_PRODUCERS);
+        let mut last_seen_times: Vec<i64> = self.by_id.values().map(|producer| producer.last_seen).collect();
+        last_seen_times.select_nth_unstable(EVICTED_PRODUCERS);
+        let cutoff_ms = last_seen_times[EVICTED_PRODUCERS];
 
         // Many producers can have exactly the cutoff time, so the removals are also counted.
-        let mut left = EVICTED_PRODUCERS;
+        let mut evicted_count = 0;
         self.by_id.retain(|_, producer| {
-            let forget = left > 0 && producer.last_seen <= cutoff && producer.open_transaction.is_none();
-            if forget {
-                left -= 1;
+            let is_idle = producer.last_seen <= cutoff_ms && producer.open_transaction.is_none();
+            let should_evict = is_idle && evicted_count < EVICTED_PRODUCERS;
+            if should_evict {
+                evicted_count += 1;
             }
-            !forget
+            !should_evict
         });
     }
 }

@@ -1,4 +1,6 @@
 //! Decides which partitions of a fetch are read ahead from the bucket, and how far.
+//!
+//! A fetch does not wait for the bucket. It starts *loads*, which bring batches into memory in the background for a later response.
 
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ pub struct ColdPartition {
     /// The partition's place in the fetch.
     pub at: usize,
     pub next_offset: Offset,
+    /// Whether the current response has records of this partition.
     pub has_records: bool,
     pub read: ColdRead,
 }
@@ -29,9 +32,10 @@ impl ColdPartition {
     }
 }
 
-/// Starts loads until the next response is covered. `start` gets the size of a load, and returns the bytes that it started.
+/// Starts loads until enough bytes for the next response are loaded or being loaded.
+/// `start` begins a load of up to the given size for a partition, and returns the load's actual size.
 ///
-/// Returns the place of the first partition that has neither records nor a load.
+/// If that limit leaves a partition with neither records nor a load, returns the first such partition's place in the fetch.
 pub fn start_loads(
     partitions: &[ColdPartition],
     max_bytes: usize,
@@ -40,16 +44,17 @@ pub fn start_loads(
     if partitions.is_empty() {
         return None;
     }
-    let limit = max_bytes.max(MIN_FETCH_READ_AHEAD_BYTES);
-    let share = (limit / partitions.len()).max(MIN_READ_AHEAD_BYTES);
-    let mut ahead: usize = partitions.iter().map(|partition| partition.read.bytes_ahead).sum();
+
+    let max_bytes_ahead = max_bytes.max(MIN_FETCH_READ_AHEAD_BYTES);
+    let bytes_per_load = (max_bytes_ahead / partitions.len()).max(MIN_READ_AHEAD_BYTES);
+    let mut bytes_ahead: usize = partitions.iter().map(|partition| partition.read.bytes_ahead).sum();
 
     // Partitions that got nothing in this response come first.
     let waiting = partitions.iter().filter(|partition| partition.is_waiting());
     let served = partitions.iter().filter(|partition| partition.has_records);
     for partition in waiting.chain(served) {
-        if ahead < limit {
-            ahead += start(partition, share);
+        if bytes_ahead < max_bytes_ahead {
+            bytes_ahead += start(partition, bytes_per_load);
         } else if partition.is_waiting() && partition.read.bytes_ahead == 0 {
             return Some(partition.at);
         }
@@ -60,11 +65,13 @@ pub fn start_loads(
 /// Returns how long a response is held back. Each fetch visits all waiting partitions, so one fetch for each finished
 /// load would take more CPU time than the loads do. The loads continue meanwhile, so the next response is larger.
 pub fn linger(partitions: &[ColdPartition], bytes: usize, max_bytes: usize) -> Duration {
-    let waiting = partitions.iter().filter(|partition| partition.is_waiting()).count();
-    if waiting < MIN_LINGER_PARTITIONS || bytes >= max_bytes / SMALL_RESPONSE_DIVISOR {
-        return Duration::ZERO;
+    let waiting_count = partitions.iter().filter(|partition| partition.is_waiting()).count();
+    let is_small_response = bytes < max_bytes / SMALL_RESPONSE_DIVISOR;
+    if is_small_response && waiting_count >= MIN_LINGER_PARTITIONS {
+        MAX_LINGER.min(LINGER_PER_PARTITION * waiting_count as u32)
+    } else {
+        Duration::ZERO
     }
-    MAX_LINGER.min(LINGER_PER_PARTITION * waiting as u32)
 }
 
 #[cfg(test)]

@@ -63,23 +63,25 @@ impl Partition {
         let handle = self.handle()?;
         let segments = handle.bytes.segments();
         let high_watermark = handle.bounds().high_watermark;
-        let expired = expired_count(&segments, &config, self.clock.expiry_now_ms());
-        let durable = segments[..expired].iter().take_while(|segment| segment.offsets.end <= high_watermark).count();
-        let Some(last) = segments[..durable].last() else { return Ok(()) };
+        let expired_segments = &segments[..expired_count(&segments, &config, self.clock.expiry_now_ms())];
+        let deletable_segments = expired_segments.iter().take_while(|segment| segment.offsets.end <= high_watermark);
+        let Some(last_segment) = deletable_segments.last() else { return Ok(()) };
 
-        if !last.closed {
-            let _appending = handle.tail.lock();
-            // A batch was appended since, so the segment has not expired any more.
-            if handle.bytes.segments().last() != Some(last) {
+        // The active segment has to be closed before it can be deleted.
+        if !last_segment.closed {
+            let _append_lock = handle.tail.lock();
+            // If a batch was appended meanwhile, the segment no longer counts as expired.
+            if handle.bytes.segments().last() != Some(last_segment) {
                 return Ok(());
             }
             handle.bytes.roll().map_err(|error| self.store_error(&handle, error))?;
         }
 
-        self.move_log_start(maintenance, &handle, last.offsets.end).await?;
+        self.move_log_start(maintenance, &handle, last_segment.offsets.end).await?;
         Ok(())
     }
 
+    /// Deletes the records below the offset `before`, and returns the new log start.
     pub(super) async fn move_log_start(
         &self,
         maintenance: &mut MaintenanceState,
@@ -96,6 +98,7 @@ impl Partition {
             self.checkpoint(maintenance).await?;
         }
 
+        // Announce the deletion first, so that a concurrent read of these records fails instead of skipping them.
         handle.pending_log_start.store(before, Ordering::Release);
         if let Err(error) = handle.bytes.trim(before).await {
             handle.pending_log_start.store(log_start, Ordering::Release);

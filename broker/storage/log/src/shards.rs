@@ -2,7 +2,8 @@
 //! alone does not tell them apart.
 //!
 //! A *move* takes a partition from its source shard to another one. The source *seals* the partition: it accepts no more
-//! writes for it. Moves are numbered, and a placement's `last_move` is 0 if the partition has never moved.
+//! writes for it. A *placement* is what the catalog says about a partition in its shard. It has the number of the partition's
+//! `last_move`, which is 0 if the partition has never moved.
 
 use std::sync::{Arc, Weak};
 
@@ -18,7 +19,7 @@ use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
 
 /// The open shard that holds a partition, and the partition's placement in it.
 pub(super) struct ShardLocation {
-    /// The reference is weak, because dropping a shard ends it.
+    /// The reference is weak, so that a partition does not keep its shard open.
     shard: Weak<dyn ShardStore>,
     number: u32,
     placement: PartitionPlacement,
@@ -34,11 +35,12 @@ impl ShardLocation {
 
     /// Fails if a move has lowered the leader epoch. Clients would ignore such a leader, and markers of its
     /// coordinators would be fenced.
-    pub(super) fn check_leader_epoch(&self, epoch: i32, stored: i32) -> Result<(), StoreError> {
-        if self.placement.last_move == 0 || epoch >= stored {
+    pub(super) fn check_leader_epoch(&self, epoch: i32, last_epoch: i32) -> Result<(), StoreError> {
+        if self.placement.last_move == 0 || epoch >= last_epoch {
             return Ok(());
         }
-        let reason = format!("leader epoch {epoch} in shard {} is below the partition's last, {stored}", self.number);
+        let reason =
+            format!("leader epoch {epoch} in shard {} is below the partition's last, {last_epoch}", self.number);
         Err(StoreError::Rejected(reason.into()))
     }
 }
@@ -68,10 +70,12 @@ impl LogManager {
         create: bool,
     ) -> Result<Arc<Partition>, LogError> {
         let _opening = self.opening_lock(id).lock().await;
-        let known = self.partitions.read().get(&id).cloned();
-        if let Some(partition) = known.filter(|known| known.placement_in(&*shard) == Some(placement)) {
+        let existing_partition = self.partitions.read().get(&id).cloned();
+        if let Some(partition) = existing_partition
+            && partition.placement_in(&*shard) == Some(placement)
+        {
             partition.configure(config);
-            partition.handle()?;
+            partition.check_open()?;
             return Ok(partition);
         }
 
@@ -88,13 +92,15 @@ impl LogManager {
         let epoch = partition.handle()?.leader_epoch;
 
         let mut partitions = self.partitions.write();
-        // The partition is open here with a higher epoch, so `shard` is stale: it was taken over before the move, and has
-        // not noticed yet.
-        if partitions.get(&id).is_some_and(|known| known.leader_epoch() > epoch) {
+        // If the partition is already open with a higher epoch, `shard` is stale: another broker took it over before the move, and
+        // this instance of it has not noticed yet.
+        if partitions.get(&id).is_some_and(|other| other.leader_epoch() > epoch) {
             return Err(LogError::NotLeader);
         }
-        if let Some(replaced) = partitions.insert(id, Arc::clone(&partition)) {
-            replaced.close();
+
+        let old_partition = partitions.insert(id, Arc::clone(&partition));
+        if let Some(old_partition) = old_partition {
+            old_partition.close();
         }
         Ok(partition)
     }
@@ -102,17 +108,18 @@ impl LogManager {
     /// Seals partitions in the source of their moves, and releases them. Returns a result for each move, when the bucket has the
     /// seals. Repeating it changes nothing.
     ///
-    /// It waits for no compaction and stores no checkpoint: the stored rows are complete after every append, as for a failover.
+    /// It need not wait for compaction or store a checkpoint, because a shard stores the partition's state with every append.
     pub async fn seal(&self, shard: &dyn ShardStore, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
-        shard.seal(moves, &|sealed| self.release_sealed(shard, sealed)).await
+        shard.seal(moves, &|partition_move| self.release_sealed(shard, partition_move)).await
     }
 
-    fn release_sealed(&self, shard: &dyn ShardStore, sealed: &PartitionMove) {
+    /// Closes and forgets the partition that `shard` has sealed for this move.
+    fn release_sealed(&self, shard: &dyn ShardStore, partition_move: &PartitionMove) {
         // A partition that a later move has brought back to this shard stays open.
-        let removed = self.remove_if(sealed.id, |open| {
-            open.placement_in(shard).is_some_and(|placement| placement.last_move < sealed.number)
+        let removed_partition = self.remove_if(partition_move.id, |partition| {
+            partition.placement_in(shard).is_some_and(|placement| placement.last_move < partition_move.number)
         });
-        if let Some(partition) = removed {
+        if let Some(partition) = removed_partition {
             partition.close();
         }
     }
@@ -120,13 +127,14 @@ impl LogManager {
     /// Releases partitions like [`release`](Self::release), but only those that are open in this shard.
     pub fn release_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) {
         for id in ids {
-            if let Some(partition) = self.remove_if(*id, |open| open.placement_in(shard).is_some()) {
+            if let Some(partition) = self.remove_if(*id, |partition| partition.placement_in(shard).is_some()) {
                 partition.close();
             }
         }
     }
 
-    /// Deletes everything that this shard has of these partitions, also their loans. Call it only for deleted topics.
+    /// Deletes everything that this shard has of these partitions, including the batches that moved ones have left in it.
+    /// Call it only for deleted topics.
     pub async fn delete_from(&self, shard: &dyn ShardStore, ids: &[PartitionId]) -> Result<(), LogError> {
         let deletions = stream::iter(ids.to_vec()).map(|id| self.delete_one_from(shard, id));
         let results: Vec<_> = deletions.buffer_unordered(PARTITIONS_SHARING_A_FLUSH).collect().await;
@@ -135,7 +143,7 @@ impl LogManager {
 
     async fn delete_one_from(&self, shard: &dyn ShardStore, id: PartitionId) -> Result<(), StoreError> {
         let _opening = self.opening_lock(id).lock().await;
-        if let Some(partition) = self.remove_if(id, |open| open.placement_in(shard).is_some()) {
+        if let Some(partition) = self.remove_if(id, |partition| partition.placement_in(shard).is_some()) {
             close_deleted(&partition).await;
         }
         shard.delete(id).await

@@ -1,6 +1,8 @@
 //! The transactions in one partition: the last stable offset, and the index of aborted transactions.
 //!
 //! A transaction counts as open until its marker is durable, because a crash could lose the marker.
+//!
+//! In this file, `first` is the offset of a transaction's first record, and `marker` that of its commit or abort marker.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -85,8 +87,8 @@ impl PartitionTransactions {
             self.completed.pop_front();
         }
 
-        let open = self.ongoing.keys().next().copied();
-        self.completed.iter().map(|completed| completed.first).chain(open).min()
+        let oldest_open_offset = self.ongoing.keys().next().copied();
+        self.completed.iter().map(|completed| completed.first).chain(oldest_open_offset).min()
     }
 
     /// Aborted transactions with records in `from..until`, as (producer id, first offset).
@@ -97,6 +99,7 @@ impl PartitionTransactions {
             if aborted.first < until {
                 found.push((aborted.producer_id, aborted.first));
             }
+            // All later entries begin at or after this one's `last_stable`, so none of them can be in the range.
             if aborted.last_stable >= until {
                 break;
             }
@@ -132,11 +135,15 @@ impl PartitionTransactions {
     /// Restores an entry and returns true, or returns false if it is not an aborted transaction's. Call
     /// [`Self::finish_restore`] after the last one.
     pub(super) fn restore(&mut self, state: &StateEntry) -> Result<bool, String> {
-        let Some((&KEY_TAG, last)) = state.key.split_first() else { return Ok(false) };
-        let last = last.try_into().map(i64::from_be_bytes);
-        let last = last.map_err(|_| "the key of an aborted transaction has an invalid length".to_owned())?;
+        let Some((&KEY_TAG, marker_bytes)) = state.key.split_first() else { return Ok(false) };
+        let marker = marker_bytes
+            .try_into()
+            .map(i64::from_be_bytes)
+            .map_err(|_| "the key of an aborted transaction has an invalid length".to_owned())?;
+
+        // An empty value stands for a removed entry.
         if !state.value.is_empty() {
-            self.aborted.push_back(AbortedTxn::decode(last, &state.value)?);
+            self.aborted.push_back(AbortedTxn::decode(marker, &state.value)?);
         }
         Ok(true)
     }
@@ -162,15 +169,15 @@ impl AbortedTxn {
     }
 
     fn decode(last: Offset, mut value: &[u8]) -> Result<Self, String> {
-        let wrong = |_| "the state of an aborted transaction is truncated".to_owned();
-        let version = value.try_get_u8().map_err(wrong)?;
+        let truncation_error = |_| "the state of an aborted transaction is truncated".to_owned();
+        let version = value.try_get_u8().map_err(truncation_error)?;
         if version != VALUE_VERSION {
             return Err(format!("unsupported version {version} of an aborted transaction"));
         }
 
-        let producer_id = value.try_get_i64().map_err(wrong)?;
-        let first = value.try_get_i64().map_err(wrong)?;
-        let last_stable = value.try_get_i64().map_err(wrong)?;
+        let producer_id = value.try_get_i64().map_err(truncation_error)?;
+        let first = value.try_get_i64().map_err(truncation_error)?;
+        let last_stable = value.try_get_i64().map_err(truncation_error)?;
         Ok(Self { producer_id, first, last, last_stable })
     }
 }

@@ -85,9 +85,9 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
 
 /// Whether validating this batch would block an async worker: it is large, and must be decompressed or compressed.
 pub(super) fn is_slow_to_validate(batch: &[u8], config: &LogConfig) -> bool {
-    batch.len() > limits::INLINE_DECOMPRESSION_BYTES
-        && (is_compressed(batch)
-            || !matches!(config.compression, CompressionType::Producer | CompressionType::Uncompressed))
+    let is_large = batch.len() > limits::INLINE_DECOMPRESSION_BYTES;
+    let topic_compresses = !matches!(config.compression, CompressionType::Producer | CompressionType::Uncompressed);
+    is_large && (is_compressed(batch) || topic_compresses)
 }
 
 /// Parses the header of exactly one batch, and checks length and CRC.
@@ -185,8 +185,8 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
     let mut expected_delta = 0;
     let mut max_timestamp = NO_TIMESTAMP;
     let mut wrong_delta = None;
-    let mut bad = Vec::new();
-    let walked = records::walk(codec, records, header.count, |record| {
+    let mut bad_records = Vec::new();
+    let walk_result = records::walk(codec, records, header.count, |record| {
         if record.offset_delta != expected_delta {
             wrong_delta = Some(record.offset_delta);
             return ControlFlow::Break(());
@@ -195,9 +195,9 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
         let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);
         max_timestamp = max_timestamp.max(timestamp);
         if let Some(fault) = rules.fault(record.has_key, timestamp)
-            && bad.len() < limits::RECORD_ERRORS
+            && bad_records.len() < limits::RECORD_ERRORS
         {
-            bad.push(BadRecord { index: expected_delta, fault });
+            bad_records.push(BadRecord { index: expected_delta, fault });
         }
         expected_delta += 1;
         ControlFlow::Continue(())
@@ -206,9 +206,9 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
     if let Some(delta) = wrong_delta {
         return Err(refusal(ResponseError::InvalidRecord, format!("record {expected_delta} has offset delta {delta}")));
     }
-    match walked {
+    match walk_result {
         Err(error) => Err(refusal(ResponseError::InvalidRecord, error)),
-        Ok(()) if !bad.is_empty() => Err(LogError::BadRecords(bad)),
+        Ok(()) if !bad_records.is_empty() => Err(LogError::BadRecords(bad_records)),
         Ok(()) => Ok(max_timestamp),
     }
 }

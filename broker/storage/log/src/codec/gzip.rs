@@ -1,4 +1,6 @@
 //! gzip as Java reads it: several members may follow each other, and bytes after the last one are ignored.
+//!
+//! A *member* is gzip's unit: a header, deflate data, and a trailer with the CRC and the length of the decompressed bytes.
 
 use std::io::{self, Read};
 
@@ -60,8 +62,8 @@ impl<'a> GzipMember<'a> {
         let rest: &'a [u8] = self.data.get_ref();
         let (trailer, rest) =
             rest.split_first_chunk::<TRAILER_LEN>().ok_or_else(|| invalid("the gzip data is truncated"))?;
-        let wanted = [self.crc.sum().to_le_bytes(), self.crc.amount().to_le_bytes()].concat();
-        if trailer[..] == wanted { Ok(rest) } else { Err(invalid("gzip checksum mismatch")) }
+        let expected_trailer = [self.crc.sum().to_le_bytes(), self.crc.amount().to_le_bytes()].concat();
+        if trailer[..] == expected_trailer { Ok(rest) } else { Err(invalid("gzip checksum mismatch")) }
     }
 }
 
@@ -75,12 +77,14 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     // Java ignores reserved flags.
     let flags = head[3];
     if flags & EXTRA != 0 {
-        let (len, behind) = rest.split_first_chunk()?;
-        rest = behind.get(usize::from(u16::from_le_bytes(*len))..)?;
+        let (len, after_len) = rest.split_first_chunk()?;
+        let extra_len = usize::from(u16::from_le_bytes(*len));
+        rest = after_len.get(extra_len..)?;
     }
 
-    for text in [NAME, COMMENT] {
-        if flags & text != 0 {
+    // Both texts end with a zero byte.
+    for text_flag in [NAME, COMMENT] {
+        if flags & text_flag != 0 {
             let end = rest.iter().position(|byte| *byte == 0)?;
             rest = &rest[end + 1..];
         }
@@ -89,11 +93,11 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     if flags & HEADER_CRC != 0 {
         let mut crc = Crc::new();
         crc.update(&bytes[..bytes.len() - rest.len()]);
-        let (stored, behind) = rest.split_first_chunk()?;
-        if u16::from_le_bytes(*stored) != crc.sum() as u16 {
+        let (stored_crc, after_crc) = rest.split_first_chunk()?;
+        if u16::from_le_bytes(*stored_crc) != crc.sum() as u16 {
             return None;
         }
-        rest = behind;
+        rest = after_crc;
     }
     Some(rest)
 }

@@ -1,6 +1,8 @@
 //! lz4 frames. Like Kafka's Java client, this reads only the first frame, requires independent blocks, and ignores
 //! content size and content checksum. Frames with linked blocks are still read from the log, because earlier versions
 //! of the broker stored them.
+//!
+//! A frame is a header, blocks that each follow their length, and an end mark. *Linked* blocks refer to the output of earlier ones.
 
 use std::io::{self, Read, Write};
 
@@ -34,7 +36,9 @@ const MAX_RATIO: usize = 255;
 
 /// The frame header.
 struct Lz4FrameDescriptor {
+    /// The length of the header (bytes).
     len: usize,
+    /// The largest decompressed size of a block (bytes).
     max_block: usize,
     block_checksums: bool,
     content_checksum: bool,
@@ -103,6 +107,7 @@ pub(crate) fn is_legacy_frame(start: &[u8], end: &[u8]) -> bool {
     has_legacy_blocks(start) || !end.ends_with(&END_MARK)
 }
 
+/// Whether data that begins with `start` has the format before frames, or linked blocks.
 fn has_legacy_blocks(start: &[u8]) -> bool {
     !start.starts_with(&MAGIC) || start.get(MAGIC.len()).is_some_and(|flags| flags & INDEPENDENT == 0)
 }
@@ -157,6 +162,7 @@ impl Read for Lz4Frame<'_> {
     }
 }
 
+/// Decompresses independent blocks one after the other.
 pub(super) struct Lz4Blocks<'a> {
     rest: &'a [u8],
     descriptor: Lz4FrameDescriptor,
@@ -178,6 +184,7 @@ impl Read for Lz4Blocks<'_> {
 }
 
 impl Lz4Blocks<'_> {
+    /// Decompresses the next block into the buffer. At the end of the frame, `self.block` stays empty.
     fn next_block(&mut self) -> io::Result<()> {
         // Legacy frames may have no end mark.
         let Some((block_header, rest)) = self.rest.split_first_chunk() else { return Ok(()) };

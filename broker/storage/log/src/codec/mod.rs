@@ -59,6 +59,7 @@ pub fn decompressed_limit(len: usize) -> usize {
 /// Decompresses a stream, and fails beyond [`decompressed_limit`].
 pub struct Decoder<'a> {
     inner: CodecStream<'a>,
+    /// How many more decompressed bytes the limit allows.
     left: usize,
 }
 
@@ -90,8 +91,8 @@ impl Read for Decoder<'_> {
         }
 
         // Reading one byte more than allowed tells a batch that is too large from one of exactly the limit.
-        let wanted = buf.len().min(self.left.saturating_add(1));
-        let buf = &mut buf[..wanted];
+        let max_read_len = buf.len().min(self.left.saturating_add(1));
+        let buf = &mut buf[..max_read_len];
         let read = match &mut self.inner {
             CodecStream::Plain(bytes) => bytes.read(buf)?,
             CodecStream::Gzip(members) => members.read(buf)?,

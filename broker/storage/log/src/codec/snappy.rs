@@ -14,9 +14,13 @@ const VERSION: i32 = 1;
 const MAX_RATIO: usize = 22;
 
 pub(super) struct SnappyBlocks<'a> {
+    /// The input that is not decompressed yet.
     rest: &'a [u8],
+    /// Whether the input has xerial's framing: a header, and then blocks that each follow their length.
     framed: bool,
+    /// The current block, decompressed.
     block: Vec<u8>,
+    /// How much of `block` was read.
     position: usize,
 }
 
@@ -27,6 +31,7 @@ impl<'a> SnappyBlocks<'a> {
         Self { rest, framed, block: Vec::new(), position: 0 }
     }
 
+    /// Reads like [`Read::read`], but refuses a block that decompresses to more than `limit` bytes.
     pub(super) fn read(&mut self, buf: &mut [u8], limit: usize) -> io::Result<usize> {
         while self.position == self.block.len() {
             let Some(compressed) = self.next_block()? else { return Ok(0) };
@@ -49,13 +54,15 @@ impl<'a> SnappyBlocks<'a> {
         Ok(read)
     }
 
+    /// Takes the next compressed block off the input. Returns `None` at the end.
     fn next_block(&mut self) -> io::Result<Option<&'a [u8]>> {
         if !self.framed {
             let block = std::mem::take(&mut self.rest);
             return Ok(if block.is_empty() { None } else { Some(block) });
         }
 
-        // Streams may follow each other, each with a header. Java skips a damaged header.
+        // Streams may follow each other, so the four bytes of a block's length may instead be the start of another header.
+        // Like Java, this skips such a header even if the rest of its magic is wrong.
         while self.rest.starts_with(&MAGIC[..4]) {
             let (header, rest) =
                 self.rest.split_first_chunk::<HEADER_LEN>().ok_or_else(|| invalid("a snappy header is truncated"))?;

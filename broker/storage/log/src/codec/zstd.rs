@@ -27,10 +27,12 @@ pub(super) fn check(bytes: &[u8]) -> io::Result<()> {
 
 pub(super) struct ZstdFrames<'a> {
     decoder: Decoder<'static>,
-    /// The part of the input that Java's reader would have in its buffer.
+    /// The input that Java's reader would have in its buffer. Java ignores a truncated frame only if another frame has ended in the
+    /// same buffer, so the input is split into the same pieces here.
     piece: &'a [u8],
+    /// The input after `piece`.
     rest: &'a [u8],
-    /// Whether a frame ended in this part.
+    /// Whether a frame has ended in the current piece.
     ended: bool,
     /// Whether the last call filled its buffer, so that there may be more output without further input.
     more: bool,
@@ -57,13 +59,14 @@ impl Read for ZstdFrames<'_> {
 
             let mut input = InBuffer::around(self.piece);
             let mut output = OutBuffer::around(buf);
-            let left = self.decoder.run(&mut input, &mut output)?;
+            let expected_input_len = self.decoder.run(&mut input, &mut output)?;
+            let is_frame_complete = expected_input_len == 0;
             let read = input.pos();
             let written = output.pos();
 
             self.piece = &self.piece[read..];
-            self.more = left > 0 && written == buf.len();
-            if left == 0 {
+            self.more = !is_frame_complete && written == buf.len();
+            if is_frame_complete {
                 self.ended = true;
                 self.decoder.reinit()?;
             }

@@ -25,6 +25,7 @@ pub(crate) fn varint(mut byte: impl FnMut() -> Result<u8, RecordError>) -> Resul
     Err(RecordError::Malformed)
 }
 
+/// Decodes a zigzag-encoded number.
 fn zigzag(value: u32) -> i32 {
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
@@ -76,6 +77,7 @@ pub(super) fn take_bytes<'a>(rest: &mut &'a [u8], len: i32) -> Result<Option<&'a
     Ok(Some(bytes))
 }
 
+/// The number of bytes that [`put_nullable`] appends.
 pub(super) fn nullable_len(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| varlong_len(bytes.len() as i64) + bytes.len())
 }
@@ -85,14 +87,20 @@ pub(crate) fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     out.extend_from_slice(bytes.unwrap_or_default());
 }
 
+fn to_zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
+}
+
+/// The number of bytes that [`put_varlong`] appends.
 pub(super) fn varlong_len(value: i64) -> usize {
-    let zigzag = ((value << 1) ^ (value >> 63)) as u64;
-    (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
+    // Setting the lowest bit makes 0 take one byte, too.
+    let significant_bits = u64::BITS - (to_zigzag(value) | 1).leading_zeros();
+    (significant_bits as usize).div_ceil(7)
 }
 
 /// Appends a zigzag varlong. It also serves for varints, which have the same encoding.
 pub(crate) fn put_varlong(out: &mut Vec<u8>, value: i64) {
-    let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    let mut zigzag = to_zigzag(value);
     while zigzag >= 0x80 {
         out.push(zigzag as u8 | 0x80);
         zigzag >>= 7;

@@ -91,7 +91,7 @@ impl<'a> RecordView<'a> {
 
     /// The value of the last header with this name.
     pub fn header(&self, name: &str) -> Option<&'a [u8]> {
-        let (_, value) = self.each_header().filter(|(own, _)| *own == name.as_bytes()).last()?;
+        let (_, value) = self.each_header().filter(|(header_name, _)| *header_name == name.as_bytes()).last()?;
         value
     }
 
@@ -113,10 +113,10 @@ impl<'a> RecordView<'a> {
 /// Reads exactly `count` records from uncompressed bytes.
 pub fn views(plain: &[u8], count: i32) -> impl Iterator<Item = Result<RecordView<'_>, RecordError>> {
     let mut rest = plain;
-    let mut seen = 0;
+    let mut read_count = 0;
     let mut failed = false;
     std::iter::from_fn(move || {
-        let expects_record = seen < count;
+        let expects_record = read_count < count;
         let has_bytes = !rest.is_empty();
         let is_complete = !expects_record && !has_bytes;
         if failed || is_complete {
@@ -125,7 +125,7 @@ pub fn views(plain: &[u8], count: i32) -> impl Iterator<Item = Result<RecordView
 
         let record =
             if expects_record && has_bytes { RecordView::take(&mut rest) } else { Err(RecordError::Count(count)) };
-        seen = seen.saturating_add(1);
+        read_count = read_count.saturating_add(1);
         failed = record.is_err();
         Some(record)
     })
@@ -158,9 +158,10 @@ pub fn read_records(batches: Bytes) -> Result<Vec<Record>, LogError> {
 
 /// Reads the records of one whole batch.
 pub(super) fn read_batch(header: &BatchHeader, batch: &Bytes) -> Result<Vec<Record>, RecordError> {
-    let mut buffer = Vec::new();
-    let compressed = header.attributes.codec() != Some(Codec::None);
-    let owner = if compressed {
+    let is_compressed = header.attributes.codec() != Some(Codec::None);
+    let record_bytes = if is_compressed {
+        // `plain` decompresses into the buffer, whose memory the returned keys and values then share.
+        let mut buffer = Vec::new();
         plain(header, batch, &mut buffer)?;
         Bytes::from(buffer)
     } else {
@@ -168,13 +169,13 @@ pub(super) fn read_batch(header: &BatchHeader, batch: &Bytes) -> Result<Vec<Reco
     };
 
     let mut records = Vec::new();
-    for view in views(&owner, header.count) {
+    for view in views(&record_bytes, header.count) {
         let view = view?;
         records.push(Record {
             offset: header.offset(view.offset_delta),
             timestamp: header.timestamp(view.timestamp_delta),
-            key: view.key.map(|key| owner.slice_ref(key)),
-            value: view.value.map(|value| owner.slice_ref(value)),
+            key: view.key.map(|key| record_bytes.slice_ref(key)),
+            value: view.value.map(|value| record_bytes.slice_ref(value)),
         });
     }
     Ok(records)
@@ -214,12 +215,13 @@ pub fn build_batch(records: &[NewRecord]) -> (BatchHeader, Vec<u8>) {
         encode(&mut body, &view);
     }
 
+    let log_append_time = false;
     let mut header = BatchHeader {
         base_offset: 0,
         batch_length: 0,
         leader_epoch: -1,
         crc: 0,
-        attributes: Attributes::new(Codec::None, false),
+        attributes: Attributes::new(Codec::None, log_append_time),
         last_offset_delta: records.len() as i32 - 1,
         base_timestamp,
         max_timestamp: records.iter().map(|record| record.timestamp).max().unwrap_or(NO_TIMESTAMP),

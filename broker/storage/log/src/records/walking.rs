@@ -38,9 +38,9 @@ pub fn walk(
             buffer.resize(WALK_BUFFER_BYTES, 0);
             let decoder = Decoder::new(compressed, records)?;
             let input = StreamInput { reader: decoder, buffer: &mut buffer, position: 0, filled: 0 };
-            let walked = walk_input(input, count, visit);
+            let result = walk_input(input, count, visit);
             BUFFER.replace(buffer);
-            walked
+            result
         }
     }
 }
@@ -55,7 +55,7 @@ trait ByteCursor {
         varint(|| self.byte())
     }
 
-    /// Skips a length and that number of bytes; false if the length is -1.
+    /// Skips a field of bytes with its length. Returns false if the field is null.
     #[inline]
     fn nullable_bytes(&mut self) -> Result<bool, RecordError> {
         match self.varint()? {
@@ -76,11 +76,11 @@ trait ByteCursor {
         let has_key = self.nullable_bytes()?;
         self.nullable_bytes()?; // value
 
-        let headers = self.varint()?;
-        if headers < 0 {
+        let header_count = self.varint()?;
+        if header_count < 0 {
             return Err(RecordError::Malformed);
         }
-        for _ in 0..headers {
+        for _ in 0..header_count {
             let has_name = self.nullable_bytes()?;
             if !has_name {
                 return Err(RecordError::Malformed);
@@ -141,6 +141,7 @@ pub(super) fn parse_record(record: &[u8]) -> Result<RecordHead, RecordError> {
 struct StreamInput<'a, R> {
     reader: R,
     buffer: &'a mut [u8],
+    /// The unread bytes are `buffer[position..filled]`.
     position: usize,
     filled: usize,
 }
@@ -159,7 +160,8 @@ impl<R: Read> StreamInput<'_, R> {
 impl<R: Read> ByteCursor for StreamInput<'_, R> {
     #[inline]
     fn byte(&mut self) -> Result<u8, RecordError> {
-        if !self.fill()? {
+        let has_bytes = self.fill()?;
+        if !has_bytes {
             return Err(RecordError::Malformed);
         }
         let byte = self.buffer[self.position];
@@ -169,7 +171,8 @@ impl<R: Read> ByteCursor for StreamInput<'_, R> {
 
     fn skip(&mut self, mut len: usize) -> Result<(), RecordError> {
         while len > 0 {
-            if !self.fill()? {
+            let has_bytes = self.fill()?;
+            if !has_bytes {
                 return Err(RecordError::Malformed);
             }
             let step = len.min(self.filled - self.position);
@@ -190,13 +193,15 @@ impl<R: Read> RecordInput for StreamInput<'_, R> {
     }
 
     fn at_end(&mut self) -> Result<bool, RecordError> {
-        Ok(!self.fill()?)
+        let has_bytes = self.fill()?;
+        Ok(!has_bytes)
     }
 }
 
 /// An input limited to the rest of the current record.
 struct RecordFields<'i, I> {
     input: &'i mut I,
+    /// The number of unread bytes in the record.
     left: usize,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::codec::{self, Codec};
-use crate::header::{Attributes, BatchHeader, NO_TIMESTAMP};
+use crate::header::{BatchHeader, NO_TIMESTAMP};
 use crate::producer_state::ProducerStateManager;
 use crate::records::{self, RecordError, RecordView};
 use crate::store::{Offset, StateEntry, StoreError};
@@ -21,14 +21,15 @@ impl Uncommitted {
         let corrupt = |reason: String| StoreError::Corrupt(reason.into());
         let mut producers = ProducerStateManager::default();
         let mut transactions = PartitionTransactions::default();
+        // Each `restore` ignores entries of other kinds.
         for entry in state {
             producers.restore(entry).map_err(corrupt)?;
             transactions.restore(entry).map_err(corrupt)?;
         }
 
         let mut ends = BTreeMap::new();
-        for open in producers.open_transactions() {
-            ends.insert(open, Offset::MAX);
+        for (producer_id, first_offset) in producers.open_transactions() {
+            ends.insert((producer_id, first_offset), Offset::MAX);
         }
         for aborted in transactions.aborted_transactions_from(0) {
             ends.insert((aborted.producer_id, aborted.first), aborted.last);
@@ -55,8 +56,9 @@ impl Uncommitted {
         }
 
         // Only the producer's last transaction that began at or before the batch can contain it.
-        let mut begun = self.ends.range((header.producer_id, 0)..=(header.producer_id, header.base_offset));
-        begun.next_back().is_some_and(|(_, end)| header.base_offset < *end)
+        let mut earlier_transactions =
+            self.ends.range((header.producer_id, 0)..=(header.producer_id, header.base_offset));
+        earlier_transactions.next_back().is_some_and(|(_, last_offset)| header.base_offset < *last_offset)
     }
 }
 
@@ -78,7 +80,8 @@ impl BatchBuilder {
         self.header.count
     }
 
-    /// Adds a record of the batch `source`. Returns false if it needs another batch, which the first record never does.
+    /// Adds a record of the batch `source`. Returns false, and adds nothing, if its size or timestamp does not fit into this batch.
+    /// The first record always fits.
     pub fn try_add(&mut self, source: &BatchHeader, record: &RecordView<'_>, max_bytes: usize) -> bool {
         let header = &mut self.header;
         let timestamp = source.timestamp(record.timestamp_delta);
@@ -98,7 +101,7 @@ impl BatchBuilder {
         if let Some(codec) = source.attributes.codec()
             && codec != Codec::None
         {
-            header.attributes = Attributes::new(codec, false);
+            header.attributes = header.attributes.with_codec(codec);
         }
         header.max_timestamp = header.max_timestamp.max(timestamp);
         header.last_offset_delta = header.count;

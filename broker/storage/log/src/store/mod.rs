@@ -5,6 +5,9 @@
 //!
 //! There are two stores, which pass the same tests in `conformance`: `lockgate-store-disk` has segment files on one machine,
 //! `lockgate-store-bucket` has one database per shard on object storage.
+//!
+//! A *handle* is the [`PartitionStore`] of one opening of a partition. A *journal* exists only in a cluster: other brokers keep a
+//! shard's newest writes until the bucket has them, so that these can be acknowledged sooner.
 
 pub mod committed;
 #[cfg(any(test, feature = "testing"))]
