@@ -1,10 +1,10 @@
 //! The task of a shard that learns which writes are durable.
 //!
-//! Only this task acknowledges writes. In their order, it advances the partitions' durable ends, notifies callers, and
-//! releases memory.
+//! Only this task acknowledges writes. In the order of the writes, it advances the partitions' durable end offsets, notifies
+//! callers, and releases memory.
 //!
 //! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is *released* only
-//! when the bucket has. See [`super::writer`] for writes and groups.
+//! when the bucket has. A *group* is a series of writes that [`super::writer`] sends to the bucket together.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,10 +22,12 @@ use super::writer::AppendedBatch;
 
 /// A write that is not yet stored in the bucket.
 pub(super) struct PendingWrite {
+    /// SlateDB's sequence number of the write.
     sequence: u64,
+    /// When the write began to wait for the bucket.
     since: Instant,
     batches: Vec<AppendedBatch>,
-    /// The end of the write's group. It is `None` for a write that journal members can acknowledge.
+    /// Set for the last write of a group. `None` for a write that journal members can acknowledge.
     group: Option<GroupEnd>,
 }
 
@@ -37,7 +39,9 @@ pub(super) struct GroupEnd {
     pub(super) bytes: usize,
     /// The shard's undurable bytes at the time when the group ended.
     pub(super) bytes_in_flight: usize,
+    /// The id of the shard's newest data object at the time when the group ended.
     pub(super) last_object: ObjectId,
+    /// Notifies the callers that wait until the bucket has the group.
     pub(super) callers: Vec<oneshot::Sender<()>>,
 }
 
@@ -56,7 +60,7 @@ impl PendingWrite {
 pub(super) async fn run_acknowledger(
     shard: Arc<ShardContext>,
     mut status: watch::Receiver<DbStatus>,
-    mut pending: mpsc::UnboundedReceiver<PendingWrite>,
+    mut new_writes: mpsc::UnboundedReceiver<PendingWrite>,
 ) {
     let mut queue = PendingWrites::default();
     let mut seen_manifest = None;
@@ -77,15 +81,17 @@ pub(super) async fn run_acknowledger(
             journal.durable(durable_sequence);
         }
 
-        while let Ok(next) = pending.try_recv() {
-            queue.writes.push_back(next);
+        while let Ok(write) = new_writes.try_recv() {
+            queue.writes.push_back(write);
         }
 
         let mut ends = NewEnds::default();
         // Memory is released first: a notified producer may send its next batch at once.
         let callers = queue.release(&shard, durable_sequence, &mut ends);
-        // The journal may acknowledge only while the oldest undurable write is recent. The release has just updated that age.
-        queue.acknowledge(shard.acknowledged(durable_sequence), &mut ends);
+        // The journal may acknowledge writes only while the oldest undurable write is recent. So this comes after `release`, which
+        // updates the age of that write.
+        let acknowledged_sequence = shard.acknowledged(durable_sequence);
+        queue.acknowledge(acknowledged_sequence, &mut ends);
         ends.publish();
         for caller in callers {
             let _ = caller.send(());
@@ -143,7 +149,7 @@ impl NewEnds {
 #[derive(Default)]
 struct PendingWrites {
     writes: VecDeque<PendingWrite>,
-    /// Journal members have this many of the oldest writes.
+    /// The number of writes at the front of `writes` that [`Self::acknowledge`] has already processed.
     held: usize,
 }
 
@@ -161,7 +167,8 @@ impl PendingWrites {
         }
     }
 
-    /// Releases the memory of the writes up to `durable_sequence`. Returns the callers that wait for these writes.
+    /// Removes the writes up to `durable_sequence`, releases their memory, and adds their batches to `ends`. Returns the callers
+    /// that wait for these writes.
     fn release(&mut self, shard: &ShardContext, durable_sequence: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
         let mut callers = Vec::new();
         let mut batches = Vec::new();
@@ -170,8 +177,8 @@ impl PendingWrites {
             match write.group {
                 Some(group) => {
                     shard.objects.advance_last_durable(group.last_object);
-                    if let Some(flushed) = group.flushed {
-                        shard.throttle.adjust_window(flushed.elapsed(), group.bytes, group.bytes_in_flight);
+                    if let Some(flush_start) = group.flushed {
+                        shard.throttle.adjust_window(flush_start.elapsed(), group.bytes, group.bytes_in_flight);
                     }
                     callers.extend(group.callers);
                 }
@@ -182,7 +189,8 @@ impl PendingWrites {
 
         if !batches.is_empty() {
             ends.add(&batches);
-            shard.memory.release(batches, self.writes.front().map(|write| write.since), &shard.settings);
+            let oldest_pending_since = self.writes.front().map(|write| write.since);
+            shard.memory.release(batches, oldest_pending_since, &shard.settings);
             shard.throttle.wake();
         }
         callers

@@ -1,4 +1,5 @@
-//! Checkpoints: storing the whole state of a partition, such as its producers' sequence numbers, with one row for each entry.
+//! Checkpoints: storing the whole state of a partition, such as its producers' sequence numbers. Each entry of the state is one *row*,
+//! a key of SlateDB with its value. An entry with an empty value counts as removed.
 //!
 //! Appends already store each change of state with their batch. A checkpoint writes only what appends do not know of: entries
 //! that no longer exist, and entries that the caller changed without an append.
@@ -17,15 +18,16 @@ use super::rows::StateRow;
 use super::writer::WriteOp;
 
 impl BucketPartitionHandle {
+    /// Stores `state`, which is the partition's state at the end offset `end`.
     pub(super) async fn store_state(&self, end: Offset, state: Vec<StateEntry>) -> Result<(), StoreError> {
         self.wait_durable(end).await?;
-        let written = {
+        let durable_write = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
             let ops = log.stored_state.checkpoint(self.partition.number, end, state);
             self.shard.write_durably(ops, log.next_route())?
         };
-        written.await
+        durable_write.await
     }
 }
 
@@ -62,6 +64,7 @@ impl StoredState {
         }
     }
 
+    /// Remembers the row as stored, and returns the write that stores it.
     fn put(&mut self, number: PartitionNumber, key: &[u8], row: StateRow) -> WriteOp {
         self.remember(key, &row);
         WriteOp::Put(keys::state(number, key), row.encode())
@@ -84,7 +87,8 @@ impl StoredState {
         self.last_delta = delta;
     }
 
-    /// The writes that turn the stored state into the state at `end`, without entries that later appends have changed.
+    /// Returns the writes that turn the stored state into the state at `end`, and updates `self` to match. Entries that later appends
+    /// have changed are left alone.
     fn checkpoint(&mut self, number: PartitionNumber, end: Offset, state: Vec<StateEntry>) -> Vec<WriteOp> {
         // The next append writes all its entries: the checkpoint may delete rows that equal those of the last append.
         self.last_delta.clear();

@@ -1,4 +1,5 @@
-//! The task of a shard that writes groups to SlateDB, in their order.
+//! The task of a shard that writes groups to SlateDB, in their order. A *group* is a series of writes that [`super::writer`] has
+//! collected, with the uploads of their data objects.
 //!
 //! Invariant: SlateDB gets the rows of a group after all its uploads have succeeded. Holding back the flush would not be enough,
 //! because SlateDB also flushes by itself.

@@ -1,5 +1,9 @@
 //! What the tasks and partition handles of an open shard share: the database, the queue of writes, and its memory.
 //!
+//! A write passes four tasks. The *writer* collects writes into *groups*, the *committer* gives each group to SlateDB, the *flusher*
+//! has SlateDB store it in the bucket, and the *acknowledger* notifies the callers. A write is *durable* when the bucket has it. It is
+//! *acknowledged* then, or earlier if all members of the journal have it.
+//!
 //! Invariant: after [`ShardContext::fail`], nothing more is written or acknowledged through this shard.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -47,12 +51,14 @@ pub(super) struct ShardContext {
     /// Whether a caller has begun to wait for the bucket since the last flush, although a journal acknowledges.
     bucket_awaited: AtomicBool,
     journal: OnceLock<Arc<dyn ShardJournal>>,
-    /// The last write that all journal members have.
+    /// The sequence number of the last write that all journal members have.
     journaled: AtomicU64,
     commands: mpsc::UnboundedSender<WriteCommand>,
     /// No more commands are accepted.
     writes_stopped: AtomicBool,
+    /// Why the shard has failed, or `None` while it works.
     failed: watch::Sender<Option<Arc<str>>>,
+    /// Cancels the shard's tasks.
     stop: CancellationToken,
 }
 
@@ -97,15 +103,15 @@ impl ShardContext {
     /// Ends the shard and all handles of its partitions. Only the first reason counts.
     pub(super) fn fail(&self, reason: &str) {
         let reason: Arc<str> = Arc::from(reason);
-        let first = self.failed.send_if_modified(|failed| {
-            if failed.is_some() {
+        let is_first_failure = self.failed.send_if_modified(|failure| {
+            if failure.is_some() {
                 return false;
             }
-            *failed = Some(reason.clone());
+            *failure = Some(reason.clone());
             true
         });
 
-        if first {
+        if is_first_failure {
             for partition in &self.registry.all() {
                 partition.fail(&reason);
             }
@@ -185,22 +191,24 @@ impl ShardContext {
         self.journal.get()
     }
 
+    /// Records that all journal members have the writes up to `sequence`.
     pub(super) fn acknowledge(&self, sequence: u64) {
-        if self.journaled.fetch_max(sequence, Ordering::AcqRel) < sequence {
+        let previous_sequence = self.journaled.fetch_max(sequence, Ordering::AcqRel);
+        if sequence > previous_sequence {
             self.acknowledger_due.notify_one();
         }
     }
 
-    /// The last write that is acknowledged. `durable` is the last one that the bucket has.
-    pub(super) fn acknowledged(&self, durable: u64) -> u64 {
+    /// The sequence number of the last acknowledged write. The journal does not count while the bucket is too far behind.
+    pub(super) fn acknowledged(&self, durable_sequence: u64) -> u64 {
         if self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
-            durable
+            durable_sequence
         } else {
-            durable.max(self.journaled.load(Ordering::Acquire))
+            durable_sequence.max(self.journaled.load(Ordering::Acquire))
         }
     }
 
-    /// Makes the writer use the interval that applies without a journal.
+    /// Makes the writer flush as soon as it would without a journal, because a caller waits for the bucket.
     pub(super) fn request_flush(&self) {
         self.bucket_awaited.store(true, Ordering::Release);
         self.flush_requested.notify_one();
@@ -211,6 +219,7 @@ impl ShardContext {
         !self.bucket_awaited.load(Ordering::Acquire) && self.journal().is_some_and(|journal| journal.acknowledges())
     }
 
+    /// Marks earlier calls of [`Self::request_flush`] as served.
     pub(super) fn flush_starts(&self) {
         self.bucket_awaited.store(false, Ordering::Release);
     }

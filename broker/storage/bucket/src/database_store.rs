@@ -1,5 +1,9 @@
-//! The bucket as a shard's database sees it: with the listings of [`super::listing`], and with writes that
-//! [`super::merges`] learns of.
+//! The object store that SlateDB uses for a shard. It forwards requests to the bucket, and adds this:
+//!
+//! - Listings skip deleted objects, see [`super::listing`].
+//! - Objects get checksums and are validated, see [`super::validation`].
+//! - Writes wake the compactor, and uploads count against its memory, see [`super::merges`].
+//! - Responses count as [`Progress`] of the shard's opening.
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,12 +34,18 @@ pub(super) struct DatabaseStore {
     wal: Arc<NumberedFolder>,
     manifests: Arc<NumberedFolder>,
     compactions: Arc<NumberedFolder>,
-    merges: Option<(Arc<MergePolls>, Arc<FileUploads>)>,
+    /// Set only for an open shard, which runs merges.
+    merges: Option<MergeHooks>,
     progress: Progress,
     /// Writes wait while this is locked.
     pub(super) write_lock: RwLock<()>,
     /// The last object of the write-ahead log that was written through this store.
     pub(super) wal_ids: watch::Sender<u64>,
+}
+
+struct MergeHooks {
+    polls: Arc<MergePolls>,
+    uploads: Arc<FileUploads>,
 }
 
 impl DatabaseStore {
@@ -59,7 +69,7 @@ impl DatabaseStore {
     }
 
     pub(super) fn with_merges(self, polls: Arc<MergePolls>, uploads: Arc<FileUploads>) -> Self {
-        Self { merges: Some((polls, uploads)), ..self }
+        Self { merges: Some(MergeHooks { polls, uploads }), ..self }
     }
 
     pub(super) fn with_progress(self, progress: Progress) -> Self {
@@ -78,11 +88,12 @@ impl DatabaseStore {
         response
     }
 
+    /// Passes a successful write on to those who follow its folder.
     fn written(&self, location: &Path) {
         if location.prefix_matches(&self.wal.path) {
             self.wal.wal_written(location);
             self.wal_ids.send_modify(|id| *id = number(location).unwrap_or(0).max(*id));
-        } else if let Some((polls, _)) = &self.merges {
+        } else if let Some(MergeHooks { polls, .. }) = &self.merges {
             if location.prefix_matches(&self.manifests.path) {
                 polls.manifest_written();
             } else if location.prefix_matches(&self.compactions.path) {
@@ -110,7 +121,9 @@ impl ObjectStore for DatabaseStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         // Wait until writes are allowed. The lock is not needed during the write.
         drop(self.write_lock.read().await);
-        let put = self.answered(self.store.put_opts(location, with_checksum(location, payload), options).await)?;
+        let payload = with_checksum(location, payload);
+        let response = self.store.put_opts(location, payload, options).await;
+        let put = self.answered(response)?;
         self.written(location);
         Ok(put)
     }
@@ -122,7 +135,7 @@ impl ObjectStore for DatabaseStore {
     ) -> Result<Box<dyn MultipartUpload>> {
         let upload = self.store.put_multipart_opts(location, options).await?;
         Ok(match &self.merges {
-            Some((_, uploads)) => uploads.count(upload),
+            Some(merges) => merges.uploads.count(upload),
             None => upload,
         })
     }

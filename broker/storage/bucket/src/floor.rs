@@ -36,7 +36,11 @@ pub(super) fn floor_path(bucket: &Bucket, shard: u32) -> Path {
 /// as it would without one.
 pub(super) async fn read_floor(bucket: &Bucket, shard: u32) -> Result<Option<Floor>, StoreError> {
     let path = floor_path(bucket, shard);
-    let error = match async { bucket.store.get(&path).await?.bytes().await }.await {
+    let content = match bucket.store.get(&path).await {
+        Ok(response) => response.bytes().await,
+        Err(error) => Err(error),
+    };
+    let error = match content {
         Ok(bytes) => match serde_json::from_slice(&bytes) {
             Ok(floor) => return Ok(Some(floor)),
             Err(error) => error.to_string(),
@@ -66,13 +70,13 @@ pub(super) async fn run_floor(shard: Arc<ShardContext>, mut wal_ids: watch::Rece
         tracing::warn!(shard = number, %error, "shard floor not written: missing objects may go unnoticed");
     };
 
-    let mut stored = None;
+    let mut stored_wal_id = None;
     let mut has_warned = false;
     let raising = async {
-        while let Ok(wal_id) = wal_ids.wait_for(|id| Some(*id) != stored).await.map(|id| *id) {
+        while let Ok(wal_id) = wal_ids.wait_for(|id| Some(*id) != stored_wal_id).await.map(|id| *id) {
             match write(wal_id).await {
                 Ok(()) => {
-                    stored = Some(wal_id);
+                    stored_wal_id = Some(wal_id);
                     has_warned = false;
                 }
                 Err(_) if has_warned => {}
@@ -87,9 +91,9 @@ pub(super) async fn run_floor(shard: Arc<ShardContext>, mut wal_ids: watch::Rece
     stop.run_until_cancelled(raising).await;
 
     let wal_id = *wal_ids.borrow();
-    // An owner that was fenced would lower the floor of its successor.
+    // The last write happens only after an orderly release. An owner that was fenced would lower the floor of its successor.
     if shard.are_writes_stopped()
-        && stored != Some(wal_id)
+        && stored_wal_id != Some(wal_id)
         && let Ok(Err(error)) = tokio::time::timeout(shard.settings.close_timeout, write(wal_id)).await
     {
         warn(error);

@@ -1,6 +1,6 @@
 //! Tells missing batches from those that Kafka's compaction has removed, so that consumers never skip lost records.
 //!
-//! A *gap* is a range of offsets that no batch covers. What it means depends on the segment's row:
+//! A *gap* is a range of offsets that no batch covers. What it means depends on the segment's *row*, its description in SlateDB:
 //!
 //! - The segment was never compacted: records are lost. Even a mirrored topic has no gaps, because empty batches fill them.
 //! - The row does not say, and the topic is not compacted: the reader adds up the sizes of the segment's batches, once.
@@ -39,7 +39,8 @@ struct Gap {
 impl BucketPartitionHandle {
     /// Loads the batches of the rows, up to the first one that is missing or damaged. Fails if that is the very first one.
     ///
-    /// `from` is where the scan began, and `end` the end of a batch that the scan has reached.
+    /// `rows` come from a scan that began at `from`. `end` is a batch boundary that the scan has reached, if one is known: offsets
+    /// between the last batch and `end` are a gap too.
     pub(super) async fn load_without_gaps(
         &self,
         from: Offset,
@@ -95,9 +96,11 @@ impl BucketPartitionHandle {
 
         let offsets = segment.start..segment.row.end;
         let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes: usize::MAX, at_least_one: true };
-        let mut scan = RowScan::new(self, read, 1);
+        let offsets_per_batch = 1;
+        let mut scan = RowScan::new(self, read, offsets_per_batch);
         while !scan.is_done() {
             scan.advance(COUNTED_BYTES, Offset::MAX).await?;
+            // Only the sum in `scan.bytes` is needed.
             scan.rows.clear();
         }
 

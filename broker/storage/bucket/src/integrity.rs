@@ -68,17 +68,19 @@ fn wal_names(ids: &RangeInclusive<u64>) -> String {
 
 /// Fails with `Corrupt` if opening the shard would lose writes.
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
-    let (missing, boundary) = tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
-    let Some(missing) = missing? else { return boundary };
+    let (search_result, boundary_result) =
+        tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
+    let Some(missing) = search_result? else { return boundary_result };
     Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard))))
 }
 
-/// Checks that garbage collection has not passed the newest object of a folder. If it seems to have, SlateDB would repeat
-/// its requests for ever.
+/// Checks that a folder has an object above its *boundary*, the id up to which garbage collection has deleted. Without one,
+/// SlateDB would repeat its requests for ever.
 async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), StoreError> {
     let folder = shard_path(bucket, shard).join(name);
     let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
     let Some(text) = get(bucket, &path).await? else { return Ok(()) };
+    // No object is above `u64::MAX`, so a corrupt boundary fails the check.
     let boundary = String::from_utf8_lossy(&text).trim().parse().unwrap_or(u64::MAX);
 
     let mut newer =
@@ -106,7 +108,7 @@ pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreErro
 /// when the next search has it too.
 pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<MissingObjects>, StoreError> {
     // The floor and the manifest are read concurrently, because a failover waits for this. The manifest may thus be older than
-    // the floor, but those that confirm a finding below are not.
+    // the floor, and cause a false finding. The loop below reads the manifest again, which corrects that.
     let (floor, manifest) = tokio::try_join!(read_floor(bucket, shard), read_manifest(bucket, shard))?;
     let Some(mut previous) = search(bucket, shard, floor, manifest).await? else { return Ok(None) };
 
@@ -124,8 +126,10 @@ pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<M
 pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<VersionedManifest>, StoreError> {
     let path = shard_path(bucket, shard);
     let admin = DatabaseStore::admin(bucket, &path);
-    let ((), read) =
-        tokio::try_join!(check_boundary(bucket, shard, "manifest"), catch_damage(admin.read_manifest(None)).map(Ok))?;
+    // The read's error is wrapped in `Ok`, so that an error of the boundary check takes precedence.
+    let newest_id = None;
+    let reading = catch_damage(admin.read_manifest(newest_id)).map(Ok);
+    let ((), read) = tokio::try_join!(check_boundary(bucket, shard, "manifest"), reading)?;
     read.map_err(|error| match error.kind() {
         // SlateDB reports a manifest that it cannot decode as an internal error.
         slatedb::ErrorKind::Data | slatedb::ErrorKind::Internal => {
@@ -143,7 +147,7 @@ async fn search(
 ) -> Result<Option<MissingObjects>, StoreError> {
     let path = shard_path(bucket, shard);
     let Some(manifest) = manifest else {
-        // The catalog's shard is created before all others.
+        // Shard 0 is created before all others, so objects of shard 1 prove that it has existed.
         let has_existed = floor.is_some()
             || has_objects(bucket, &path).await?
             || (shard == 0 && has_objects(bucket, &shard_path(bucket, 1)).await?);
@@ -155,21 +159,30 @@ async fn search(
         return Ok(Some(MissingObjects::NewestManifest { found: manifest.writer_epoch(), floor: floor.epoch }));
     }
 
-    let wal = path.join("wal");
-    let replayed = manifest.replay_after_wal_id();
-    let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{replayed:020}")));
+    search_wal(bucket, path.join("wal"), floor, &manifest).await
+}
+
+/// Searches the part of the write-ahead log that an opening would replay. `wal` is its folder.
+async fn search_wal(
+    bucket: &Bucket,
+    wal: Path,
+    floor: Floor,
+    manifest: &VersionedManifest,
+) -> Result<Option<MissingObjects>, StoreError> {
+    let last_flushed_id = manifest.replay_after_wal_id();
+    let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{last_flushed_id:020}")));
     let listed: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
     for object in &listed {
-        let is_needed = number(&object.location).is_some_and(|id| id > replayed);
+        let is_needed = number(&object.location).is_some_and(|id| id > last_flushed_id);
         if is_needed && (1..=FOOTER_BYTES).contains(&object.size) {
             return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
         }
     }
 
     let ids: Vec<_> = listed.iter().filter_map(|object| number(&object.location)).collect();
-    // If a compactor has ever run, the folder cannot be empty: it starts after the first fence, and fences are never deleted.
+    // A compactor starts only after the first fence, and fences are never deleted. So once one has run, an empty folder is a loss.
     let is_gone = ids.is_empty() && manifest.compactor_epoch() > 0 && !has_objects(bucket, &wal).await?;
-    let first = replayed.saturating_add(1);
+    let first = last_flushed_id.saturating_add(1);
     let last = floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1));
     let holes = holes(ids, first, last);
     if !holes.is_empty() {

@@ -102,6 +102,7 @@ impl RetentionClass {
 
     /// The class for the same retention in a shard with format 5. Earlier releases cannot read it.
     pub(super) fn with_short_time_spans(self) -> Self {
+        // The last `count` timed classes are directly followed by their replacements, in the same order.
         let count = Self::SHORT_SPANS.len() as u8;
         let has_replacement = (Self::FIRST_SHORT - count..Self::FIRST_SHORT).contains(&self.0);
         if has_replacement { Self(self.0 + count) } else { self }
@@ -120,7 +121,8 @@ impl RetentionClass {
         let span_ms = if let Some(tier) = self.0.checked_sub(Self::FIRST_SHORT) {
             Self::SHORT_SPANS[usize::from(tier)]
         } else if let Some(tier) = self.0.checked_sub(Self::FIRST_TIMED) {
-            Self::TIMED[usize::from(tier)].1
+            let (_longest_retention_ms, span_ms) = Self::TIMED[usize::from(tier)];
+            span_ms
         } else {
             return 0;
         };
@@ -164,8 +166,9 @@ impl SegmentPrefix {
     }
 }
 
-fn meta_key(kind: u8, rest: usize) -> BytesMut {
-    let mut key = BytesMut::with_capacity(PREFIX_LEN + 1 + rest);
+/// Starts a key under [`SegmentPrefix::META`], with capacity for `suffix_len` more bytes.
+fn meta_key(kind: u8, suffix_len: usize) -> BytesMut {
+    let mut key = BytesMut::with_capacity(PREFIX_LEN + 1 + suffix_len);
     SegmentPrefix::META.put(&mut key);
     key.put_u8(kind);
     key
@@ -240,7 +243,7 @@ pub(super) fn batch_range(prefix: SegmentPrefix, number: PartitionNumber, last_o
 }
 
 pub(super) fn object(name: ObjectName) -> Bytes {
-    // Epochs are Kafka's leader epochs, so the highest bit is 0.
+    // The id takes the place of an offset. It fits into an `i64`, because it starts with an epoch, which is a non-negative `i32`.
     batch(name.prefix, OBJECTS, name.id.to_bits() as i64)
 }
 

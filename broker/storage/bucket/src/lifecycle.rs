@@ -1,8 +1,27 @@
 //! Creating, opening, deleting and setting aside the partitions of a shard.
+//!
+//! Callers name a partition by its *id*: topic and index. Within a shard, its keys are stored under a *number*, which is never reused.
+//! The partition's *row* is the entry in SlateDB that links the number to the id. In memory, each row is a [`BucketPartition`] in the
+//! shard's *registry*. A row is in one of three states:
+//!
+//! | state | meaning | registry maps that have it |
+//! | --- | --- | --- |
+//! | active | The partition is in this shard, and can be opened. | `by_number`, `by_id` |
+//! | sealed | It has moved to another shard, which still reads its old batches from here. | `by_number`, `sealed` |
+//! | set aside | Its data is kept, but its id no longer leads to it. | `by_number` |
+//!
+//! A partition that moves away and back gets a new row. So an id can have several sealed rows, and at most one active row, which is
+//! the newest. Moves are numbered from 1 on; see [`super::moves`].
+//!
+//! Opening returns a *handle* for appends and reads. It works only while the partition's *generation* is unchanged. Opening again,
+//! deleting and setting aside each start a new generation.
+//!
+//! Each change updates the registry and queues its write under the registry's lock. It waits for the bucket after releasing the lock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_log::store::{
     LoadedLog, OpenPartition, PartitionId, PartitionOptions, PartitionStore, StateEntry, StoreError,
@@ -15,32 +34,45 @@ use super::keys::{self, PartitionNumber};
 use super::moves::PartitionPlacement;
 use super::partition::BucketPartition;
 use super::partition_handle::BucketPartitionHandle;
-use super::rows::{RowMoves, ShardRow};
+use super::registry::ShardPartitions;
+use super::rows::{RowMoves, ShardRow, StateRow};
 use super::shard::Shard;
 use super::writer::{WriteOp, WriteRoute};
 use super::{rejected, unknown};
 
+/// An opening that has invalidated the partition's previous handle.
+struct Opening {
+    /// The generation of the new handle.
+    generation: u64,
+    /// Whether anything was written for the partition since the shard was opened.
+    has_writes: bool,
+    /// Whether this owner has created the partition and never opened it, so that it has no stored state.
+    is_new: bool,
+}
+
 impl Shard {
-    /// All partitions, without those that were sealed or set aside.
+    /// The partitions with an active row.
     pub fn partitions(&self) -> Vec<PartitionId> {
         self.context.registry.read().by_id.keys().copied().collect()
     }
 
-    /// All partitions with a row in this shard, also those that have moved away.
+    /// The partitions with an active or a sealed row.
     pub fn stored_partitions(&self) -> Vec<PartitionId> {
-        let partitions = self.context.registry.read();
-        let ids = partitions.by_id.keys().chain(partitions.sealed.keys().map(|(id, _)| id));
-        ids.copied().collect::<BTreeSet<_>>().into_iter().collect()
+        let registry = self.context.registry.read();
+        let mut ids: BTreeSet<_> = registry.by_id.keys().copied().collect();
+        ids.extend(registry.sealed.keys().map(|(id, _number)| *id));
+        ids.into_iter().collect()
     }
 
     /// Whether the shard has only sealed rows of this partition.
     pub fn has_moved_away(&self, id: PartitionId) -> bool {
-        let partitions = self.context.registry.read();
-        !partitions.by_id.contains_key(&id) && partitions.rows_of(id).next().is_some()
+        let registry = self.context.registry.read();
+        registry.has_row(id) && !registry.by_id.contains_key(&id)
     }
 
+    /// Whether the partition has an active or a sealed row.
     pub(super) fn has(&self, id: PartitionId) -> bool {
-        self.context.registry.read().rows_of(id).next().is_some()
+        self.context.registry.read().has_row(id)
     }
 
     /// The newest row of a partition, which may be sealed.
@@ -49,38 +81,37 @@ impl Shard {
         self.context.registry.read().rows_of(id).next_back().cloned().ok_or(StoreError::NotFound)
     }
 
+    /// Creates an empty partition, and returns when it is stored in the bucket.
     pub(crate) async fn create(&self, id: PartitionId, options: &PartitionOptions) -> Result<(), StoreError> {
         self.context.check_usable()?;
-        let created = {
-            let mut partitions = self.context.registry.write();
-            // A partition that has moved away exists too: the caller's catalog may be older than the move.
-            if partitions.rows_of(id).next().is_some() {
+
+        let durable_write = {
+            let mut registry = self.context.registry.write();
+            // A sealed row counts too. A caller whose catalog is older than the move must not create a second copy of the partition.
+            if registry.has_row(id) {
                 return Err(rejected("the partition exists"));
             }
 
-            let number: PartitionNumber = partitions.next_number;
+            let number: PartitionNumber = registry.next_number;
             let next_number =
                 number.checked_add(1).ok_or_else(|| rejected("the shard has no unused partition numbers"))?;
-            let (partition, rows) = BucketPartition::create(number, id, options, self.context.clock.now_ms());
+            let (partition, partition_ops) = BucketPartition::create(number, id, options, self.context.clock.now_ms());
             let mut ops = vec![WriteOp::Put(keys::shard(), ShardRow { next_number }.encode())];
-            ops.extend(rows);
+            ops.extend(partition_ops);
 
-            // A partition that is being deleted or was set aside still has a number, but no id. Its removal may have bypassed the
-            // journal, and a recovery must not end up with two partitions of the same id.
-            let has_removals = partitions.by_number.len() > partitions.by_id.len() + partitions.sealed.len();
-            let route = if has_removals { WriteRoute::Withheld } else { WriteRoute::Journal };
-            // The write is sent under the lock, so that the last stored number is the highest one.
-            let created = self.context.write_durably(ops, route)?;
+            // The write is queued under the lock, so that concurrent creations store `next_number` in ascending order.
+            let durable_write = self.context.write_durably(ops, creation_route(&registry))?;
 
             let partition = Arc::new(partition);
-            partitions.next_number = next_number;
-            partitions.by_number.insert(number, partition.clone());
-            partitions.by_id.insert(id, partition);
-            created
+            registry.next_number = next_number;
+            registry.by_number.insert(number, partition.clone());
+            registry.by_id.insert(id, partition);
+            durable_write
         };
-        created.await
+        durable_write.await
     }
 
+    /// Invalidates the partition's previous handle. Returns a new one, with the log's offsets and state.
     pub(crate) async fn open_partition(
         &self,
         id: PartitionId,
@@ -92,66 +123,67 @@ impl Shard {
         }
 
         let partition = self.partition(id)?;
-        let made_by = {
-            let log = partition.log.lock();
-            log.check_unsealed()?;
-            log.moves.made_by
-        };
-        if made_by != placement.last_move {
-            let reason = format!("shard {} has it from move {made_by}, not {}", self.number(), placement.last_move);
-            return Err(StoreError::NotOwner(reason.into()));
-        }
-
-        let leader_epoch = self.epoch().checked_add(placement.epoch_offset).filter(|epoch| *epoch >= 0);
-        let leader_epoch = leader_epoch.ok_or_else(|| rejected("the partition's leader epoch is out of range"))?;
+        self.check_placement(&partition, &placement)?;
+        let leader_epoch = self.partition_leader_epoch(&placement)?;
         partition.check_undamaged()?;
+
         if options.may_be_compacted {
-            // An earlier owner or handle may have ended before the sweep learned of a replacement.
-            self.context.objects.sweep.add_replacement(partition.number, 0..i64::MAX);
+            // Log compaction tells the sweep which offsets it has replaced, so that their data objects get deleted. An earlier owner or
+            // handle may have ended before it could do so. Therefore the sweep has to examine all offsets once.
+            let all_offsets = 0..i64::MAX;
+            self.context.objects.sweep.add_replacement(partition.number, all_offsets);
         }
 
-        let generation;
-        let has_writes;
-        let is_new;
-        {
-            let mut log = partition.log.lock();
-            generation = log.start_opening(options)?;
-            has_writes = log.has_writes();
-            is_new = std::mem::take(&mut log.is_new);
-        }
-
-        // Appends of the earlier handle become durable first, so that the returned end is durable.
-        if has_writes || !partition.is_move_durable(made_by) {
+        let opening = Opening::start(&partition, options)?;
+        // The returned end offset has to be durable. So wait for earlier appends, and for the move that brought the partition here.
+        if opening.has_writes || !partition.is_move_durable(placement.last_move) {
             self.context.wait_durable().await?;
         }
-        let handle = BucketPartitionHandle::new(self.context.clone(), partition, generation);
-        let state = if is_new { Ok(Vec::new()) } else { self.preloaded.take_or_read(&handle, has_writes).await };
-        let state = self.context.health.state_read(handle.partition.number, state)?;
 
-        let loaded = {
-            let mut log = handle.partition.log.lock();
-            log.finish_opening(generation)?;
-            log.stored_state = StoredState::of(&state);
-            // Nothing has to be replayed: every append stores its changes of state together with its batch.
-            LoadedLog {
-                log_start: log.log_start,
-                end: log.end(),
-                leader_epoch,
-                state: state
-                    .into_iter()
-                    .filter(|(_, row)| !row.value.is_empty())
-                    .map(|(key, row)| StateEntry { key, value: row.value })
-                    .collect(),
-                state_end: log.end(),
-            }
-        };
+        let handle = BucketPartitionHandle::new(self.context.clone(), partition, opening.generation);
+        let state = self.load_partition_state(&handle, &opening).await?;
+        let loaded_log = opening.finish(&handle.partition, state, leader_epoch)?;
 
-        // The shard may have failed before the handle became usable; then the handle was not ended with the others.
+        // A shard that fails marks all its partitions as failed. If that happened during this opening, `finish` has just cleared the
+        // mark, so it is set again.
         if let Err(error) = self.context.check_usable() {
             handle.partition.fail(&Arc::from(error.to_string()));
             return Err(error);
         }
-        Ok((Arc::new(handle) as Arc<dyn PartitionStore>, loaded))
+        Ok((Arc::new(handle) as Arc<dyn PartitionStore>, loaded_log))
+    }
+
+    /// Fails unless the row is active, and was created by the move that the caller knows as the partition's last one.
+    fn check_placement(&self, partition: &BucketPartition, placement: &PartitionPlacement) -> Result<(), StoreError> {
+        let creating_move = {
+            let log = partition.log.lock();
+            log.check_unsealed()?;
+            log.moves.made_by
+        };
+        if creating_move != placement.last_move {
+            let reason =
+                format!("shard {} has it from move {creating_move}, not {}", self.number(), placement.last_move);
+            return Err(StoreError::NotOwner(reason.into()));
+        }
+        Ok(())
+    }
+
+    fn partition_leader_epoch(&self, placement: &PartitionPlacement) -> Result<i32, StoreError> {
+        match self.epoch().checked_add(placement.epoch_offset) {
+            Some(epoch) if epoch >= 0 => Ok(epoch),
+            Some(_) | None => Err(rejected("the partition's leader epoch is out of range")),
+        }
+    }
+
+    /// Loads the partition's stored state, such as its producers' sequence numbers, and reports the result to the shard's health.
+    async fn load_partition_state(
+        &self,
+        handle: &BucketPartitionHandle,
+        opening: &Opening,
+    ) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
+        let result =
+            if opening.is_new { Ok(Vec::new()) } else { self.preloaded.take_or_read(handle, opening.has_writes).await };
+        self.context.health.state_read(handle.partition.number, result)
     }
 
     /// Deletes a partition that has never moved. Moved ones are refused, because a caller that is unaware of shards could mistake
@@ -159,36 +191,83 @@ impl Shard {
     pub(super) async fn delete(&self, id: PartitionId) -> Result<(), StoreError> {
         let partition = self.partition(id)?;
         check_never_moved(partition.log.lock().moves)?;
-        self.context.delete_row(&partition, RowMoves::default()).await
+        let no_moves = RowMoves::default();
+        self.context.delete_row(&partition, no_moves).await
     }
 
-    /// Deletes all rows of a partition whose topic was deleted, and so ends its loans.
+    /// Deletes all rows of a partition whose topic was deleted. That also frees its loans: the batches of its sealed rows.
     pub(crate) async fn delete_with_loans(&self, id: PartitionId) -> Result<(), StoreError> {
         loop {
             self.context.check_usable()?;
-            // The oldest row is deleted first, because the newest one refuses stale imports.
-            let Some(partition) = self.context.registry.read().rows_of(id).next().cloned() else { return Ok(()) };
+            // The newest row is deleted last. As long as it exists, a delayed request of an old move cannot bring the partition back.
+            let oldest_row = self.context.registry.read().rows_of(id).next().cloned();
+            let Some(partition) = oldest_row else { return Ok(()) };
             let moves = partition.log.lock().moves;
             self.context.delete_row(&partition, moves).await?;
         }
     }
 
-    /// Keeps all data of a partition under its number, but removes its id.
+    /// Keeps all data of a partition under its number, but removes its id. Returns a text that says where the data is.
     pub(super) async fn set_aside(&self, id: PartitionId) -> Result<String, StoreError> {
         let partition = self.partition(id)?;
-        let stored = {
-            let mut partitions = self.context.registry.write();
+        let durable_write = {
+            let mut registry = self.context.registry.write();
             let mut log = partition.log.lock();
             check_never_moved(log.moves)?;
             log.invalidate_handle("the partition was set aside");
+
             let aside = true;
-            let stored = self.context.write_durably(vec![partition.put_op(&log, aside)], log.next_route())?;
-            partitions.remove_id(id, partition.number);
-            stored
+            let ops = vec![partition.put_op(&log, aside)];
+            let durable_write = self.context.write_durably(ops, log.next_route())?;
+            registry.remove_id(id, partition.number);
+            durable_write
         };
-        stored.await?;
+        durable_write.await?;
         Ok(format!("shard {}, partition number {}", self.number(), partition.number))
     }
+}
+
+impl Opening {
+    fn start(partition: &BucketPartition, options: PartitionOptions) -> Result<Self, StoreError> {
+        let mut log = partition.log.lock();
+        let generation = log.start_opening(options)?;
+        let opening = Self { generation, has_writes: log.has_writes(), is_new: log.is_new };
+        log.is_new = false;
+        Ok(opening)
+    }
+
+    /// Makes the new handle usable. Fails if the partition was sealed meanwhile, or has a newer generation.
+    fn finish(
+        self,
+        partition: &BucketPartition,
+        state: Vec<(Bytes, StateRow)>,
+        leader_epoch: i32,
+    ) -> Result<LoadedLog, StoreError> {
+        let mut log = partition.log.lock();
+        log.finish_opening(self.generation)?;
+        log.stored_state = StoredState::of(&state);
+
+        // An empty value stands for a removed entry.
+        let entries = state
+            .into_iter()
+            .filter(|(_, entry)| !entry.value.is_empty())
+            .map(|(key, entry)| StateEntry { key, value: entry.value })
+            .collect();
+        // The state is up to date at the log end, because every append stores its changes of state together with its batch.
+        let end = log.end();
+        Ok(LoadedLog { log_start: log.log_start, end, leader_epoch, state: entries, state_end: end })
+    }
+}
+
+/// Decides whether the journal may get the creation of a partition.
+///
+/// The write that deleted or set aside an earlier partition of the same id may have bypassed the journal. A recovery from the journal
+/// would then repeat the creation without that removal, and find the id twice. So the creation is withheld from the journal while
+/// any partition is being deleted or is set aside.
+fn creation_route(registry: &ShardPartitions) -> WriteRoute {
+    let active_and_sealed_rows = registry.by_id.len() + registry.sealed.len();
+    let has_removed_rows = registry.by_number.len() > active_and_sealed_rows;
+    if has_removed_rows { WriteRoute::Withheld } else { WriteRoute::Journal }
 }
 
 fn check_never_moved(moves: RowMoves) -> Result<(), StoreError> {
@@ -199,31 +278,39 @@ fn check_never_moved(moves: RowMoves) -> Result<(), StoreError> {
 }
 
 impl ShardContext {
-    /// Deletes headers and state of a partition, unless a move has changed its row from `moves`. Its batches are deleted by
-    /// [`super::retention`].
-    pub(super) async fn delete_row(&self, partition: &BucketPartition, moves: RowMoves) -> Result<(), StoreError> {
+    /// Deletes a partition's row, its list of segments and its state. Its batches are deleted later, by [`super::retention`].
+    ///
+    /// `expected_moves` are the row's moves as the caller saw them. The deletion fails if a move has sealed the row since.
+    pub(super) async fn delete_row(
+        &self,
+        partition: &BucketPartition,
+        expected_moves: RowMoves,
+    ) -> Result<(), StoreError> {
         let number = partition.number;
         let generation = partition.log.lock().invalidate_handle("the partition was deleted");
-        self.wait_readable().await?;
-        let state = self.read_state(number, &[], usize::MAX).await?.entries;
 
-        let deleted = {
-            let mut partitions = self.registry.write();
+        // The state is deleted key by key, so the scan has to see the keys of all earlier appends.
+        self.wait_readable().await?;
+        let state = self.read_whole_state(number).await?;
+
+        let durable_write = {
+            let mut registry = self.registry.write();
             let mut log = partition.log.lock();
-            if !log.is_current(generation) || log.moves.last() != moves.last() {
+            let is_unchanged = log.is_current(generation) && log.moves.last() == expected_moves.last();
+            if !is_unchanged {
                 return Err(unknown("the partition was opened or sealed while it was being deleted"));
             }
 
             let mut ops = vec![WriteOp::Delete(keys::partition(number))];
             ops.extend(log.segments.iter().map(|segment| WriteOp::Delete(keys::segment(number, segment.start))));
             ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
-            let deleted = self.write_durably(ops, log.next_route())?;
-            partitions.remove_id(partition.id, number);
-            deleted
+            let durable_write = self.write_durably(ops, log.next_route())?;
+            registry.remove_id(partition.id, number);
+            durable_write
         };
-        deleted.await?;
+        durable_write.await?;
 
-        // From now on compaction may drop the batches.
+        // SlateDB's merges drop the batches of numbers that the registry lacks. So the number is removed only after the deletion is durable.
         self.registry.write().by_number.remove(&number);
         Ok(())
     }
@@ -246,9 +333,10 @@ impl ShardStore for Shard {
     ) -> BoxFuture<'_, Result<OpenPartition, StoreError>> {
         Box::pin(async move {
             match self.open_partition(id, options, placement).await {
-                // The partition is not offline: the shard's next owner opens it.
+                // The shard has failed or is being handed over. `NotOwner` tells the caller to leave the partition to the next owner, and not
+                // to treat it as offline.
                 Err(StoreError::Unknown(reason)) if self.is_ending() => Err(StoreError::NotOwner(reason)),
-                opened => opened,
+                result => result,
             }
         })
     }

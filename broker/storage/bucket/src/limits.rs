@@ -31,7 +31,7 @@ pub const MIN_OBJECT_RUN_BYTES: usize = 128 << 10;
 /// Least average size of a partition's batches in a data object (bytes). Each of them needs a row in SlateDB.
 pub const MIN_OBJECT_BATCH_BYTES: usize = 4 << 10;
 
-/// Batches of internal topics that the bucket may lack, for each shard (bytes). They are not throttled, so only a bucket that
+/// Unflushed batches of internal topics, for each shard (bytes). They are not throttled, so only a bucket that
 /// accepts no writes gets near this.
 pub const MAX_UNDURABLE_INTERNAL_BYTES: usize = 80 << 20;
 

@@ -42,6 +42,7 @@ pub(super) struct NumberedFolder {
     boundary: Option<Path>,
     /// The lowest number that is listed.
     start: AtomicU64,
+    /// The number of listings so far.
     listings: AtomicU64,
 }
 
@@ -97,6 +98,7 @@ impl NumberedFolder {
         let _ = self.start.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
     }
 
+    /// Where the next listing starts. The first call derives that from the boundary, if the folder has one.
     async fn start(&self) -> Result<u64> {
         if let Some(boundary) = &self.boundary
             && self.start.load(Ordering::Acquire) == UNKNOWN

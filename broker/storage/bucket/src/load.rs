@@ -1,5 +1,9 @@
-//! Opening a shard: one scan over its headers returns all partitions. An old shard has millions of them, so the writes
-//! from its journal are applied to the result, without a second scan.
+//! Loads the *headers* of a shard when it is opened: the *rows* (keys of SlateDB with their values) that describe the shard, its
+//! partitions and their segments.
+//!
+//! 1. [`ShardHeaders::read`] scans them.
+//! 2. [`ShardHeaders::apply`] adds the writes recovered from the journal. That avoids a second scan of what may be millions of rows.
+//! 3. [`ShardHeaders::into_partitions`] checks them, and builds the partitions in memory.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -47,41 +51,46 @@ impl ShardHeaders {
         let mut rows = db.scan_with_options(keys::header_range(), &scan_once_options()).await.map_err(scan_error)?;
         while let Some(row) = rows.next().await.map_err(scan_error)? {
             headers.written_ms = headers.written_ms.max(row.create_ts);
-            headers.add(&row.key, &row.value).ok_or_else(|| unsupported(&row.key))?;
+            headers.add(&row.key, &row.value)?;
         }
         Ok(headers)
     }
 
-    /// Follows a write that the database gets after the scan.
+    /// Applies the changes of headers in a write that the database gets after the scan.
     pub(super) fn apply(&mut self, ops: &[WriteOp]) -> Result<(), StoreError> {
         let range = keys::header_range();
         for op in ops {
             match op {
-                WriteOp::Put(key, value) if range.contains(key) => {
-                    self.add(key, value).ok_or_else(|| unsupported(key))?
-                }
-                WriteOp::Delete(key) if range.contains(key) => self.remove(key).ok_or_else(|| unsupported(key))?,
+                WriteOp::Put(key, value) if range.contains(key) => self.add(key, value)?,
+                WriteOp::Delete(key) if range.contains(key) => self.remove(key)?,
                 WriteOp::Put(..) | WriteOp::Delete(_) => {}
             }
         }
         Ok(())
     }
 
-    /// Adds or replaces a row. Returns `None` for an unknown one.
-    fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
-        match ShardKey::parse(key)? {
-            ShardKey::Shard => self.next_number = ShardRow::decode(value)?.next_number,
-            ShardKey::Format(_) if FORMAT_ROW != value => return None,
-            ShardKey::Format(feature) => _ = self.formats.insert(feature),
-            ShardKey::Partition(number) => _ = self.partitions.insert(number, PartitionRow::decode(value)?),
+    /// Adds or replaces a row. Fails if this release does not know its key or its format.
+    fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        let unsupported_row = || unsupported(key);
+        match ShardKey::parse(key).ok_or_else(unsupported_row)? {
+            ShardKey::Shard => self.next_number = ShardRow::decode(value).ok_or_else(unsupported_row)?.next_number,
+            ShardKey::Format(_) if FORMAT_ROW != value => return Err(unsupported_row()),
+            ShardKey::Format(feature) => {
+                self.formats.insert(feature);
+            }
+            ShardKey::Partition(number) => {
+                let row = PartitionRow::decode(value).ok_or_else(unsupported_row)?;
+                self.partitions.insert(number, row);
+            }
             ShardKey::Segment(number, start) => {
-                self.add_segment(number, BucketSegment { start, row: SegmentRow::decode(value)? });
+                let row = SegmentRow::decode(value).ok_or_else(unsupported_row)?;
+                self.add_segment(number, BucketSegment { start, row });
             }
             // The recovery of the journal reads and removes this row.
             ShardKey::JournalMembers => {}
-            ShardKey::State(_) | ShardKey::Batch(..) | ShardKey::Object(_) => return None,
+            ShardKey::State(_) | ShardKey::Batch(..) | ShardKey::Object(_) => return Err(unsupported_row()),
         }
-        Some(())
+        Ok(())
     }
 
     fn add_segment(&mut self, number: PartitionNumber, segment: BucketSegment) {
@@ -97,10 +106,12 @@ impl ShardHeaders {
         }
     }
 
-    /// Removes a row, if it exists. Returns `None` for a kind of row that is never removed.
-    fn remove(&mut self, key: &[u8]) -> Option<()> {
-        match ShardKey::parse(key)? {
-            ShardKey::Partition(number) => _ = self.partitions.remove(&number),
+    /// Removes a row, if it exists. Fails for a kind of row that is never removed.
+    fn remove(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        match ShardKey::parse(key).ok_or_else(|| unsupported(key))? {
+            ShardKey::Partition(number) => {
+                self.partitions.remove(&number);
+            }
             ShardKey::Segment(number, start) => {
                 let segments = self.segments.entry(number).or_default();
                 if let Ok(index) = segments.binary_search_by_key(&start, |known| known.start) {
@@ -109,10 +120,10 @@ impl ShardHeaders {
             }
             ShardKey::JournalMembers => {}
             ShardKey::Shard | ShardKey::Format(_) | ShardKey::State(_) | ShardKey::Batch(..) | ShardKey::Object(_) => {
-                return None;
+                return Err(unsupported(key));
             }
         }
-        Some(())
+        Ok(())
     }
 
     pub(super) fn into_partitions(mut self) -> Result<ShardPartitions, StoreError> {
@@ -136,16 +147,24 @@ impl ShardHeaders {
             let mut segments = self.segments.remove(&number).unwrap_or_default();
             segments.shrink_to_fit();
             let damage = find_damage(&row, &segments);
-            if let Some(open) = segments.last_mut() {
-                open.row.compacted = Compacted::Never;
+            // Older rows do not say whether a segment was compacted, but the active segment never is.
+            if let Some(active_segment) = segments.last_mut() {
+                active_segment.row.compacted = Compacted::Never;
             }
 
             let partition = Arc::new(BucketPartition::new(number, row, segments, damage));
             partitions.by_number.insert(number, partition.clone());
             if row.moves.seal.is_some() {
+                // The partition has moved to another shard.
                 partitions.sealed.insert((row.id, number), partition);
-            } else if !row.aside && partitions.by_id.insert(row.id, partition).is_some() {
-                return Err(corrupt(format_args!("partition {} of topic {} exists twice", row.id.index, row.id.topic)));
+            } else if !row.aside {
+                let duplicate = partitions.by_id.insert(row.id, partition);
+                if duplicate.is_some() {
+                    return Err(corrupt(format_args!(
+                        "partition {} of topic {} exists twice",
+                        row.id.index, row.id.topic
+                    )));
+                }
             }
         }
         Ok(partitions)
@@ -251,8 +270,8 @@ mod tests {
     #[test]
     fn unknown_or_misplaced_headers_are_refused() {
         let mut headers = headers(&[segment(0, 5)]);
-        assert_eq!(headers.add(b"\0\0\0\0\0\x02", b""), None);
-        assert_eq!(headers.add(&keys::partition(0), b"\x09"), None);
+        assert!(headers.add(b"\0\0\0\0\0\x02", b"").is_err());
+        assert!(headers.add(&keys::partition(0), b"\x09").is_err());
         headers.add(&keys::partition(1), &partition_row().encode()).expect("known");
         assert!(headers.into_partitions().is_err(), "a number that was never assigned");
     }

@@ -28,8 +28,11 @@ pub(super) type FlushObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 /// The memory that all shards of a broker use.
 #[derive(Default)]
 pub struct BrokerMemory {
+    /// The number of open shards.
     shards: AtomicUsize,
+    /// The size of all undurable batches (bytes).
     undurable: AtomicUsize,
+    /// The size of all memtables (bytes).
     memtables: AtomicUsize,
     /// The memtable bytes of each open shard that is not flushing now, by the id of its [`ShardMemory`].
     active: Mutex<BTreeMap<usize, usize>>,
@@ -81,6 +84,7 @@ impl BrokerMemory {
         active.iter().max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
     }
 
+    /// Wakes the shards' flushers if one of the memtables has to be flushed.
     pub(super) fn check_memtables(&self, settings: &BucketSettings) {
         if self.next_to_flush(settings).is_some() {
             self.memtables_full.notify_waiters();
@@ -168,6 +172,7 @@ impl ShardMemory {
     pub(super) fn reserve(&self, bytes: usize, is_internal: bool) -> bool {
         let mut usage = self.usage.lock();
         if is_internal {
+            // A single batch is accepted even if it is larger than the limit.
             if usage.internal > 0 && usage.internal + bytes > MAX_UNDURABLE_INTERNAL_BYTES {
                 return false;
             }
@@ -276,6 +281,7 @@ impl ShardMemory {
         self.update_active(&usage);
     }
 
+    /// Updates this shard's entry among the candidates for the next memtable flush.
     fn update_active(&self, usage: &ShardUsage) {
         if usage.closed || usage.is_flushing {
             self.broker.active.lock().remove(&self.id);

@@ -30,6 +30,7 @@ use super::{corrupt, unknown};
 pub(super) struct OpenDatabase {
     pub(super) db: Db,
     pub(super) registry: Arc<PartitionRegistry>,
+    /// The id of the last write-ahead log object that this owner has written.
     pub(super) wal_ids: watch::Receiver<u64>,
 }
 
@@ -63,7 +64,7 @@ pub(super) async fn open_database(
         .with_db_cache(cold_reads.cache.clone(), u64::from(number))
         .with_system_clock(polls)
         .with_filter_policies(filter_policies())
-        // New records are read from memory, see `tail`.
+        // A flush caches no data blocks, because new records are read from memory, see `tail`.
         .with_block_cache_policy(
             BlockCachePolicy::default().with_flush_targets(&[CacheTarget::Index, CacheTarget::Filters]),
         );
@@ -73,10 +74,10 @@ pub(super) async fn open_database(
 
     // The check for missing objects runs while SlateDB opens the database, so that it does not slow a failover. The lock holds
     // back SlateDB's writes until the check has passed. If it fails, the opening is cancelled before it has written anything.
-    let locked = store.write_lock.write().await;
+    let write_guard = store.write_lock.write().await;
     let checking = async {
         check_complete(&bucket, number).await?;
-        drop(locked);
+        drop(write_guard);
         Ok::<_, StoreError>(())
     };
     let building = async {
@@ -85,18 +86,21 @@ pub(super) async fn open_database(
             Ok(Ok(db)) => return Ok(db),
             Ok(Err(error)) if is_temporary(&error) => return Err(open_error(number, &error)),
             Ok(Err(error)) => open_error(number, &error),
-            Err(_) => unknown(format_args!("opening shard {number} panicked")),
+            Err(_panic) => unknown(format_args!("opening shard {number} panicked")),
         };
         Err(name_damage(&bucket, number).await.unwrap_or(error))
     };
 
     let db = match select(Box::pin(checking), Box::pin(building)).await {
-        Either::Left((checked, building)) => {
-            checked?;
+        Either::Left((check_result, building)) => {
+            check_result?;
             building.await?
         }
         // If both fail, the check's error is returned, because it explains more.
-        Either::Right((built, checking)) => checking.await.and(built)?,
+        Either::Right((build_result, checking)) => {
+            checking.await?;
+            build_result?
+        }
     };
     Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
 }
@@ -135,7 +139,7 @@ pub(super) async fn wait_for_opening(
     mut opening: JoinHandle<Result<OpenDatabase, StoreError>>,
 ) -> Result<OpenDatabase, StoreError> {
     match progress.watch(number, timeout, &mut opening).await {
-        Ok(Ok(opened)) => opened,
+        Ok(Ok(result)) => result,
         Ok(Err(error)) => Err(unknown(format_args!("opening shard {number} failed: {error}"))),
         Err(error) => {
             tokio::spawn(async move {

@@ -1,9 +1,13 @@
 //! A partition of an open shard, in memory: its log segments, its newest batches, and which handle may append.
 //!
-//! Owner: the shard's [`super::registry::PartitionRegistry`]. A [`BucketPartition`] outlives the handles to it.
+//! A [`BucketPartition`] belongs to the shard's [`super::registry::PartitionRegistry`], and outlives the handles to it. The partition
+//! and each of its segments are stored as a *row*, an entry in SlateDB. This module only returns the writes for those rows; its
+//! callers send them. A partition that has moved to another shard is *sealed* here; one that has moved here was *imported*.
 //!
-//! Invariant: only the handle with the current generation works. Opening the partition again invalidates earlier handles, and
-//! the shard's single writer task keeps the order of all their appends.
+//! Each opening starts a new *generation*, and returns a handle for it.
+//!
+//! Invariant: only the handle with the current generation works. The shard's single writer task keeps the order of the appends
+//! of all handles.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -75,11 +79,14 @@ pub(super) struct PartitionLog {
     pub(super) moves: RowMoves,
     /// The segments, oldest first. There is at least one, and the last one is open.
     pub(super) segments: Vec<BucketSegment>,
+    /// The newest batches, which are read from memory.
     pub(super) tail: LogTail,
+    /// Publishes the durable end offset to the current handle's users.
     pub(super) durable: watch::Sender<DurableEnd>,
     pub(super) stored_state: StoredState,
     /// The last write was not given to the journal.
     is_left_out: bool,
+    /// Whether writes skip the journal for now, whatever the options say.
     pub(super) bypasses_journal: bool,
     /// A write was sent since the shard was opened.
     has_writes: bool,
@@ -110,6 +117,7 @@ impl BucketPartition {
         let log = PartitionLog {
             generation: 0,
             failure: Some(Arc::from("the partition is not open")),
+            // Opening the partition replaces these options.
             options: PartitionOptions {
                 segment_bytes: MAX_SEGMENT_BYTES,
                 segment_ms: i64::MAX,
@@ -117,7 +125,7 @@ impl BucketPartition {
                 compacted: false,
                 may_be_compacted: false,
                 internal: false,
-                // This is right for every partition that has no write yet.
+                // Until then, writes may use the journal: there is no earlier write that it could lack.
                 journaled: true,
             },
             log_start: row.log_start,
@@ -141,7 +149,8 @@ impl BucketPartition {
 
     /// A partition whose rows are on their way to the bucket.
     pub(super) fn imported(number: PartitionNumber, row: PartitionRow, segments: Vec<BucketSegment>) -> Self {
-        Self { durable_move: AtomicU32::new(0), ..Self::new(number, row, segments, None) }
+        let damage = None;
+        Self { durable_move: AtomicU32::new(0), ..Self::new(number, row, segments, damage) }
     }
 
     /// An empty partition, and the writes that create it.
@@ -156,7 +165,8 @@ impl BucketPartition {
         let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
         let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number, row.moves)];
 
-        let mut partition = Self::new(number, row, vec![segment], None);
+        let damage = None;
+        let mut partition = Self::new(number, row, vec![segment], damage);
         let log = partition.log.get_mut();
         log.has_writes = true;
         log.is_new = true;
@@ -170,7 +180,8 @@ impl BucketPartition {
         }
     }
 
-    /// The write that stores the partition's row. `log` is the partition's own, which the caller has locked.
+    /// The write that stores the partition's row. `log` is the partition's own, which the caller has locked. With `aside`, the data is
+    /// kept, but the id no longer leads to it.
     pub(super) fn put_op(&self, log: &PartitionLog, aside: bool) -> WriteOp {
         let row = PartitionRow { id: self.id, aside, log_start: log.log_start, moves: log.moves };
         WriteOp::Put(keys::partition(self.number), row.encode())
@@ -310,12 +321,12 @@ impl PartitionLog {
         self.options.may_be_compacted
     }
 
-    /// Whether batches may go into data objects. With Kafka's compaction, those objects would be mostly dead.
+    /// Whether batches may go into data objects. Log compaction would leave such objects mostly unused, but not deletable.
     pub(super) fn may_use_objects(&self) -> bool {
         !self.options.internal && !self.options.may_be_compacted
     }
 
-    /// The route of the partition's next write, which the caller sends before it releases the lock.
+    /// Records that a write follows, and returns its route. The caller has to send that write before it releases the lock.
     pub(super) fn next_route(&mut self) -> WriteRoute {
         self.has_writes = true;
         let is_journaled = self.options.journaled && !self.bypasses_journal;

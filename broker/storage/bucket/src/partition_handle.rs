@@ -48,7 +48,8 @@ impl BucketPartitionHandle {
         log.check_batch(batch, bytes.len())?;
 
         let is_internal = log.is_internal();
-        if !self.shard.memory.reserve(bytes.len(), is_internal) {
+        let is_reserved = self.shard.memory.reserve(bytes.len(), is_internal);
+        if !is_reserved {
             return Err(rejected(format_args!(
                 "the bucket is too slow: {} bytes are waiting to become durable",
                 self.shard.memory.undurable_bytes()
@@ -58,11 +59,12 @@ impl BucketPartitionHandle {
         let now_ms = self.shard.clock.now_ms();
         let has_data_objects = self.shard.objects.are_enabled();
         let prefix = log.prefix_at(now_ms, has_data_objects, &self.shard.registry.failing_merges);
-        let AppendOps { ops, end, bytes } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
+        let AppendOps { ops, end, bytes: size } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
 
         let partition = self.partition.clone();
         let may_use_objects = log.may_use_objects();
-        let callback = WriteCallback::Appended(AppendedBatch { partition, end, bytes, is_internal, may_use_objects });
+        let callback =
+            WriteCallback::Appended(AppendedBatch { partition, end, bytes: size, is_internal, may_use_objects });
         // The writes are sent under the lock, so that the writer task receives the appends of a partition in order.
         let sent = self.shard.send(ops, log.next_route(), callback);
         if let Err(StoreError::Unknown(reason)) = &sent {
@@ -180,6 +182,7 @@ impl PartitionStore for BucketPartitionHandle {
         Box::pin(async {
             match self.shard.journal() {
                 Some(_) => self.shard.wait_durable().await,
+                // Without a journal, all acknowledged writes are already in the bucket.
                 None => Ok(()),
             }
         })
@@ -195,9 +198,10 @@ impl PartitionStore for BucketPartitionHandle {
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let replaced = self.replace_segments(offsets.clone(), batches).await;
+            let result = self.replace_segments(offsets.clone(), batches).await;
+            // The replacement may have left data objects unused. The sweep is told even after an error, whose outcome may be unknown.
             self.shard.objects.sweep.add_replacement(self.partition.number, offsets);
-            replaced
+            result
         })
     }
 

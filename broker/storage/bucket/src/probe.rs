@@ -1,6 +1,10 @@
 //! Checks that an object store supports conditional writes, before a broker uses it.
 //!
 //! All fencing depends on them. Some stores accept a condition and ignore it, or check it some time before the write.
+//!
+//! The probe tests one object with a sequence of writes, and several more with *races* of concurrent writes. Each write has a unique
+//! content, its *stamp*, so that reading the object back shows which write has won. A local directory is tested only for
+//! create-if-absent.
 
 use std::fmt::Display;
 
@@ -46,36 +50,40 @@ const REQUESTS_PER_RACE: usize = 3;
 
 /// Creates and replaces objects below `probe/`, with conditions that hold and conditions that do not.
 pub async fn probe(bucket: &Bucket) -> Result<ProbeResult, ProbeError> {
-    let (probed, paths) = try_conditions(bucket).await;
-    let deleted = delete(bucket.clone(), paths);
-    // After a success, the start does not wait for the deletion: some stores allow one change of an object per second.
-    if probed.is_ok() {
+    let (result, paths) = try_conditions(bucket).await;
+    let deletion = delete(bucket.clone(), paths);
+    // After a success, the broker starts without waiting for the deletion, which can be slow: some stores allow one change of an object
+    // per second.
+    if result.is_ok() {
         tokio::spawn(async {
-            if let Err(error) = deleted.await {
+            if let Err(error) = deletion.await {
                 tracing::warn!(%error, "bucket refuses deletions");
             }
         });
     } else {
-        _ = deleted.await;
+        _ = deletion.await;
     }
-    probed
+    result
 }
 
 /// Probes like [`probe`], for a process that ends afterwards: returns when its objects are deleted, or why they are not.
 pub async fn probe_and_delete(bucket: &Bucket) -> Result<(ProbeResult, Option<DeleteError>), ProbeError> {
-    let (probed, paths) = try_conditions(bucket).await;
-    let deleted = delete(bucket.clone(), paths).await;
-    Ok((probed?, deleted.err()))
+    let (result, paths) = try_conditions(bucket).await;
+    let delete_error = delete(bucket.clone(), paths).await.err();
+    Ok((result?, delete_error))
 }
 
 /// Runs the probes. Returns the result, and the objects to delete.
 async fn try_conditions(bucket: &Bucket) -> (Result<ProbeResult, ProbeError>, Vec<Path>) {
     let paths: Vec<Path> = (0..=RACES).map(|_| bucket.path(&format!("probe/{}", Uuid::new_v4()))).collect();
     let probes: Vec<_> = paths.iter().map(|path| Probe { bucket, path }).collect();
+    let sequence = probes[0].run();
+    let races = join_all(probes[1..].iter().map(Probe::race));
+
     // Waits for all requests, also after a failure, so that no object is written after its deletion.
-    let (probed, raced) = join(probes[0].run(), join_all(probes[1..].iter().map(Probe::race))).await;
-    let raced: Result<(), _> = raced.into_iter().collect();
-    match (probed, raced) {
+    let (sequence_result, race_results) = join(sequence, races).await;
+    let races_result: Result<(), _> = race_results.into_iter().collect();
+    match (sequence_result, races_result) {
         (Ok(result), Ok(())) => (Ok(result), paths),
         (Err(error), _) | (_, Err(error)) => (Err(error), paths),
     }
@@ -149,38 +157,39 @@ impl Probe<'_> {
         // Opens the connections first, so that the requests arrive at the same time.
         join_all((0..REQUESTS_PER_RACE).map(|_| self.bucket.store.head(self.path))).await;
 
-        let several = "lets concurrent requests create an object despite a create-if-absent condition";
-        let created = self.race_requests(PutMode::Create, "creating an object", several).await?;
+        let violation = "lets concurrent requests create an object despite a create-if-absent condition";
+        let version = self.race_requests(PutMode::Create, "creating an object", violation).await?;
         if !self.bucket.local {
-            let several = "lets concurrent requests replace an object despite a replace-if-unchanged condition";
-            self.race_requests(PutMode::Update(created), "replacing an object that is unchanged", several).await?;
+            let violation = "lets concurrent requests replace an object despite a replace-if-unchanged condition";
+            self.race_requests(PutMode::Update(version), "replacing an object that is unchanged", violation).await?;
         }
         Ok(())
     }
 
+    /// Runs one race, and returns the winner's version. `violation` is the error text for a store that lets several requests win.
     async fn race_requests(
         &self,
         mode: PutMode,
         operation: &'static str,
-        several: &'static str,
+        violation: &'static str,
     ) -> Result<UpdateVersion, ProbeError> {
         let stamps: Vec<_> = (0..REQUESTS_PER_RACE).map(|_| Uuid::new_v4().to_string()).collect();
         let answers = join_all(stamps.iter().map(|stamp| self.put(stamp, mode.clone(), operation))).await;
 
-        let mut done = None;
+        let mut winner = None;
         let mut failure = self.request_failed(operation, "all concurrent requests were refused");
         for (stamp, answer) in stamps.iter().zip(answers) {
             match answer {
-                Ok(PutOutcome::Done(_)) if done.is_some() => return Err(self.unsafe_store(several)),
-                Ok(PutOutcome::Done(version)) => done = Some((stamp, version)),
+                Ok(PutOutcome::Done(_)) if winner.is_some() => return Err(self.unsafe_store(violation)),
+                Ok(PutOutcome::Done(version)) => winner = Some((stamp, version)),
                 Ok(PutOutcome::Refused) => {}
                 Err(error) => failure = error,
             }
         }
 
-        // A failed request beside a successful one says nothing about conditions.
-        let (stamp, version) = done.ok_or(failure)?;
-        self.expect(stamp, several).await?;
+        // Failed requests matter only if there is no winner.
+        let (stamp, version) = winner.ok_or(failure)?;
+        self.expect(stamp, violation).await?;
         Ok(version)
     }
 

@@ -1,4 +1,5 @@
-//! Reading a partition: the end of the log from memory, older records from the bucket.
+//! Reading a partition: its *tail*, the newest batches, from memory, and older batches from the bucket. This module also reads a
+//! partition's stored *state*, such as its producers' sequence numbers.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -52,11 +53,11 @@ impl BucketPartitionHandle {
         };
 
         // The batches before the tail come from the bucket. The lock is not held meanwhile.
-        let stored = ReadRange { from, until: read.until.min(tail_start), ..read };
-        let is_complete = self.with_read_timeout(from, self.read_stored(stored, tail_start, &mut slice)).await?;
+        let stored_range = ReadRange { from, until: read.until.min(tail_start), ..read };
+        let is_complete = self.with_read_timeout(from, self.read_stored(stored_range, tail_start, &mut slice)).await?;
 
         let log = self.partition.log.lock();
-        // Batches that were removed from the tail meanwhile are found by the next read.
+        // If batches have left the tail meanwhile, continuing there would skip them. The next read finds them in the bucket.
         if is_complete && log.tail.start() == tail_start {
             log.tail.read(tail_start, &read, &mut slice);
         }
@@ -70,15 +71,21 @@ impl BucketPartitionHandle {
         tail_start: Offset,
         slice: &mut BatchSlice,
     ) -> Result<bool, StoreError> {
-        let mut scan = RowScan::new(self, read, 1);
+        let offsets_per_batch = 1;
+        let no_offset_limit = Offset::MAX;
+        let mut scan = RowScan::new(self, read, offsets_per_batch);
         while !scan.is_done() {
-            // Only the batch after the last one shows that the slice is full.
-            let left = read.max_bytes.saturating_sub(scan.bytes);
-            scan.advance(left.saturating_add(left / 16).max(MIN_SCAN_BYTES), Offset::MAX).await?;
-            scan.is_full |= scan.bytes >= read.max_bytes.max(1);
+            // Scan a sixteenth more than fits, because it takes a batch that does not fit to show that the slice is full.
+            let bytes_left = read.max_bytes.saturating_sub(scan.bytes);
+            let scan_bytes = bytes_left.saturating_add(bytes_left / 16).max(MIN_SCAN_BYTES);
+            scan.advance(scan_bytes, no_offset_limit).await?;
+            if scan.bytes > 0 && scan.bytes >= read.max_bytes {
+                scan.is_full = true;
+            }
         }
 
-        // The check for gaps needs the end of a batch. Except at the start of the tail, `until` may be within a batch.
+        // The check for lost batches needs an offset at which a batch is known to end. `until` may lie within a batch, but the start
+        // of the tail and the end of a segment do not.
         let end = if read.until == tail_start {
             Some(tail_start)
         } else {
@@ -117,11 +124,17 @@ impl BucketPartitionHandle {
 
     /// The whole stored state, by the callers' keys.
     pub(super) async fn read_state(&self) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
-        Ok(self.shard.read_state(self.partition.number, &[], usize::MAX).await?.entries)
+        self.shard.read_whole_state(self.partition.number).await
     }
 }
 
 impl ShardContext {
+    pub(super) async fn read_whole_state(&self, number: PartitionNumber) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
+        let smallest_key = &[];
+        let no_size_limit = usize::MAX;
+        Ok(self.read_state(number, smallest_key, no_size_limit).await?.entries)
+    }
+
     /// Reads the state of a partition from the key `from` on, until it has `max_bytes`.
     pub(super) async fn read_state(
         &self,

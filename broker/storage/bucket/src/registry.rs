@@ -1,4 +1,6 @@
 //! The partitions of an open shard, by id and by number.
+//!
+//! Each [`BucketPartition`] stands for one *row*: a partition's entry in the shard's database. See [`super::lifecycle`] for its states.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -68,6 +70,11 @@ impl ShardPartitions {
     pub(super) fn rows_of(&self, id: PartitionId) -> impl DoubleEndedIterator<Item = &Arc<BucketPartition>> {
         let sealed = self.sealed.range((id, 0)..=(id, PartitionNumber::MAX));
         sealed.map(|(_, partition)| partition).chain(self.by_id.get(&id))
+    }
+
+    /// Whether the id has a row, sealed or not.
+    pub(super) fn has_row(&self, id: PartitionId) -> bool {
+        self.rows_of(id).next().is_some()
     }
 
     pub(super) fn moves_of(&self, id: PartitionId) -> Vec<RowMoves> {

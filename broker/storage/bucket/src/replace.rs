@@ -1,5 +1,8 @@
 //! Replacing closed segments by compacted ones.
 //!
+//! The caller supplies the batches that log compaction has kept. They are compared with the stored ones, and the differences go to
+//! SlateDB in one write, together with the segments' new descriptions, their *rows*.
+//!
 //! Invariant: a batch keeps its key, so it stays under the segment prefix that it was appended with. Adjacent segments with
 //! the same prefix become one; others stay separate.
 //!
@@ -31,8 +34,9 @@ impl BucketPartitionHandle {
         offsets: Range<Offset>,
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> Result<(), StoreError> {
-        let old = self.closed_segments(&offsets)?;
+        let old_segments = self.closed_segments(&offsets)?;
         let moves = self.partition.log.lock().moves;
+        // The comparison scans SlateDB, which therefore needs all old batches.
         self.wait_durable(offsets.end).await?;
         self.shard.wait_readable().await?;
 
@@ -42,8 +46,8 @@ impl BucketPartitionHandle {
         let mut batches = batches.into_iter().peekable();
 
         let mut ops = Vec::new();
-        let mut new = Vec::new();
-        for group in old.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
+        let mut new_segments = Vec::new();
+        for group in old_segments.chunk_by(|one, two| one.row.prefix == two.row.prefix) {
             let (Some(first), Some(last)) = (group.first(), group.last()) else { continue };
             let mut in_group = Vec::new();
             while let Some(batch) = batches.next_if(|(header, _)| header.last_offset < last.row.end) {
@@ -60,10 +64,10 @@ impl BucketPartitionHandle {
                 ops.push(WriteOp::Delete(keys::segment(self.partition.number, merged.start)));
             }
             ops.push(segment.put_op(self.partition.number, moves));
-            new.push(segment);
+            new_segments.push(segment);
         }
 
-        self.commit_replacement(&old, new, ops).await
+        self.commit_replacement(&old_segments, new_segments, ops).await
     }
 
     /// The closed segments that cover a range exactly.
@@ -114,6 +118,7 @@ impl BucketPartitionHandle {
         Ok(())
     }
 
+    /// Replaces the `old` segments by the `new` ones in memory, and waits until `ops` are durable.
     async fn commit_replacement(
         &self,
         old: &[BucketSegment],
@@ -123,7 +128,7 @@ impl BucketPartitionHandle {
         let (Some(first), Some(last)) = (old.first(), old.last()) else { return Ok(()) };
         let has_foreign = old.iter().any(|segment| segment.row.home.is_some());
 
-        let stored = {
+        let durable_write = {
             let mut log = self.partition.log.lock();
             log.check_usable(self.generation)?;
             let first_index = log.segments.iter().position(|segment| segment.start == first.start);
@@ -134,17 +139,18 @@ impl BucketPartitionHandle {
 
             log.segments.splice(replaced, new);
             log.tail.remove_below(last.row.end);
+            // Scans now look for the foreign batches in this shard. The counter makes them wait until SlateDB has the write.
             if has_foreign {
                 log.unwritten_replacements += 1;
             }
             self.shard.write_durably(ops, log.next_route())?
         };
-        stored.await?;
+        durable_write.await?;
 
         if has_foreign {
             self.partition.log.lock().unwritten_replacements -= 1;
         }
-        // Loads that ran before SlateDB had the write found the old batches.
+        // The read-ahead may still hold batches from before the write.
         self.read_ahead.clear();
         Ok(())
     }

@@ -1,4 +1,6 @@
 //! Counts the requests to an object store, for metrics, and detects when it no longer responds.
+//!
+//! A response is *usable* if it shows that the store works: a success, or an error such as "not found".
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,13 +71,25 @@ pub struct RequestCount {
 pub struct RequestStats {
     counts: [Mutex<RequestCount>; RequestKind::ALL.len()],
     outage: Mutex<Outage>,
-    /// End and duration of the last reads with a usable response, oldest first. Writes are not sampled, because their duration
+    /// The last reads with a usable response, oldest first. Writes are not sampled, because their duration
     /// also depends on their size.
-    reads: Mutex<[Option<(Instant, Duration)>; LATENCY_SAMPLES]>,
-    /// Times of the first and last failed write since the last successful one.
-    failed_writes: Mutex<Option<(Instant, Instant)>>,
+    reads: Mutex<[Option<ReadSample>; LATENCY_SAMPLES]>,
+    failed_writes: Mutex<Option<FailedWrites>>,
     /// Time, HTTP status and code of the last error response.
     last_error: Mutex<Option<(Instant, String)>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ReadSample {
+    ended_at: Instant,
+    duration: Duration,
+}
+
+/// The writes that have failed since the last successful one.
+#[derive(Clone, Copy, Debug)]
+struct FailedWrites {
+    first_at: Instant,
+    last_at: Instant,
 }
 
 /// A request that starts this long after the last one ended begins a new outage.
@@ -108,13 +122,13 @@ struct OpenRequest<'a>(&'a Mutex<Outage>);
 
 impl<'a> OpenRequest<'a> {
     fn begin(outage: &'a Mutex<Outage>, now: Instant) -> Self {
-        let mut held = outage.lock();
+        let mut state = outage.lock();
         // A request that was cancelled long ago does not indicate an outage now.
-        if held.open_requests == 0 && held.ended.is_none_or(|ended| ended.elapsed() >= OUTAGE_GAP) {
-            held.since = None;
+        if state.open_requests == 0 && state.ended.is_none_or(|ended| ended.elapsed() >= OUTAGE_GAP) {
+            state.since = None;
         }
-        held.since.get_or_insert(now);
-        held.open_requests += 1;
+        state.since.get_or_insert(now);
+        state.open_requests += 1;
         Self(outage)
     }
 }
@@ -142,7 +156,7 @@ impl RequestStats {
     /// The usual time until the response to a read begins. Zero without recent reads.
     pub fn latency(&self) -> Duration {
         let mut times = self.reads.lock().map(|read| match read {
-            Some((ended, took)) if ended.elapsed() < MAX_SAMPLE_AGE => took,
+            Some(sample) if sample.ended_at.elapsed() < MAX_SAMPLE_AGE => sample.duration,
             _ => Duration::ZERO,
         });
         times.sort_unstable();
@@ -158,8 +172,8 @@ impl RequestStats {
 
     /// Time in which all writes failed, up to the last one. `None` without recent failures.
     pub fn writes_failing_for(&self) -> Option<Duration> {
-        let (first_failure, last_failure) = (*self.failed_writes.lock())?;
-        if last_failure.elapsed() < MAX_FAILURE_AGE { Some(last_failure - first_failure) } else { None }
+        let FailedWrites { first_at, last_at } = (*self.failed_writes.lock())?;
+        if last_at.elapsed() < MAX_FAILURE_AGE { Some(last_at - first_at) } else { None }
     }
 
     /// The HTTP status and the code of the last error response, if that is recent.
@@ -181,7 +195,7 @@ impl RequestStats {
     fn note_read(&self, started: Instant) {
         let mut reads = self.reads.lock();
         // Overwrite the oldest sample, and move it to the end.
-        reads[0] = Some((Instant::now(), started.elapsed()));
+        reads[0] = Some(ReadSample { ended_at: Instant::now(), duration: started.elapsed() });
         reads.rotate_left(1);
     }
 
@@ -192,11 +206,11 @@ impl RequestStats {
             return;
         }
 
-        let first = match *failed_writes {
-            Some((first, last)) if last.elapsed() < MAX_FAILURE_AGE => first,
+        let first_at = match *failed_writes {
+            Some(earlier) if earlier.last_at.elapsed() < MAX_FAILURE_AGE => earlier.first_at,
             _ => started,
         };
-        *failed_writes = Some((first, Instant::now()));
+        *failed_writes = Some(FailedWrites { first_at, last_at: Instant::now() });
     }
 
     async fn count<T>(&self, kind: RequestKind, request: impl Future<Output = Result<T>>) -> Result<T> {

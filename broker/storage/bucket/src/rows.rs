@@ -1,4 +1,4 @@
-//! Values of a shard's keys other than batches. Each begins with the version of its format.
+//! *Rows*: the values of a shard's keys other than batches. Each begins with the version of its format.
 //!
 //! Version 2 of a partition's and a segment's row adds fields to version 1. Only partitions that take part in a move have it.
 
@@ -244,9 +244,12 @@ impl SegmentRow {
                 2 => Compacted::Yes,
                 _ => return None,
             };
-            segment.home = match (fields.get_u8(), fields.get_u32(), fields.get_u32()) {
-                (0, 0, 0) => None,
-                (1, shard, number) => Some(SegmentHome { shard, number }),
+            let has_home = fields.get_u8();
+            let shard = fields.get_u32();
+            let number = fields.get_u32();
+            segment.home = match has_home {
+                0 if shard == 0 && number == 0 => None,
+                1 => Some(SegmentHome { shard, number }),
                 _ => return None,
             };
         }

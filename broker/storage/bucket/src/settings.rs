@@ -139,13 +139,13 @@ impl BucketSettings {
     }
 
     pub(super) fn compactor(&self) -> CompactorOptions {
-        let [poll_interval, compactions_poll_interval] = poll_intervals(self);
+        let intervals = poll_intervals(self);
         // The limit is above the broker's slots, because SlateDB does not call the scheduler once it is reached.
         let max_concurrent_compactions = self.large_merges() + SMALL_MERGES + MAX_DRAINS;
 
         let worker = CompactionWorkerOptions {
             max_concurrent_compactions,
-            compactions_poll_interval,
+            compactions_poll_interval: intervals.worker,
             max_sst_size: if self.has_large_blocks() { LARGE_MERGED_FILE_BYTES } else { MERGED_FILE_BYTES },
             max_fetch_tasks: MERGE_FETCH_TASKS,
             bytes_to_fetch: MERGE_FETCH_BYTES,
@@ -156,7 +156,7 @@ impl BucketSettings {
         };
 
         CompactorOptions {
-            poll_interval,
+            poll_interval: intervals.coordinator,
             max_concurrent_compactions,
             // Keeps merged and dropped files for reads that started before. Counts from their removal from the manifest.
             checkpoint_lifetime: self.garbage_age,

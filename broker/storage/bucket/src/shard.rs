@@ -1,5 +1,9 @@
 //! A shard: a SlateDB database with one owner.
 //!
+//! [`Shard::open`] opens the database, reads its *headers* (the descriptions of partitions and segments), recovers the previous owner's
+//! journal, and spawns the shard's tasks. An orderly end has two steps: [`Shard::stop_writes`] lets another broker take over, and
+//! [`Shard::close`] ends the tasks.
+//!
 //! Invariant: opening a shard fences every earlier owner. The writer epoch of the opening is the leader epoch of all partitions
 //! in the shard.
 
@@ -54,7 +58,9 @@ const MAX_MEMTABLE_AGE: Duration = Duration::from_secs(60);
 pub struct Shard {
     number: u32,
     pub(super) context: Arc<ShardContext>,
+    /// The state of partitions that was read ahead of their opening.
     pub(super) preloaded: PreloadedState,
+    /// Asks the writer to pause for a restore point.
     pub(super) holds: mpsc::UnboundedSender<HoldRequest>,
     /// The work of [`Shard::stop_writes`], which all its callers wait for.
     last_writes: OnceLock<Shared<BoxFuture<'static, Result<(), StoreError>>>>,
@@ -107,25 +113,11 @@ impl Shard {
         environment: ShardEnvironment,
         progress: &Progress,
     ) -> Result<Arc<Self>, StoreError> {
-        let ShardEnvironment { settings, clock, journal, .. } = &environment;
+        let settings = &environment.settings;
         let writer_epoch = db.manifest().writer_epoch();
         let epoch = i32::try_from(writer_epoch)
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
-
-        let reading = async {
-            warm_headers(&db).await;
-            try_join(read_journal(&db, number, journal.as_deref(), settings.open_timeout), ShardHeaders::read(&db))
-                .await
-        };
-        // The timeout is longer than the wait for journal members, so that the error names them and not the bucket.
-        let (writes, mut headers) = progress.watch(number, 2 * settings.open_timeout, reading).await??;
-
-        // SlateDB refuses writes with an earlier time than the last one.
-        clock.observe(headers.written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
-        if let Some(writes) = writes {
-            progress.watch(number, settings.open_timeout, recover(&db, number, clock, writes, &mut headers)).await??;
-        }
-        let partitions = headers.into_partitions()?;
+        let partitions = load_partitions(&db, number, &environment, progress).await?;
 
         let objects = DataObjects::new(
             bucket.store.clone(),
@@ -145,9 +137,9 @@ impl Shard {
         let moves = ShardMoves::new(bucket.clone(), number);
         let context =
             ShardContext::new(db.clone(), environment, registry, objects, moves, command_sender, stop.clone());
-        // All writes of earlier owners and of the recovery are durable.
-        let writer =
-            ShardWriter::new(context.clone(), db.subscribe().borrow().durable_seq, group_sender, pending_sender);
+        // All earlier writes are durable by now, so the last durable sequence number is the last one that was used.
+        let last_sequence = db.subscribe().borrow().durable_seq;
+        let writer = ShardWriter::new(context.clone(), last_sequence, group_sender, pending_sender);
 
         let tasks = TaskTracker::new();
         let span = Self::span(number);
@@ -164,9 +156,9 @@ impl Shard {
         spawn(Box::pin(run_loans(context.clone(), stop.clone())));
         spawn(Box::pin(run_checkpoint_cleanup(context.clone(), stop.clone())));
 
-        let stopped = stop.clone();
+        let stop_token = stop.clone();
         tasks.spawn(async move {
-            stopped.cancelled().await;
+            stop_token.cancelled().await;
             close_database(db, close_timeout).await;
         });
         tasks.close();
@@ -216,7 +208,7 @@ impl Shard {
         self.context.memory.undurable_bytes()
     }
 
-    /// Switches the shard to a feature's format for good. A seal or an import does this by itself.
+    /// Switches the shard to a feature's format for good. Moves of partitions enable their format by themselves.
     pub async fn enable_format(&self, feature: Feature) -> Result<(), StoreError> {
         if !self.has_format(feature) {
             let header = WriteOp::Put(keys::format(feature), FORMAT_ROW);
@@ -288,6 +280,29 @@ impl Drop for Shard {
     }
 }
 
+/// Reads the shard's headers, and recovers the writes that only the previous owner's journal has.
+async fn load_partitions(
+    db: &Db,
+    number: u32,
+    environment: &ShardEnvironment,
+    progress: &Progress,
+) -> Result<ShardPartitions, StoreError> {
+    let ShardEnvironment { settings, clock, journal, .. } = environment;
+    let reading = async {
+        warm_headers(db).await;
+        try_join(read_journal(db, number, journal.as_deref(), settings.open_timeout), ShardHeaders::read(db)).await
+    };
+    // The timeout is longer than the wait for journal members, so that the error names them and not the bucket.
+    let (journal_writes, mut headers) = progress.watch(number, 2 * settings.open_timeout, reading).await??;
+
+    // The clock is advanced to the time of the last write, because SlateDB refuses writes with an earlier time.
+    clock.observe(headers.written_ms).map_err(|error| unknown(format_args!("shard {number}: {error}")))?;
+    if let Some(writes) = journal_writes {
+        progress.watch(number, settings.open_timeout, recover(db, number, clock, writes, &mut headers)).await??;
+    }
+    headers.into_partitions()
+}
+
 /// Refuses further writes, and waits until the bucket has all earlier ones and names no journal members.
 async fn store_last_writes(shard: Arc<ShardContext>) -> Result<(), StoreError> {
     let partitions = shard.registry.all();
@@ -295,14 +310,14 @@ async fn store_last_writes(shard: Arc<ShardContext>) -> Result<(), StoreError> {
         partition.log.lock().refuse_appends();
     }
 
-    let mut last = Vec::new();
+    let mut last_ops = Vec::new();
     if let Some(journal) = shard.journal() {
         journal.close();
-        last.push(WriteOp::Delete(keys::journal_members()));
+        last_ops.push(WriteOp::Delete(keys::journal_members()));
     }
-    let durable = shard.write_durably(last, WriteRoute::Journal)?;
+    let durable_write = shard.write_durably(last_ops, WriteRoute::Journal)?;
     shard.stop_writes();
-    durable.await?;
+    durable_write.await?;
 
     let reason: Arc<str> = Arc::from("the shard is released");
     for partition in &partitions {

@@ -6,6 +6,9 @@
 //! - A *write* combines the commands that arrived together. It gets a sequence number, and goes to the journal at once.
 //! - A *group* has the writes of one flush. The batches of its large runs are uploaded as data objects;
 //!   [`super::committer`] then writes the group to SlateDB as one batch, with the number of its last write.
+//!
+//! A *run* is a group's batches of one partition. The *window* is the limit that [`super::throttle`] sets for the shard's bytes
+//! that are not in the bucket yet.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -101,7 +104,9 @@ enum GroupFlush {
 
 pub(super) struct ShardWriter {
     shard: Arc<ShardContext>,
+    /// The channel to the committer.
     groups: mpsc::UnboundedSender<EndedGroup>,
+    /// The channel to the acknowledger.
     pending: mpsc::UnboundedSender<PendingWrite>,
     /// Number of the last write, which is also its sequence number in SlateDB.
     last_sequence: u64,
@@ -139,7 +144,9 @@ struct Group {
     /// Batches that only the bucket acknowledges.
     batches: Vec<AppendedBatch>,
     batch_bytes: usize,
+    /// The callers that wait until the group is readable.
     readable: Vec<oneshot::Sender<()>>,
+    /// The callers that wait until the group is durable.
     durable: Vec<oneshot::Sender<()>>,
 }
 
@@ -194,6 +201,7 @@ impl ShardWriter {
                     0 => return,
                     _ => self.add_all(&mut received),
                 },
+                // The next iteration computes the flush time again.
                 () = self.shard.flush_requested.notified() => {}
             }
         }
@@ -214,7 +222,7 @@ impl ShardWriter {
     fn flush_due(&self) -> Option<Instant> {
         let since = self.unflushed_since?;
         let settings = &self.shard.settings;
-        // A nearly full group would otherwise hold its part of the window until an earlier one is durable.
+        // If producers wait for room, the group cannot fill up. So one that is three quarters full is flushed at once.
         let is_nearly_full = self.group.bytes >= self.full_group_bytes() / 4 * 3;
         if is_nearly_full && self.shard.is_out_of_room() {
             return Some(since);
@@ -273,35 +281,34 @@ impl ShardWriter {
             self.write.bytes += bytes;
         }
 
-        let awaits_bucket = match callback {
-            WriteCallback::Appended(batch) => {
-                if batch.may_use_objects {
-                    self.group.candidates.push(first_op_index);
-                }
-                self.group.batch_bytes += batch.bytes;
-                if is_journaled {
-                    self.write.batches.push(batch);
-                } else {
-                    self.group.batches.push(batch);
-                }
-                !is_journaled
-            }
-            WriteCallback::Durable(caller) => {
-                self.group.durable.push(caller);
-                true
-            }
-            WriteCallback::MembersNamed => {
-                self.write.names_members = true;
-                true
-            }
-            WriteCallback::Readable(caller) => {
-                self.group.readable.push(caller);
-                false
-            }
-            WriteCallback::None => false,
+        let needs_bucket = match &callback {
+            WriteCallback::Appended(_) => !is_journaled,
+            WriteCallback::Durable(_) | WriteCallback::MembersNamed => true,
+            WriteCallback::Readable(_) | WriteCallback::None => false,
         };
-        if awaits_bucket && self.unflushed_since.is_some() {
+        if needs_bucket && self.unflushed_since.is_some() {
             self.awaits_bucket = true;
+        }
+
+        match callback {
+            WriteCallback::Appended(batch) => self.add_batch(batch, first_op_index, is_journaled),
+            WriteCallback::Durable(caller) => self.group.durable.push(caller),
+            WriteCallback::MembersNamed => self.write.names_members = true,
+            WriteCallback::Readable(caller) => self.group.readable.push(caller),
+            WriteCallback::None => {}
+        }
+    }
+
+    /// Adds an appended batch. `op_index` is the position of its change in the group.
+    fn add_batch(&mut self, batch: AppendedBatch, op_index: usize, is_journaled: bool) {
+        if batch.may_use_objects {
+            self.group.candidates.push(op_index);
+        }
+        self.group.batch_bytes += batch.bytes;
+        if is_journaled {
+            self.write.batches.push(batch);
+        } else {
+            self.group.batches.push(batch);
         }
     }
 
@@ -317,7 +324,7 @@ impl ShardWriter {
         let is_withheld = std::mem::take(&mut self.withholds);
         let ops_for_members = if fits && !is_withheld { Some(ops.as_slice()) } else { None };
 
-        // The acknowledger wakes only when the members have answered, and must find the write then.
+        // The acknowledger gets the write before the journal does. It wakes when the members answer, and must find the write then.
         if !batches.is_empty() {
             _ = self.pending.send(PendingWrite::journaled(self.last_sequence + 1, batches));
         }

@@ -1,4 +1,7 @@
-//! Tells whether the bytes of a data object or of a file are intact.
+//! Tells whether the bytes of a data object, or of one of SlateDB's files, are intact.
+//!
+//! A data object consists of *runs*: consecutive batches of one partition. SlateDB has a *row* (a key and its value) that lists
+//! the object's runs, and a *pointer* to each of its batches.
 
 use std::collections::VecDeque;
 
@@ -15,19 +18,31 @@ use crate::objects::layout::{BatchPointer, ObjectName, ObjectRow};
 /// The bytes of a batch before its CRC, which does not cover them.
 const UNCOVERED_BYTES: usize = 17;
 
+struct Batch<'a> {
+    header: StoredBatchHeader,
+    bytes: &'a [u8],
+}
+
+impl Batch<'_> {
+    /// Compares the CRCs and all bytes that they cover.
+    fn has_same_content(&self, other: &Self) -> bool {
+        self.bytes[UNCOVERED_BYTES..] == other.bytes[UNCOVERED_BYTES..]
+    }
+}
+
 /// Splits a data object into its batches. Returns `None` unless all match their checksums.
-fn batches(mut bytes: &[u8]) -> Option<Vec<(StoredBatchHeader, &[u8])>> {
-    let mut found = Vec::new();
+fn batches(mut bytes: &[u8]) -> Option<Vec<Batch<'_>>> {
+    let mut batches = Vec::new();
     while !bytes.is_empty() {
         let header = StoredBatchHeader::parse(bytes)?;
         let (batch, rest) = bytes.split_at_checked(header.size as usize)?;
         if !crc_matches(batch) {
             return None;
         }
-        found.push((header, batch));
+        batches.push(Batch { header, bytes: batch });
         bytes = rest;
     }
-    Some(found)
+    Some(batches)
 }
 
 /// Whether a data object is exactly what its row describes. No checksum covers the offsets, so they are compared.
@@ -36,7 +51,7 @@ pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
         let Some((run_bytes, rest)) = bytes.split_at_checked(run.bytes as usize) else { return false };
         let Some(batches) = batches(run_bytes) else { return false };
 
-        let headers = Vec::from_iter(batches.iter().map(|(header, _)| header));
+        let headers = Vec::from_iter(batches.iter().map(|batch| &batch.header));
         // A run names both its first and its last batch by the batch's last offset.
         let matches = headers.first().is_some_and(|first| first.last_offset == run.first_offset)
             && headers.last().is_some_and(|last| last.last_offset == run.last_offset)
@@ -60,18 +75,23 @@ pub(super) async fn matches_pointers(
     for run in row.runs.iter().filter(|run| run.first_offset <= run.last_offset) {
         let keys = keys::batch_range(name.prefix, run.partition, run.first_offset..run.last_offset + 1);
         let mut rows = Cursor::new(shard, name.prefix, keys.start.clone());
-        let mut last_damaged = None;
+        let mut last_damaged_offset = None;
         while let Some((key, value)) = rows.next(&keys).await? {
-            let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
-            let Some(pointer) = BatchPointer::decode(&value).filter(|it| it.object == name.id) else { continue };
+            let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&key) else { continue };
+            let Some(pointer) = BatchPointer::decode(&value).filter(|pointer| pointer.object == name.id) else {
+                continue;
+            };
+
             let batch = bytes.get(pointer.range().start as usize..pointer.range().end as usize);
-            if batch.and_then(|batch| first_offset(batch, last)).is_none() {
-                last_damaged = Some(last);
+            // `first_offset` verifies the batch, and returns `None` for a corrupt one.
+            let is_intact = batch.is_some_and(|batch| first_offset(batch, last_offset).is_some());
+            if !is_intact {
+                last_damaged_offset = Some(last_offset);
             }
         }
 
         // Damage below the log start does not count: pointers to deleted records stay until a merge.
-        if let Some(offset) = last_damaged
+        if let Some(offset) = last_damaged_offset
             && let Some(partition) = Headers::read(shard).await?.partitions.get(&run.partition)
             && offset >= partition.row.log_start
         {
@@ -83,12 +103,13 @@ pub(super) async fn matches_pointers(
 
 /// Whether the source's data object may overwrite the target's copy: only if the copy is damaged, or is a prefix of the source.
 ///
-/// A bucket that was rolled back by hand reuses object names. So a copy with different, intact batches belongs to earlier points.
+/// A bucket that was rolled back by hand reuses object names. So a copy with different, intact batches is another object, which
+/// earlier restore points may need.
 pub(super) fn may_replace(source: &[u8], copy: &[u8]) -> bool {
-    let Some(source) = batches(source) else { return false };
-    let Some(copy) = batches(copy) else { return true };
-    copy.len() <= source.len()
-        && copy.iter().zip(&source).all(|((_, one), (_, other))| one[UNCOVERED_BYTES..] == other[UNCOVERED_BYTES..])
+    let Some(source_batches) = batches(source) else { return false };
+    let Some(copied_batches) = batches(copy) else { return true };
+    copied_batches.len() <= source_batches.len()
+        && copied_batches.iter().zip(&source_batches).all(|(copy, original)| copy.has_same_content(original))
 }
 
 /// Checks one of SlateDB's files, whose bytes arrive in order.
@@ -103,17 +124,19 @@ pub(super) struct FileCheck {
 impl FileCheck {
     /// Checks everything except the file's data blocks, which [`Self::add`] checks as they arrive.
     pub(super) async fn begin(shard: &Snapshot, file: &StoredFile) -> Result<Self, StoreError> {
-        let opened = open_file(shard, file).await?;
-        let mut bounds = Vec::new();
-        if let Some((file, index)) = &opened.content {
-            bounds.extend(index.iter().map(|(position, _)| position as usize));
-            bounds.push(file.info().filter_offset as usize);
+        let opened_file = open_file(shard, file).await?;
+        // Each data block ends where the next one starts. The last one ends at the file's filter.
+        let mut block_bounds = Vec::new();
+        if let Some((sst, index)) = &opened_file.content {
+            block_bounds.extend(index.iter().map(|(block_start, _)| block_start as usize));
+            block_bounds.push(sst.info().filter_offset as usize);
         }
 
-        let blocks = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
-        Ok(Self { blocks, begun: Vec::new(), is_damaged: opened.is_damaged })
+        let blocks = block_bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+        Ok(Self { blocks, begun: Vec::new(), is_damaged: opened_file.is_damaged })
     }
 
+    /// Takes the next bytes of the file, and checks each block that they complete.
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
         while let Some(block_len) = self.blocks.front() {
             let missing_len = block_len - self.begun.len();

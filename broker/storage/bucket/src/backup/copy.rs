@@ -1,6 +1,14 @@
 //! Backups: copies of restore points in another bucket.
 //!
-//! A point's *origin* is the cluster that it was taken of. Points with the same origin share their objects in the backup.
+//! A restore point (*point* for short) consists of a *record* that describes it, and for each shard of a manifest, SlateDB's
+//! *files*, and data objects. Its *origin* is the cluster that it was taken of. Points with the same origin share their objects in
+//! the backup.
+//!
+//! [`PointStore::copy_from`] has these steps:
+//!
+//! 1. It lists both buckets, copies the manifests, and plans which other objects the backup lacks.
+//! 2. It copies and verifies those objects, and then writes the record.
+//! 3. If only some points are to be kept, it deletes the records of older ones, and then the objects that no point needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,8 +32,9 @@ use crate::{corrupt, rejected, unknown};
 
 /// The candidates for deletion in a shard of a backup: all listed objects, except the data objects known to be needed.
 struct Unused {
+    /// The shard's listing. Data objects are removed from it as they turn out to be needed.
     listed: Inventory,
-    /// The file ids of each prefix whose needed objects were already removed from `listed`.
+    /// The sets of files, as [`file_ids`] returns them, whose data objects were already removed from `listed`.
     scanned: BTreeSet<Vec<u128>>,
 }
 
@@ -45,7 +54,7 @@ impl PointStore {
         super::lock::check_writable(&self.bucket).await
     }
 
-    /// Copies a point, and then deletes the earlier ones of its origin that are not to be kept. Returns their ids.
+    /// Copies a point, and then deletes the earlier ones of its origin that are not to be kept. Returns the ids of the deleted points.
     pub async fn copy_from(
         &self,
         from: &Self,
@@ -70,20 +79,22 @@ impl PointStore {
         keep: usize,
         unused: BTreeMap<u32, Unused>,
     ) -> Result<Vec<String>, StoreError> {
-        let mut kept = self.read_all().await?;
-        kept.retain(|other| other.origin == point.origin);
+        let mut points = self.read_all().await?;
+        points.retain(|other| other.origin == point.origin);
         let earlier_count =
-            kept.iter().position(|other| other.id == point.id).ok_or_else(|| self.not_found(&point.id))?;
-        let surplus_count = kept.len().saturating_sub(keep).min(earlier_count);
+            points.iter().position(|other| other.id == point.id).ok_or_else(|| self.not_found(&point.id))?;
+        let surplus_count = points.len().saturating_sub(keep).min(earlier_count);
+        let (surplus_points, kept_points) = points.split_at(surplus_count);
 
-        let deleted = Vec::from_iter(kept.drain(..surplus_count).map(|old| old.id));
-        for id in &deleted {
-            self.delete(id).await?;
+        let mut deleted_ids = Vec::new();
+        for surplus_point in surplus_points {
+            self.delete(&surplus_point.id).await?;
+            deleted_ids.push(surplus_point.id.clone());
         }
-        for (shard, unused) in unused {
-            unused.delete(&self.data(point), shard, &kept).await?;
+        for (shard, candidates) in unused {
+            candidates.delete(&self.data(point), shard, kept_points).await?;
         }
-        Ok(deleted)
+        Ok(deleted_ids)
     }
 
     /// Copies the objects that this backup lacks, and then the point's record. Returns the candidates for deletion, by shard.
@@ -91,34 +102,41 @@ impl PointStore {
         &self,
         from: &Self,
         point: &RestorePoint,
-        checksums: bool,
+        verify_again: bool,
         transfers: &Arc<Transfers>,
     ) -> Result<BTreeMap<u32, Unused>, StoreError> {
-        let stored = self.read_valid().await?;
-        let existing_copy = stored.iter().find(|other| other.id == point.id);
+        let backup_points = self.read_valid().await?;
+        let existing_copy = backup_points.iter().find(|other| other.id == point.id);
         if existing_copy.is_some_and(|copy| copy.origin != point.origin) {
             return Err(rejected(format_args!("another cluster has a point {} here; create a new one", point.id)));
         }
 
-        // The objects of a verified point need not be read again, unless the user asks for `checksums`.
-        let is_trusted = |other: &&RestorePoint| other.origin == point.origin && other.is_verified && !checksums;
-        let trusted = existing_copy.filter(is_trusted).or_else(|| stored.iter().rfind(is_trusted));
+        // The objects of one verified point are trusted, and not read again: those of an earlier copy of this point, or else those of
+        // the origin's newest verified point.
+        let is_trusted = |other: &&RestorePoint| other.origin == point.origin && other.is_verified;
+        let trusted_point = if verify_again {
+            None
+        } else {
+            existing_copy.filter(is_trusted).or_else(|| backup_points.iter().rfind(is_trusted))
+        };
 
         let source = &from.data(point);
         let target = &self.data(point);
-        let mut planned = stream::iter(point.manifests.clone())
+        let mut planned_shards = stream::iter(point.manifests.clone())
             .map(|(number, manifest)| async move {
-                let mut listed = Listings::read(source, target, number).await?;
-                let shard = listed.source.snapshot(source, number, manifest).await?;
+                let mut listings = Listings::read(source, target, number).await?;
+                let shard = listings.source.snapshot(source, number, manifest).await?;
                 from.check_manifest(point, &shard)?;
-                plan_shard(shard, target, trusted, &mut listed).await.map(|plan| (plan, listed.target))
+                plan_shard(shard, target, trusted_point, &mut listings).await.map(|plan| (plan, listings.target))
             })
             .buffered(PARALLEL_SHARDS);
+
         let mut plans = Vec::new();
         let mut unused = BTreeMap::new();
-        while let Some((plan, listed)) = planned.try_next().await? {
+        while let Some((plan, target_listing)) = planned_shards.try_next().await? {
+            // Planning has removed this point's data objects from the listing, so its files count as scanned.
             let scanned = plan.source.files.keys().map(|prefix| file_ids(&plan.source, *prefix)).collect();
-            unused.insert(plan.source.number, Unused { listed, scanned });
+            unused.insert(plan.source.number, Unused { listed: target_listing, scanned });
             plans.push(plan);
         }
 
@@ -139,9 +157,9 @@ impl PointStore {
         }
 
         // The record comes last, so that the backup lists only complete points.
-        let verified = RestorePoint { is_verified: true, ..point.clone() };
-        if existing_copy != Some(&verified) {
-            self.write(&verified).await?;
+        let verified_point = RestorePoint { is_verified: true, ..point.clone() };
+        if existing_copy != Some(&verified_point) {
+            self.write(&verified_point).await?;
         }
         Ok(unused)
     }
@@ -154,20 +172,20 @@ impl PointStore {
 
     async fn delete_with_unused_objects(&self, id: &str) -> Result<(), StoreError> {
         // An error is returned only at the end: even if the point does not exist, a killed command may have left its objects.
-        let deleted = self.delete(id).await;
+        let record_result = self.delete(id).await;
 
         let points = self.read_all().await?;
-        for prefix in self.folders(self.bucket.path(BACKUP).join("clusters")).await? {
-            let mut kept = points.clone();
-            kept.retain(|point| self.data(point).prefix == prefix);
-            let data = Bucket { prefix, ..self.bucket.clone() };
+        for origin_folder in self.folders(self.bucket.path(BACKUP).join("clusters")).await? {
+            let mut origin_points = points.clone();
+            origin_points.retain(|point| self.data(point).prefix == origin_folder);
+            let data = Bucket { prefix: origin_folder, ..self.bucket.clone() };
             for folder in self.folders(data.path("shards")).await? {
                 let Some(shard) = stem(&folder) else { continue };
                 let unused = Unused { listed: Inventory::list(&data, shard).await?, scanned: BTreeSet::new() };
-                unused.delete(&data, shard, &kept).await?;
+                unused.delete(&data, shard, &origin_points).await?;
             }
         }
-        deleted
+        record_result
     }
 
     async fn folders(&self, parent: Path) -> Result<Vec<Path>, StoreError> {
@@ -178,34 +196,20 @@ impl PointStore {
 
 impl Unused {
     /// Deletes what none of the points needs. If a point is damaged, its needs are unknown, so nothing is deleted.
-    async fn delete(mut self, data: &Bucket, number: u32, kept: &[RestorePoint]) -> Result<(), StoreError> {
+    async fn delete(mut self, data: &Bucket, number: u32, kept_points: &[RestorePoint]) -> Result<(), StoreError> {
+        // This snapshot only supplies the paths of the shard's folders.
         let folders = Snapshot::empty(data, number);
-        let mut manifests = list(&*data.store, &folders.folder("manifest")).await?;
-        let mut files = self.listed.files.clone();
-        for point in kept {
+        let mut unused_manifests = list(&*data.store, &folders.folder("manifest")).await?;
+        let mut unused_files = self.listed.files.clone();
+        for point in kept_points {
             let Some(&manifest) = point.manifests.get(&number) else { continue };
             let shard = self.listed.snapshot(data, number, manifest).await?;
 
-            manifests.remove(&shard.numbered("manifest", manifest));
+            unused_manifests.remove(&shard.numbered("manifest", manifest));
             for file in shard.files.values().flatten() {
-                files.remove(&file.meta.location);
+                unused_files.remove(&file.meta.location);
             }
-
-            // Points often have the same files under a prefix. Each set of files is scanned only once.
-            let mut unscanned_prefixes = Vec::new();
-            for &prefix in shard.files.keys() {
-                let is_new = self.scanned.insert(file_ids(&shard, prefix));
-                if is_new {
-                    unscanned_prefixes.push(prefix);
-                }
-            }
-
-            let mut needed_by_prefix = needed_objects(&shard, unscanned_prefixes);
-            while let Some((_, needed)) = needed_by_prefix.try_next().await? {
-                for (name, _) in needed.into_entries() {
-                    self.listed.objects.remove(name);
-                }
-            }
+            self.exclude_data_objects_of(&shard).await?;
 
             if !shard.damaged.lock().is_empty() {
                 return Ok(());
@@ -213,9 +217,29 @@ impl Unused {
         }
 
         let records = folders.folder("records");
-        let objects = self.listed.objects.into_entries().map(move |(name, _)| name.path(&records));
-        delete_all(data, objects.chain(files.into_keys()).chain(manifests.into_keys())).await?;
-        store_checksums::prune(data, number, kept.is_empty()).await
+        let unused_objects = self.listed.objects.into_entries().map(move |(name, _size)| name.path(&records));
+        delete_all(data, unused_objects.chain(unused_files.into_keys()).chain(unused_manifests.into_keys())).await?;
+        store_checksums::prune(data, number, kept_points.is_empty()).await
+    }
+
+    /// Removes the data objects that `shard` needs from the candidates.
+    async fn exclude_data_objects_of(&mut self, shard: &Snapshot) -> Result<(), StoreError> {
+        // Points often have the same files under a key prefix. Each set of files is scanned only once.
+        let mut unscanned_prefixes = Vec::new();
+        for &prefix in shard.files.keys() {
+            let is_new = self.scanned.insert(file_ids(shard, prefix));
+            if is_new {
+                unscanned_prefixes.push(prefix);
+            }
+        }
+
+        let mut needed_by_prefix = needed_objects(shard, unscanned_prefixes);
+        while let Some((_prefix, objects)) = needed_by_prefix.try_next().await? {
+            for (name, _size) in objects.into_entries() {
+                self.listed.objects.remove(name);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -223,23 +247,23 @@ impl Unused {
 async fn plan_shard(
     shard: Snapshot,
     target: &Bucket,
-    trusted: Option<&RestorePoint>,
-    listed: &mut Listings,
+    trusted_point: Option<&RestorePoint>,
+    listings: &mut Listings,
 ) -> Result<ShardPlan, StoreError> {
     let number = shard.number;
-    let mut verified = Snapshot::empty(target, number);
     if shard.is_manifest_lost {
         return Ok(ShardPlan::empty(shard.into(), target));
     }
-    copy_manifest(&shard, &verified).await?;
+    let empty_target = Snapshot::empty(target, number);
+    copy_manifest(&shard, &empty_target).await?;
 
-    if let Some(manifest) = trusted.and_then(|trusted| trusted.manifests.get(&number)) {
-        let found = listed.target.snapshot(target, number, *manifest).await?;
-        if !found.is_manifest_lost {
-            verified = found;
+    if let Some(manifest) = trusted_point.and_then(|point| point.manifests.get(&number)) {
+        let trusted_shard = listings.target.snapshot(target, number, *manifest).await?;
+        if !trusted_shard.is_manifest_lost {
+            return ShardPlan::copy(shard, &trusted_shard, listings).await;
         }
     }
-    ShardPlan::copy(shard, &verified, listed).await
+    ShardPlan::copy(shard, &empty_target, listings).await
 }
 
 /// Copies the point's manifest, unless the target has it.

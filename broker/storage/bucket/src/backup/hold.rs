@@ -2,6 +2,13 @@
 //!
 //! The hold only fixes which writes come before the checkpoint. The checkpoint is queued behind them on their way to SlateDB, so
 //! the writer can continue without waiting for the bucket.
+//!
+//! 1. [`Shard::hold_writes`] sends a [`HoldRequest`] to the writer.
+//! 2. The writer queues the [`PendingCheckpoint`], and waits in [`Pause::wait`].
+//! 3. When all shards are held, the caller calls [`ShardHold::release`]. The writer confirms that it was still held, and continues.
+//! 4. The caller waits until the checkpoint is stored, and then writes the restore point's *record* to the [`PointStore`].
+//!
+//! [`run_checkpoint_cleanup`] removes checkpoints that have no record.
 
 use std::sync::Arc;
 
@@ -22,32 +29,45 @@ use crate::registry::PartitionRegistry;
 use crate::shard::{Shard, shard_path};
 use crate::{rejected, unknown};
 
+/// The id of the manifest with the stored checkpoint.
+type CheckpointResult = Result<u64, slatedb::Error>;
+/// The message that releases a writer. The writer answers on it to confirm that it was still held.
+type Release = oneshot::Sender<()>;
+
 /// Asks the shard's writer to put a checkpoint behind its writes so far, and then to pause.
 pub(crate) struct HoldRequest {
     pub(crate) checkpoint: PendingCheckpoint,
     pub(crate) pause: Pause,
 }
 
+/// The writer's side of a hold.
 pub(crate) struct Pause {
+    /// Tells [`Shard::hold_writes`] that the writer has paused.
     began: oneshot::Sender<()>,
-    /// Signals the release. The writer confirms through the enclosed sender that it was still held.
-    released: oneshot::Receiver<oneshot::Sender<()>>,
+    /// Receives the message of [`ShardHold::release`].
+    released: oneshot::Receiver<Release>,
 }
 
-/// A checkpoint that is not stored yet. While one exists, the shard drops no data: a trim after the hold could be applied
-/// to the files before they are pinned.
+/// A checkpoint that is not stored yet. While one exists, the shard drops no data. Otherwise records that are deleted after the hold
+/// could vanish from the files before the checkpoint pins those files.
 pub(crate) struct PendingCheckpoint {
+    /// The id of the restore point.
     point: String,
+    /// Counts this checkpoint as pending until it is dropped.
     registry: Arc<PartitionRegistry>,
-    stored: Option<oneshot::Sender<Result<u64, slatedb::Error>>>,
+    /// Sends the result to the [`ShardHold`]. It is an `Option` so that it can be moved out of a type that implements `Drop`.
+    stored: Option<oneshot::Sender<CheckpointResult>>,
+    /// The id of the shard's last data object before the hold.
     pub(crate) last_object: ObjectId,
 }
 
 /// A held writer. It continues when this is released or dropped, and at the latest after [`HOLD_TIME`].
 pub struct ShardHold {
+    /// The shard's number.
     number: u32,
-    release: oneshot::Sender<oneshot::Sender<()>>,
-    stored: oneshot::Receiver<Result<u64, slatedb::Error>>,
+    release: oneshot::Sender<Release>,
+    /// Receives the result when the checkpoint is stored.
+    stored: oneshot::Receiver<CheckpointResult>,
 }
 
 impl Shard {
@@ -59,20 +79,21 @@ impl Shard {
             return Err(rejected(format_args!("shard {number} is moving to another broker")));
         }
 
-        let (sender, stored) = oneshot::channel();
+        let (result_sender, result_receiver) = oneshot::channel();
         let registry = self.context.registry.clone();
         registry.write().pending_checkpoints += 1;
         let point = point.to_owned();
         // The writer sets the real value when it takes the request.
         let last_object = ObjectId::from_bits(0);
-        let checkpoint = PendingCheckpoint { point, registry, stored: Some(sender), last_object };
+        let checkpoint = PendingCheckpoint { point, registry, stored: Some(result_sender), last_object };
 
-        let (began, has_begun) = oneshot::channel();
-        let (release, released) = oneshot::channel();
-        // If the writer has ended, the request is dropped and `has_begun` fails.
-        _ = self.holds.send(HoldRequest { checkpoint, pause: Pause { began, released } });
-        has_begun.await.map_err(|_| self.context.dropped_write_error())?;
-        Ok(ShardHold { number, release, stored })
+        let (paused_sender, paused_receiver) = oneshot::channel();
+        let (release_sender, release_receiver) = oneshot::channel();
+        let pause = Pause { began: paused_sender, released: release_receiver };
+        // If the writer has ended, the request is dropped and `paused_receiver` fails.
+        _ = self.holds.send(HoldRequest { checkpoint, pause });
+        paused_receiver.await.map_err(|_| self.context.dropped_write_error())?;
+        Ok(ShardHold { number, release: release_sender, stored: result_receiver })
     }
 }
 
@@ -80,16 +101,16 @@ impl ShardHold {
     /// Releases the writer at once. The future returns the shard's number and the id of the checkpoint's manifest. It fails if
     /// the hold had already timed out.
     pub fn release(self) -> impl Future<Output = Result<(u32, u64), StoreError>> + Send {
-        let Self { number, release, stored } = self;
-        let (confirm, confirmed) = oneshot::channel();
-        _ = release.send(confirm);
+        let Self { number, release, stored: result_receiver } = self;
+        let (confirmation_sender, confirmation) = oneshot::channel();
+        _ = release.send(confirmation_sender);
 
         async move {
-            confirmed
+            confirmation
                 .await
                 .map_err(|_| rejected(format_args!("shard {number} was not released within {HOLD_TIME:?}")))?;
-            let stored = stored.await.map_err(|_| rejected(format_args!("shard {number} was closed")))?;
-            let manifest = stored.map_err(|error| unknown(format_args!("checkpoint of shard {number}: {error}")))?;
+            let result = result_receiver.await.map_err(|_| rejected(format_args!("shard {number} was closed")))?;
+            let manifest = result.map_err(|error| unknown(format_args!("checkpoint of shard {number}: {error}")))?;
             Ok((number, manifest))
         }
     }
@@ -99,8 +120,9 @@ impl Pause {
     /// Reports that the writer is held, and waits for the release. A release after [`HOLD_TIME`] is not confirmed.
     pub(crate) async fn wait(self) {
         _ = self.began.send(());
-        if let Ok(Ok(confirm)) = timeout(HOLD_TIME, self.released).await {
-            _ = confirm.send(());
+        let Ok(release) = timeout(HOLD_TIME, self.released).await else { return };
+        if let Ok(confirmation_sender) = release {
+            _ = confirmation_sender.send(());
         }
     }
 }
@@ -110,23 +132,22 @@ impl PendingCheckpoint {
     pub(crate) async fn begin(mut self, shard: &ShardContext) {
         let name = PointCheckpoint::name(&self.point, self.last_object);
         let options = CheckpointOptions { name: Some(name), ..CheckpointOptions::default() };
-        let begun = async {
-            // Without this flush, the checkpoint would pin the write-ahead log, whose listings begin at the oldest object.
-            shard.db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await?;
-            shard.db.begin_checkpoint(CheckpointScope::All, &options).await
+        // Without this flush, the checkpoint would pin the write-ahead log, whose listings begin at the oldest object.
+        let begin_result = match shard.db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await {
+            Ok(()) => shard.db.begin_checkpoint(CheckpointScope::All, &options).await,
+            Err(error) => Err(error),
         };
-        let begun = begun.await;
 
         tokio::spawn(async move {
-            let stored = match begun {
+            let result = match begin_result {
                 Ok(checkpoint) => checkpoint.wait().await.map(|created| created.manifest_id),
                 Err(error) => Err(error),
             };
             let sender = self.stored.take();
-            // The checkpoint is no longer pending when the caller gets its result.
+            // Dropping comes first, so that the checkpoint no longer counts as pending when the caller gets the result.
             drop(self);
             if let Some(sender) = sender {
-                _ = sender.send(stored);
+                _ = sender.send(result);
             }
         });
     }
@@ -154,17 +175,17 @@ pub(crate) async fn run_checkpoint_cleanup(shard: Arc<ShardContext>, stop: Cance
 pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreError> {
     let before_ms = shard.clock.expiry_now_ms() - UNRECORDED_CHECKPOINT_AGE.as_millis() as i64;
     let mut checkpoints = PointCheckpoint::all(&shard.db.manifest());
-    // The record of a younger checkpoint may still be on its way.
+    // Younger checkpoints are spared, because their records may not be written yet.
     checkpoints.retain(|checkpoint| checkpoint.created_ms < before_ms);
     if checkpoints.is_empty() {
         return Ok(());
     }
 
     let bucket = &shard.moves.bucket;
-    let ids = PointStore::of_cluster(bucket.clone()).ids().await?;
+    let recorded_points = PointStore::of_cluster(bucket.clone()).ids().await?;
     let path = shard_path(bucket, shard.moves.number);
     let admin = DatabaseStore::admin(bucket, &path);
-    for checkpoint in checkpoints.into_iter().filter(|checkpoint| !ids.contains(&checkpoint.point)) {
+    for checkpoint in checkpoints.into_iter().filter(|checkpoint| !recorded_points.contains(&checkpoint.point)) {
         admin.delete_checkpoint(checkpoint.id).await.map_err(unknown)?;
     }
     Ok(())

@@ -1,4 +1,7 @@
 //! Compact lists of a shard's objects: those that exist in a bucket, and those that a restore point needs.
+//!
+//! *Files* are SlateDB's SSTs. Each belongs to one key *prefix*, and has *rows* (keys with their values) that describe the data
+//! objects of that prefix. A restore point needs the data objects that have a row in its files.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +49,7 @@ fn locate(name: ObjectName) -> (ChunkKey, usize) {
 
 impl ObjectSizes {
     pub(super) fn insert(&mut self, name: ObjectName, size: u64) {
+        // The size is capped, so that it cannot be mistaken for `ABSENT`.
         *self.entry(name) = size.min(u64::from(ABSENT - 1)) as u32;
     }
 
@@ -74,8 +78,8 @@ impl ObjectSizes {
 
     pub(super) fn into_entries(self) -> Box<dyn Iterator<Item = (ObjectName, u64)> + Send> {
         Box::new(self.chunks.into_iter().flat_map(|(ChunkKey { prefix, first_id }, sizes)| {
-            let present = (first_id..=u64::MAX).zip(*sizes).filter(|(_, size)| *size != ABSENT);
-            present.map(move |(id, size)| (ObjectName { prefix, id: ObjectId::from_bits(id) }, size.into()))
+            let entries = (first_id..=u64::MAX).zip(*sizes).filter(|(_, size)| *size != ABSENT);
+            entries.map(move |(id, size)| (ObjectName { prefix, id: ObjectId::from_bits(id) }, size.into()))
         }))
     }
 }
@@ -98,7 +102,7 @@ impl Inventory {
         Ok(Self { files, objects })
     }
 
-    /// Adds a file, or a data object in the folder `records`, if `other` has it.
+    /// Copies the entry for `path` from `other`, if there is one. `records` is the shard's folder of data objects.
     pub(super) fn add_from(&mut self, other: &Self, records: &Path, path: &Path) {
         if let Some(meta) = other.files.get(path) {
             self.files.insert(path.clone(), meta.clone());

@@ -39,6 +39,7 @@ pub(super) async fn check_writable(bucket: &Bucket) -> Result<(), StoreError> {
 pub(super) struct Locks<'a> {
     bucket: &'a Bucket,
     folder: Path,
+    /// A random id of this command. It is part of the names of its locks.
     holder: String,
     progress: &'a watch::Sender<TransferProgress>,
 }
@@ -48,49 +49,51 @@ impl<'a> Locks<'a> {
         Self { bucket, folder: bucket.path(BACKUP).join("locks"), holder: Uuid::new_v4().to_string(), progress }
     }
 
-    /// Runs `work` under the lock `own`, unless a running command holds the lock `other`.
+    /// Runs `work` under a lock of `own_kind`. Fails if a running command holds a lock of `other_kind`.
     pub(super) async fn hold<T>(
         &self,
-        own: &str,
-        other: &str,
+        own_kind: &str,
+        other_kind: &str,
         work: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        let mut number = 0;
-        put(self.bucket, &self.path(own, number), own.to_owned()).await?;
+        let mut renewals = 0;
+        put(self.bucket, &self.path(own_kind, renewals), own_kind.to_owned()).await?;
 
         let renewing = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
-                number += 1;
-                self.renew(own, number).await?;
+                renewals += 1;
+                self.renew(own_kind, renewals).await?;
             }
         };
-        let locked = async {
-            self.wait_for(other).await?;
+        let working = async {
+            self.wait_for(other_kind).await?;
             work.await
         };
         // The renewal ends only with an error, which cancels the work.
         let result = tokio::select! {
-            result = locked => result,
+            result = working => result,
             result = renewing => result,
         };
 
         // If the deletion fails, the lock expires.
-        _ = delete(self.bucket, &self.path(own, number)).await;
+        _ = delete(self.bucket, &self.path(own_kind, renewals)).await;
         result
     }
 
-    /// The path of the lock `own` after `number` renewals.
-    fn path(&self, own: &str, number: u32) -> Path {
-        self.folder.clone().join(format!("{own}-{}-{number:08}", self.holder))
+    /// The path of this command's lock after that many renewals.
+    fn path(&self, kind: &str, renewals: u32) -> Path {
+        self.folder.clone().join(format!("{kind}-{}-{renewals:08}", self.holder))
     }
 
-    /// Writes the lock with this number, and tries to delete the one before it.
-    async fn renew(&self, own: &str, number: u32) -> Result<(), StoreError> {
-        let next = self.path(own, number);
+    /// Writes the next lock object, and tries to delete the previous one. Gives up after half of [`LIFETIME`], so that the work stops
+    /// before others take the lock for expired.
+    async fn renew(&self, kind: &str, renewals: u32) -> Result<(), StoreError> {
+        let next = self.path(kind, renewals);
         let renewal = async {
-            retry(|| put(self.bucket, &next, own.to_owned())).await?;
-            _ = timeout(RENEWAL_INTERVAL, delete(self.bucket, &self.path(own, number - 1))).await;
+            retry(|| put(self.bucket, &next, kind.to_owned())).await?;
+            let previous = self.path(kind, renewals - 1);
+            _ = timeout(RENEWAL_INTERVAL, delete(self.bucket, &previous)).await;
             Ok(())
         };
         timeout(LIFETIME / 2, renewal).await.map_err(|_| unknown(format_args!("writing {next} timed out")))?
@@ -101,38 +104,38 @@ impl<'a> Locks<'a> {
     async fn wait_for(&self, other: &str) -> Result<(), StoreError> {
         let is_own = |path: &Path| path.as_ref().contains(&self.holder);
         let initial_locks = list(&*self.bucket.store, &self.folder).await?;
-        let began = Instant::now();
-        // Ages are measured by the bucket's clock: the own lock was written just now.
+        let start = Instant::now();
+        // Ages are measured by the bucket's clock. This command's lock was written just now, so its timestamp is the bucket's time.
         let own_times = initial_locks.values().filter(|lock| is_own(&lock.location)).map(|lock| lock.last_modified);
         let bucket_time_at_start =
             own_times.max().ok_or_else(|| unknown(format_args!("{} lacks the new lock", self.folder)))?;
 
         let mut locks = initial_locks.clone();
         loop {
-            let mut expired = Vec::new();
-            let mut waits = false;
+            let mut expired_locks = Vec::new();
+            let mut must_wait = false;
             for (path, lock) in locks.into_iter().filter(|(path, _)| !is_own(path)) {
-                let is_other = path.filename().is_some_and(|name| name.starts_with(other));
+                let is_conflicting = path.filename().is_some_and(|name| name.starts_with(other));
                 let is_new = initial_locks.get(&path) != Some(&lock);
-                if is_other && is_new {
+                if is_conflicting && is_new {
                     return Err(rejected(format_args!(
                         "`lockgate backup {other}` is using this backup; try again when it has ended"
                     )));
                 }
 
                 let age_at_start = (bucket_time_at_start - lock.last_modified).to_std().unwrap_or_default();
-                let age = age_at_start + began.elapsed();
+                let age = age_at_start + start.elapsed();
                 let lifetime = if lock.size == 0 { EMPTY_LOCK_LIFETIME } else { LIFETIME };
                 if !is_new && age > lifetime {
-                    expired.push(path);
-                } else if is_other {
-                    waits = true;
+                    expired_locks.push(path);
+                } else if is_conflicting {
+                    must_wait = true;
                 }
             }
 
-            self.progress.send_modify(|progress| progress.waits_for_lock = waits);
-            if !waits {
-                _ = delete_all(self.bucket, expired.into_iter()).await;
+            self.progress.send_modify(|progress| progress.waits_for_lock = must_wait);
+            if !must_wait {
+                _ = delete_all(self.bucket, expired_locks.into_iter()).await;
                 return Ok(());
             }
 

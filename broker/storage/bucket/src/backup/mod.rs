@@ -1,18 +1,21 @@
-//! Restore points: a checkpoint of SlateDB in each shard, all of one instant, and a record that names them.
+//! Restore points and backups.
+//!
+//! A restore point (*point* for short) is a checkpoint of SlateDB in each shard, all of one instant, and a *record*: a JSON object
+//! that names those checkpoints. A *backup* is another bucket with copies of points.
 //!
 //! | step | where |
 //! | --- | --- |
 //! | the writers of all shards are held at the same time, and each shard stores what it had until then | [`hold`] |
 //! | the point's record is written last; checkpoints without one are removed | [`PointStore`], [`hold`] |
-//! | a checkpoint keeps SlateDB's files, and the sweep keeps the data objects that it has rows of | [`pinned`] |
+//! | a checkpoint keeps SlateDB's files, and the sweep keeps the data objects that those files refer to | [`pinned`] |
 //! | listings show which of these objects a bucket has | [`inventory`], [`verify`] |
 //! | those that a target lacks are copied, read back and verified | [`plan`], [`transfer`], [`window`], [`checksums`] |
-//! | in a backup they get the point's record | [`copy`], [`lock`] |
-//! | in a new cluster they get new manifests | [`restore`], [`target`] |
-//! | the store's own checksums spare a restore the reading | [`store_checksums`] |
-//! | single partitions are read where they are | [`reader`] |
+//! | a copy to a backup ends by writing the point's record there | [`copy`], [`lock`] |
+//! | a restore to a new cluster ends by writing new manifests | [`restore`], [`target`] |
+//! | a restore need not read objects for which the store reports a known checksum | [`store_checksums`] |
+//! | single partitions can be read from a point without a restore | [`reader`] |
 //!
-//! Invariant: the holds overlap, so a point is a state that a crash of all brokers could have left.
+//! Invariant: there is an instant at which all writers are paused, so a point is a state that a crash of all brokers could have left.
 
 mod checksums;
 mod copy;
@@ -70,7 +73,7 @@ const PARALLEL_SHARDS: usize = 4;
 pub const CA_KEY: &str = "private/ca.pem";
 /// The object of a cluster with the status of the point that was copied last.
 const LAST_COPY: &str = "admin/last-copy.json";
-/// The files that a cluster has besides its shards and its description.
+/// The *trust files*: a cluster's CA and credentials. A point's record has copies of them.
 const TRUST_FILES: [&str; 5] =
     [CA_KEY, "public/ca.pem", "admin/admin.json", "admin/terraform.json", "admin/metrics.token"];
 
@@ -84,8 +87,9 @@ pub struct RestorePoint {
     pub cluster_id: String,
     /// Identifies the cluster among others whose objects can have the same names.
     pub origin: u32,
-    /// The manifest of each shard's checkpoint.
+    /// The id of the manifest with the point's checkpoint, by shard number.
     pub manifests: BTreeMap<u32, u64>,
+    /// The content of the trust files, by name.
     pub trust_files: BTreeMap<String, String>,
     /// Whether the copy to this backup has verified the checksums of all objects. Release 0.3 did not.
     #[serde(default)]
@@ -115,9 +119,9 @@ impl RestorePoint {
     /// The id of a point that is created at this time. Ids sort by time.
     pub fn id_at(time_ms: i64) -> String {
         let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
-        let day = time.month() * 100 + time.day();
-        let clock = time.hour() * 10_000 + time.minute() * 100 + time.second();
-        format!("{}{day:04}-{clock:06}-{:03}", time.year(), time.timestamp_subsec_millis())
+        let month_and_day = format!("{:02}{:02}", time.month(), time.day());
+        let time_of_day = format!("{:02}{:02}{:02}", time.hour(), time.minute(), time.second());
+        format!("{}{month_and_day}-{time_of_day}-{:03}", time.year(), time.timestamp_subsec_millis())
     }
 
     /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0. `catalog_id` is empty
@@ -177,8 +181,8 @@ impl PointStore {
         format!("lockgate backup delete {} {flag} {}", shell_quoted(id), self.quoted_url())
     }
 
-    /// Fails if the shard's manifest is not the point's. A shard that has begun again uses the numbers of its lost
-    /// manifests again, while the records of its points remain.
+    /// Fails if the shard's manifest is not the point's. A shard that was lost and created again reuses manifest ids, so the id in
+    /// an old record can name an unrelated manifest.
     fn check_manifest(&self, point: &RestorePoint, shard: &Snapshot) -> Result<(), StoreError> {
         let Some(manifest) = &shard.manifest else { return Ok(()) };
         if self.is_backup || PointCheckpoint::all(manifest).iter().any(|checkpoint| checkpoint.point == point.id) {
@@ -193,6 +197,7 @@ impl PointStore {
         )))
     }
 
+    /// The folder with the points' records.
     fn folder(&self) -> Path {
         if self.is_backup { self.bucket.path(BACKUP).join("points") } else { self.bucket.path(POINTS) }
     }
@@ -246,23 +251,24 @@ impl PointStore {
     /// Reads the point with this id, or else the newest. If a backup has several origins, the newest may be that of an
     /// empty cluster that took the place of the lost one, so the user has to choose.
     pub async fn choose(&self, id: Option<&str>) -> Result<RestorePoint, StoreError> {
-        let mut newest = BTreeMap::new();
+        let mut newest_by_origin = BTreeMap::new();
         if id.is_none() && self.is_backup {
             for point in self.read_valid().await? {
                 let line = format!("\n  {} (origin {:08x}, cluster {})", point.id, point.origin, point.cluster_id);
-                newest.insert(point.origin, line);
+                newest_by_origin.insert(point.origin, line);
             }
         }
 
-        if newest.len() > 1 {
+        if newest_by_origin.len() > 1 {
             return Err(rejected(format_args!(
                 "the backup has points of several origins, so name one; --dry-run shows what it has. The newest of each:{}",
-                String::from_iter(newest.into_values())
+                String::from_iter(newest_by_origin.into_values())
             )));
         }
         self.read(id).await
     }
 
+    /// Returns the result of reading each point, oldest first. Fails as a whole only if the listing fails.
     async fn read_each(&self) -> Result<Vec<Result<RestorePoint, StoreError>>, StoreError> {
         let reads = stream::iter(self.ids().await?).map(|id| async move { self.get(&id).await.transpose() });
         let points: Vec<_> = reads.buffered(PARALLEL_READS).collect().await;
@@ -300,8 +306,8 @@ impl PointStore {
         let last_shard = points.iter().filter_map(|point| point.manifests.keys().max()).max().copied();
         let Some(last_shard) = last_shard else { return Ok(statuses) };
         for shard in 0..=last_shard {
-            let stored = match read_manifest(&self.bucket, shard).await {
-                // No garbage is collected in a shard that cannot be opened, and its points are needed most then.
+            let checkpoint_manifests = match read_manifest(&self.bucket, shard).await {
+                // A shard that cannot be opened collects no garbage, so its points are not reported as lost.
                 Ok(None) | Err(StoreError::Corrupt(_)) => continue,
                 Ok(Some(manifest)) => {
                     Vec::from_iter(manifest.checkpoints().iter().map(|checkpoint| checkpoint.manifest_id))
@@ -310,7 +316,7 @@ impl PointStore {
             };
 
             for (point, status) in points.iter().zip(&mut statuses) {
-                if point.manifests.get(&shard).is_some_and(|id| !stored.contains(id)) {
+                if point.manifests.get(&shard).is_some_and(|id| !checkpoint_manifests.contains(id)) {
                     status.missing_shards.push(shard);
                 }
             }
@@ -331,7 +337,7 @@ impl PointStore {
             if self.is_backup {
                 return Err(self.not_found(id));
             }
-            // A broker's client may have no rights on the bucket.
+            // This message suggests no `--from URL`, because a broker's client may have no rights on the bucket.
             return Err(rejected(format_args!("restore point {id:?} does not exist; see `lockgate backup list`")));
         }
         delete(&self.bucket, &path).await
@@ -364,7 +370,8 @@ fn memory_bucket() -> Bucket {
 }
 
 async fn put(bucket: &Bucket, path: &Path, content: impl Into<object_store::PutPayload>) -> Result<(), StoreError> {
-    bucket.store.put(path, content.into()).await.map(drop).map_err(|error| failed("writing", path, &error))
+    bucket.store.put(path, content.into()).await.map_err(|error| failed("writing", path, &error))?;
+    Ok(())
 }
 
 async fn delete(bucket: &Bucket, path: &Path) -> Result<(), StoreError> {

@@ -1,5 +1,8 @@
 //! The objects that a restore point *pins*, or keeps from deletion, in a shard: the point's manifest, the files that it names,
-//! and the data objects that have a row in those files.
+//! and the data objects that have a *row* (a key of SlateDB that describes the object) in those files.
+//!
+//! SlateDB's checkpoint protects the manifest and the files. Data objects are deleted by the sweep once they are *dead*, that is,
+//! no longer used by the running shard. So the sweep asks [`PinnedObjects`] first which of them no restore point needs.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +27,7 @@ const NAME_PREFIX: &str = "restore-point ";
 /// The SlateDB checkpoint that represents a restore point in one shard.
 pub(crate) struct PointCheckpoint {
     pub(super) id: Uuid,
+    /// The id of the restore point.
     pub(super) point: String,
     pub(super) created_ms: i64,
     manifest: u64,
@@ -62,14 +66,14 @@ pub(super) struct ObjectRows<'a> {
 
 impl<'a> ObjectRows<'a> {
     fn new(shard: &'a Snapshot, names: RangeInclusive<ObjectName>) -> Self {
-        // The range excludes its end, so that is the last key with one more byte.
+        // A `Range` excludes its end. Appending a zero byte gives the smallest key after the last one.
         let end = [&keys::object(*names.end())[..], &[0]].concat();
         let keys = keys::object(*names.start())..Bytes::from(end);
         Self { cursor: Cursor::new(shard, names.start().prefix, keys.start.clone()), keys }
     }
 
     pub(super) fn of_prefix(shard: &'a Snapshot, prefix: SegmentPrefix) -> Self {
-        // The range has all possible ids, whose highest bit is 0.
+        // The highest bit of an id is always 0, so this range has all possible ids.
         let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
         let last = ObjectName { prefix, id: ObjectId::from_bits(i64::MAX as u64) };
         Self::new(shard, first..=last)
@@ -104,8 +108,8 @@ async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Res
     }
 
     // The cursor skips damaged blocks, which may have had more rows.
-    let damaged = shard.damaged.lock();
-    if let Some((path, _)) = damaged.iter().find(|(_, found)| found.prefix == Some(prefix)) {
+    let damaged_objects = shard.damaged.lock();
+    if let Some((path, _)) = damaged_objects.iter().find(|(_, damage)| damage.prefix == Some(prefix)) {
         return Err(damage(path));
     }
     Ok(found)
@@ -134,7 +138,8 @@ impl PinnedObjects {
         if dead.is_empty() || !shard.registry.read().formats.contains(&Feature::Backups) {
             return Ok(dead);
         }
-        // A pending checkpoint may have rows of these objects, so all have to stay. One that begins after this check has none.
+        // A pending checkpoint may have rows of these objects, so all have to stay. A checkpoint that begins after this check cannot
+        // have them, because the objects are already dead.
         if shard.registry.read().pending_checkpoints > 0 {
             return Ok(Vec::new());
         }
@@ -154,8 +159,8 @@ impl PinnedObjects {
         Ok(dead)
     }
 
-    /// Finds and notes the newest point that has each object's row. A row is in all points between the object's upload and the
-    /// row's removal, which allows a binary search.
+    /// Finds the newest point that has each object's row, and adds it to `pinned_by`. A row is in all points between the object's
+    /// upload and the row's removal, which allows a binary search. `snapshots` caches the points that were read, by manifest id.
     async fn find_points(
         &mut self,
         shard: &ShardContext,
@@ -174,22 +179,35 @@ impl PinnedObjects {
             let pivot = if is_first_step { candidates.end - 1 } else { candidates.start + candidates.len() / 2 };
             let PointCheckpoint { manifest, last_object, .. } = points[pivot];
 
-            let mut rows = BTreeSet::new();
+            // The pivot is read only if one of the objects was uploaded before it.
+            let mut pivot_objects = BTreeSet::new();
             if let Some(last) = names.iter().rfind(|name| name.id <= last_object) {
                 let snapshot = match snapshots.entry(manifest) {
-                    Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(new) => {
-                        new.insert(Snapshot::of_manifest(&shard.moves.bucket, shard.moves.number, manifest).await?)
+                    Entry::Occupied(entry) => entry.into_mut(),
+                    Entry::Vacant(entry) => {
+                        entry.insert(Snapshot::of_manifest(&shard.moves.bucket, shard.moves.number, manifest).await?)
                     }
                 };
-                rows = object_rows(snapshot, names[0]..=*last).await?;
+                pivot_objects = object_rows(snapshot, names[0]..=*last).await?;
             }
-            self.pinned_by.extend(names.iter().filter(|name| rows.contains(name)).map(|name| (*name, manifest)));
 
-            // An object that this point has, or that is newer, may be in later points. The others were dead before it.
-            let (later, earlier) = names.into_iter().partition(|name| name.id > last_object || rows.contains(name));
-            searches.push(Search { names: earlier, candidates: candidates.start..pivot });
-            searches.push(Search { names: later, candidates: pivot + 1..candidates.end });
+            let mut before_pivot = Search { names: Vec::new(), candidates: candidates.start..pivot };
+            let mut after_pivot = Search { names: Vec::new(), candidates: pivot + 1..candidates.end };
+            for name in names {
+                if pivot_objects.contains(&name) {
+                    // The pivot pins the object, but a newer point may pin it too.
+                    self.pinned_by.insert(name, manifest);
+                    after_pivot.names.push(name);
+                } else if name.id > last_object {
+                    // The object was uploaded after the pivot.
+                    after_pivot.names.push(name);
+                } else {
+                    // The object was already dead at the pivot.
+                    before_pivot.names.push(name);
+                }
+            }
+            searches.push(before_pivot);
+            searches.push(after_pivot);
         }
         Ok(())
     }

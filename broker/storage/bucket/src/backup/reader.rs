@@ -1,6 +1,10 @@
 //! Reads the batches of single partitions from a restore point's objects, without opening a shard. It writes nothing.
 //!
-//! Invariant: a reader never skips a batch. It fails at the first offset that damage may have taken.
+//! [`PointReader`] loads the *headers* of all shards: the *rows* (keys of SlateDB with their values) that describe partitions,
+//! their segments and their state. A [`PartitionReader`] then reads one segment after the other. Each batch has a row too, whose
+//! value is either the batch or a pointer into a data object.
+//!
+//! Invariant: a reader never skips a batch. It fails at the first offset that may have been lost to damage.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -31,7 +35,13 @@ const CHUNK_BYTES: u64 = 4 << 20;
 pub struct PointReader {
     shards: BTreeMap<u32, PointShard>,
     /// The newest row of each partition. One that has moved also has rows in its earlier shards.
-    rows: BTreeMap<PartitionId, (SegmentHome, StoredPartition)>,
+    rows: BTreeMap<PartitionId, LocatedPartition>,
+}
+
+struct LocatedPartition {
+    /// The shard that has the partition's row, and the partition's number there.
+    home: SegmentHome,
+    partition: StoredPartition,
 }
 
 struct PointShard {
@@ -45,6 +55,7 @@ pub struct PointPartition {
     pub log_start: Offset,
     /// The state at the log end, because appends store it with their batches.
     pub state: Vec<StateEntry>,
+    /// Where the batches are, unless a segment names another home.
     home: SegmentHome,
     /// The segments that have batches from the log start on.
     segments: Vec<BucketSegment>,
@@ -77,21 +88,32 @@ impl PointReader {
 
             let mut reader = Self { shards: BTreeMap::new(), rows: BTreeMap::new() };
             while let Some((snapshot, headers)) = reads.try_next().await? {
-                for (number, partition) in headers.partitions {
-                    let row = partition.row;
-                    let is_newest =
-                        reader.rows.get(&row.id).is_none_or(|(_, known)| known.row.moves.made_by <= row.moves.made_by);
-                    if !row.aside && is_newest {
-                        reader.rows.insert(row.id, (SegmentHome { shard: snapshot.number, number }, partition));
-                    }
-                }
-                reader.shards.insert(snapshot.number, PointShard { snapshot, state: headers.others });
+                reader.add_shard(snapshot, headers);
             }
             Ok(reader)
         })
     }
 
-    /// Returns a shard, unless its manifest or its headers are damaged.
+    fn add_shard(&mut self, snapshot: Snapshot, headers: Headers) {
+        for (number, partition) in headers.partitions {
+            let row = partition.row;
+            // `made_by` is the number of the move that created the row, so the newest row has the highest one.
+            let is_newest =
+                self.rows.get(&row.id).is_none_or(|other| other.partition.row.moves.made_by <= row.moves.made_by);
+            if !row.aside && is_newest {
+                let home = SegmentHome { shard: snapshot.number, number };
+                self.rows.insert(row.id, LocatedPartition { home, partition });
+            }
+        }
+        self.shards.insert(snapshot.number, PointShard { snapshot, state: headers.others });
+    }
+
+    fn check_headers_intact(&self, shard: u32) -> Result<(), StoreError> {
+        self.shard(shard)?;
+        Ok(())
+    }
+
+    /// Returns a shard. Fails if its manifest or its headers are damaged.
     fn shard(&self, number: u32) -> Result<&PointShard, StoreError> {
         let shard = self.shards.get(&number).ok_or_else(|| corrupt(format_args!("the point lacks shard {number}")))?;
         check_prefix(&shard.snapshot, SegmentPrefix::META)?;
@@ -101,15 +123,16 @@ impl PointReader {
     /// Finds a partition that the catalog has in `shard`. It is empty if that shard had not created it yet.
     pub fn partition(&self, id: PartitionId, shard: u32) -> Result<PointPartition, StoreError> {
         // In a damaged shard, a missing row would not prove that the partition is empty.
-        self.shard(shard)?;
-        let Some((home, StoredPartition { row, segments })) = self.rows.get(&id) else {
+        self.check_headers_intact(shard)?;
+        let Some(LocatedPartition { home, partition: StoredPartition { row, segments } }) = self.rows.get(&id) else {
             let home = SegmentHome { shard, number: 0 };
             return Ok(PointPartition { log_start: 0, state: Vec::new(), home, segments: Vec::new() });
         };
 
-        // A sealed row is complete only until the move's target has imported it.
+        // A seal means that the partition is moving to another shard. Once that shard has imported the partition, it has a newer row
+        // and may have more batches. So the sealed row may be used only if no such row was lost.
         if let Some(seal) = row.moves.seal {
-            self.shard(seal.target)?;
+            self.check_headers_intact(seal.target)?;
             if seal.is_imported {
                 return Err(corrupt(format_args!("shard {} lacks a partition that has moved there", seal.target)));
             }
@@ -117,8 +140,9 @@ impl PointReader {
 
         let mut state = Vec::new();
         for (key, value) in self.shard(home.shard)?.state.range(keys::state_range(home.number)) {
-            let stored = StateRow::decode(value).ok_or_else(|| corrupt("the partition's state cannot be decoded"))?;
-            state.push(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: stored.value });
+            let state_row =
+                StateRow::decode(value).ok_or_else(|| corrupt("the partition's state cannot be decoded"))?;
+            state.push(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: state_row.value });
         }
 
         let mut segments = segments.clone();
@@ -147,7 +171,7 @@ pub struct PartitionReader<'a> {
 }
 
 impl PartitionReader<'_> {
-    /// Returns the next batches, whose checksums are verified. The first batch may begin below the log start.
+    /// Returns the next batches, whose checksums are verified, or `None` at the log end. The first batch may begin below the log start.
     pub fn next_batches(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>> {
         Box::pin(async move {
             loop {
@@ -160,8 +184,8 @@ impl PartitionReader<'_> {
                 }
 
                 let Some(&segment) = self.segments.next() else { return Ok(None) };
-                let SegmentHome { shard, number } = segment.row.home.unwrap_or(self.partition.home);
-                let shard = &self.point.shard(shard)?.snapshot;
+                let SegmentHome { shard: shard_number, number } = segment.row.home.unwrap_or(self.partition.home);
+                let shard = &self.point.shard(shard_number)?.snapshot;
                 let next = segment.start.max(self.partition.log_start);
                 let cursor = Cursor::new(shard, segment.row.prefix, keys::batch(segment.row.prefix, number, next));
                 self.current = Some(SegmentReader { shard, number, segment, cursor, next, bytes: 0 });
@@ -183,6 +207,7 @@ struct SegmentReader<'a> {
 
 /// A batch or a pointer to it.
 struct BatchRow {
+    /// The batch's last offset.
     last: Offset,
     value: Bytes,
     pointer: Option<BatchPointer>,
@@ -199,6 +224,7 @@ impl BatchRow {
 }
 
 impl SegmentReader<'_> {
+    /// Returns the next batches, or an empty list at the end of the segment.
     async fn next_batches(&mut self) -> Result<Vec<Bytes>, StoreError> {
         let prefix = self.segment.row.prefix;
         let keys = keys::batch_range(prefix, self.number, self.next..self.segment.row.end);
@@ -219,30 +245,40 @@ impl SegmentReader<'_> {
         let batches: Vec<Bytes> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
 
         for (row, batch) in rows.iter().zip(&batches) {
-            let Some(first) = first_offset(batch, row.last) else {
-                let place = match row.pointer {
-                    Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),
-                    None => self.shard.folder("compacted"),
-                };
-                return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last)));
-            };
-
-            // Files are shared with other topics, so a damaged file concerns this partition only if offsets are missing. For a
-            // compacted topic it always does, because lost tombstones can bring removed batches back.
-            let follows_hole = first > self.next;
-            if follows_hole || prefix.class == RetentionClass::COMPACTED {
-                check_prefix(self.shard, prefix)?;
-            }
+            self.check_next_batch(row, batch)?;
             self.next = row.last + 1;
         }
         Ok(batches)
     }
 
+    /// Fails if the batch is corrupt, or if damage may have changed which batch comes next.
+    fn check_next_batch(&self, row: &BatchRow, batch: &[u8]) -> Result<(), StoreError> {
+        let prefix = self.segment.row.prefix;
+        let Some(first) = first_offset(batch, row.last) else {
+            let place = match row.pointer {
+                Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),
+                None => self.shard.folder("compacted"),
+            };
+            return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last)));
+        };
+
+        // Files are shared with other topics, so a damaged file concerns this partition only if offsets are missing. For a
+        // compacted topic it always does, because lost tombstones can bring removed batches back.
+        let follows_hole = first > self.next;
+        if follows_hole || prefix.class == RetentionClass::COMPACTED {
+            check_prefix(self.shard, prefix)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if batches of the segment were lost. Call it after the last batch.
     fn check_complete(&self, log_start: Offset) -> Result<(), StoreError> {
         let BucketSegment { start, row } = self.segment;
         if self.next < row.end {
             check_prefix(self.shard, row.prefix)?;
         }
+
+        // The sizes can be compared only if the segment was read from its start.
         if start >= log_start && self.bytes < row.bytes {
             let path = &self.shard.path;
             return Err(corrupt(format_args!("{path} lacks batches of the offsets {start}-{}", row.end - 1)));
@@ -251,7 +287,7 @@ impl SegmentReader<'_> {
     }
 }
 
-/// Returns a batch for each row of a run, which is one batch, or pointers that adjoin.
+/// Returns a batch for each row of `run`. A run is either one row whose value is the batch, or pointers to adjacent batches.
 async fn read_run(shard: &Snapshot, prefix: SegmentPrefix, run: &[BatchRow]) -> Result<Vec<Bytes>, StoreError> {
     let Some(first) = run[0].pointer else { return Ok(vec![run[0].value.clone()]) };
     let path = ObjectName { prefix, id: first.object }.path(&shard.folder("records"));

@@ -1,7 +1,10 @@
 //! Builds the objects of a new cluster from a restore point.
 //!
-//! The catalog's shard is opened in memory, where the caller changes it. A damaged point becomes a cluster with the same
-//! damage, which the caller repairs before it lets brokers in.
+//! 1. [`Restore::open`] plans the copy of each shard. It copies shard 0, which has the catalog, to a bucket in memory and opens it.
+//! 2. The caller changes the catalog there, through [`Restore::store`].
+//! 3. [`Restore::write`] copies the other shards to the target, then the CA and the credentials, and last the changed shard 0.
+//!
+//! A damaged point becomes a cluster with the same damage, which the caller repairs before it lets brokers start.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -49,7 +52,7 @@ pub struct Restore {
     pub catalog_damage: Option<ShardReport>,
     /// A store with the catalog's partition.
     pub store: Arc<BucketStore>,
-    /// A clock that stands at the time of the point, so that this machine's clock has no effect on the shard.
+    /// A clock that is stopped at the time of the point, so that this machine's clock has no effect on the shard.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -98,7 +101,8 @@ impl Restore {
             ShardEnvironment::new(BucketSettings::default(), ClusterClock::new(clock.clone()), CACHE_BYTES);
         let expected_epoch = None;
         let catalog = Shard::open(memory, 0, expected_epoch, environment).await?;
-        let store = BucketStore::new(Arc::new(|_| Some(0)));
+        let always_shard_0 = |_partition| Some(0);
+        let store = BucketStore::new(Arc::new(always_shard_0));
         store.insert(catalog.clone());
         Ok(Self { from: from.clone(), point, plans, catalog, catalog_damage, store, clock })
     }
@@ -107,7 +111,8 @@ impl Restore {
     pub async fn load_checksums(&mut self, transfers: &Transfers) -> Result<u64, StoreError> {
         let mut bytes: u64 = self.plans.iter().map(|plan| plan.bytes).sum();
         if self.from.is_backup && self.point.is_verified && transfers.has_copier() {
-            for plan in &mut self.plans[1..] {
+            let plans_without_catalog = &mut self.plans[1..];
+            for plan in plans_without_catalog {
                 let (checksums, covered_bytes) = StoreChecksums::load(plan).await?;
                 plan.checksums = Arc::new(checksums);
                 bytes -= covered_bytes;
@@ -119,7 +124,7 @@ impl Restore {
     pub async fn partition_ends(&self) -> Result<BTreeMap<PartitionId, PartitionEnd>, StoreError> {
         let mut ends = BTreeMap::<_, PartitionEnd>::new();
         for plan in &self.plans {
-            // A partition that has moved has rows in several shards.
+            // A partition that has moved is stored in several shards, so the maximum over all of them counts.
             for partition in retry(|| Headers::read(&plan.source)).await?.partitions.values() {
                 let end = ends.entry(partition.row.id).or_default();
                 if partition.row.aside {
@@ -159,7 +164,8 @@ impl Restore {
     ) -> Result<(), StoreError> {
         let bucket = target.bucket;
         // A checkpoint of the shard in memory captures the caller's changes.
-        let (_, manifest) = self.catalog.hold_writes(&self.point.id).await?.release().await?;
+        let hold = self.catalog.hold_writes(&self.point.id).await?;
+        let (_shard, catalog_manifest) = hold.release().await?;
         self.catalog.abort();
 
         let plans_without_catalog = &self.plans[1..];
@@ -172,6 +178,17 @@ impl Restore {
         // The description leaves out the addresses of the original cluster's brokers.
         let description = serde_json::json!({"cluster_id": self.point.cluster_id, "bootstrap_servers": []}).to_string();
         put(bucket, &bucket.path("public/cluster.json"), description).await?;
+        self.write_trust_files(bucket).await?;
+
+        // The catalog comes last, because brokers of release 0.3 wait only for its manifest.
+        let memory = &self.plans[0].target;
+        let catalog_plan = plan(memory, bucket, 0, catalog_manifest).await?;
+        write_catalog(&catalog_plan, epoch_step).await?;
+        Ok(())
+    }
+
+    /// Writes the CA and the credentials that the point has.
+    async fn write_trust_files(&self, bucket: &Bucket) -> Result<(), StoreError> {
         for name in TRUST_FILES {
             // A CA certificate without its key is removed, because brokers create a new CA only if both are missing.
             let is_ca_without_key = name == "public/ca.pem" && !self.point.trust_files.contains_key(CA_KEY);
@@ -181,10 +198,6 @@ impl Restore {
                 None => {}
             }
         }
-
-        // The catalog comes last, because brokers of release 0.3 wait only for its manifest.
-        let catalog_plan = plan(&self.plans[0].target, bucket, 0, manifest).await?;
-        write_catalog(&catalog_plan, epoch_step).await?;
         Ok(())
     }
 }
@@ -196,9 +209,9 @@ impl Drop for Restore {
 }
 
 async fn plan(source: &Bucket, target: &Bucket, number: u32, manifest: u64) -> Result<ShardPlan, StoreError> {
-    let mut listed = Listings::read(source, target, number).await?;
-    let shard = listed.source.snapshot(source, number, manifest).await?;
-    ShardPlan::copy(shard, &Snapshot::empty(target, number), &mut listed).await
+    let mut listings = Listings::read(source, target, number).await?;
+    let shard = listings.source.snapshot(source, number, manifest).await?;
+    ShardPlan::copy(shard, &Snapshot::empty(target, number), &mut listings).await
 }
 
 /// Copies shard 0 to or from memory, and writes its manifest. Returns the time that [`write_manifest`] returns.
@@ -213,41 +226,43 @@ async fn write_catalog(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreEr
 /// Writes the first manifest of a copied shard. Returns a time that is later than all of the shard's writes.
 async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreError> {
     let shard = &plan.source;
-    // Names of files begin with their time.
+    // A file's id contains the time of its creation.
     let newest_file_ms = shard.files.values().flatten().map(|file| file.id.value().timestamp_ms() as i64).max();
     let time_ms = newest_file_ms.unwrap_or(0) + 1;
 
-    let stored = match &shard.manifest {
-        Some(stored) => Manifest::of(stored),
+    let source_manifest = match &shard.manifest {
+        Some(manifest) => Manifest::of(manifest),
         None => Manifest { last_write: Headers::read(shard).await?.last_write, ..Manifest::default() },
     };
     // Like a new database, the shard has no write-ahead log and has had no compactor. The files have all writes of a checkpoint.
     let mut manifest = Manifest {
-        writer_epoch: stored.writer_epoch + epoch_step,
-        last_write: stored.last_write + 1,
-        trees: stored.trees,
+        writer_epoch: source_manifest.writer_epoch + epoch_step,
+        last_write: source_manifest.last_write + 1,
+        trees: source_manifest.trees,
         ..Manifest::default()
     };
 
-    let new = Snapshot::empty(&plan.target, shard.number);
-    // One more file has the rows that differ from the original's.
-    let mut files = FileWriter::new(&new, manifest.writer_epoch, manifest.last_write, time_ms);
-    // The journal members are brokers of the original cluster. If the new cluster asked them for the journal, they would refuse
-    // the original owner from then on.
+    let new_shard = Snapshot::empty(&plan.target, shard.number);
+    // One more file has the keys that differ from the original shard's.
+    let mut files = FileWriter::new(&new_shard, manifest.writer_epoch, manifest.last_write, time_ms);
+    // The list of journal members is deleted, because they are brokers of the original cluster. If the new cluster asked them for
+    // the journal, they would refuse the original owner from then on.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Feature::Backups), FORMAT_ROW)).await?;
     let new_files = files.finish().await?;
 
     if shard.is_manifest_lost {
-        // The repair builds a manifest from the files, with an epoch above the floor's.
+        // No manifest is written here. The repair builds one from the files, with an epoch above this floor's.
         write_floor(&plan.target, shard.number, Floor { epoch: manifest.writer_epoch, wal_id: 0 }).await?;
         return Ok(time_ms);
     }
 
-    // L0 files are listed newest first.
-    let headers = manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default();
-    headers.l0.splice(..0, new_files);
-    let path = new.numbered("manifest", 1);
-    put(&plan.target, &path, with_checksum(&path, manifest.encode(SegmentPrefixExtractor.name()).into())).await?;
+    // The new files go to the front, because L0 files are listed newest first.
+    let header_tree = manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default();
+    header_tree.l0.splice(..0, new_files);
+
+    let path = new_shard.numbered("manifest", 1);
+    let content = manifest.encode(SegmentPrefixExtractor.name());
+    put(&plan.target, &path, with_checksum(&path, content.into())).await?;
     Ok(time_ms)
 }

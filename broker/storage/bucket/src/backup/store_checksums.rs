@@ -101,16 +101,18 @@ impl StoreChecksums {
     }
 }
 
-/// Removes the entries of deleted objects, if there are many lists or no point is left.
-pub(super) async fn prune(backup: &Bucket, shard: u32, is_unused: bool) -> Result<(), StoreError> {
+/// Replaces the shard's lists by new ones without the entries of deleted objects. Does so only if there are many lists, or if no
+/// restore point is left.
+pub(super) async fn prune(backup: &Bucket, shard: u32, has_no_points: bool) -> Result<(), StoreError> {
     let lists = list_names(backup, shard).await?;
-    if lists.len() <= MAX_LISTS && !is_unused {
+    let is_due = lists.len() > MAX_LISTS || has_no_points;
+    if !is_due {
         return Ok(());
     }
 
-    let mut kept = Vec::new();
-    visit_unchanged(backup, shard, lists.clone(), &mut |_, fingerprint| kept.push(fingerprint)).await?;
-    write(backup, shard, &kept).await?;
+    let mut fingerprints = Vec::new();
+    visit_unchanged(backup, shard, lists.clone(), &mut |_, fingerprint| fingerprints.push(fingerprint)).await?;
+    write(backup, shard, &fingerprints).await?;
     delete_all(backup, lists.into_iter()).await
 }
 

@@ -1,6 +1,9 @@
 //! Keeps a restore and brokers from writing at the same URL at the same time.
 //!
-//! A restore writes its *marker* and then looks for the CA's key, which brokers write. Brokers do not start while the marker exists.
+//! A restore writes an object, its *marker*, and deletes it when it has finished. Brokers do not start while the marker exists.
+//! After writing the marker, the restore looks for the CA's key: if that exists, a broker has started first, and the restore gives up.
+//!
+//! The functions of this file are the brokers' checks. [`RestoreTarget`] is the restore's side: `check`, `begin`, and `finish`.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -25,7 +28,7 @@ const OUTCOME: &str = "private/restored.json";
 /// The folder that has objects once brokers have served the cluster.
 const CONTROLLERS: &str = "controller";
 const ADMIN_CREDENTIAL: &str = "admin/admin.json";
-/// The fence of the first controller, which is written once, and which garbage collection keeps.
+/// The first write-ahead log object of shard 0, with which the first controller fenced it. Garbage collection never deletes it.
 const FIRST_FENCE: &str = "shards/0/wal/00000000000000000001.sst";
 
 /// How a restore has ended. A repeated command reports the same.
@@ -47,10 +50,11 @@ async fn has_folder(bucket: &Bucket, name: &str) -> Result<bool, StoreError> {
 /// The content of the marker, if a restore is unfinished. The marker is ignored once brokers have served the cluster, because
 /// release 0.3 could leave it behind.
 async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
-    match get(bucket, &bucket.path(MARKER)).await? {
-        Some(marker) if !has_folder(bucket, CONTROLLERS).await? => Ok(Some(String::from_utf8_lossy(&marker).into())),
-        _ => Ok(None),
+    let Some(marker) = get(bucket, &bucket.path(MARKER)).await? else { return Ok(None) };
+    if has_folder(bucket, CONTROLLERS).await? {
+        return Ok(None);
     }
+    Ok(Some(String::from_utf8_lossy(&marker).into()))
 }
 
 /// Fails if a broker must not start at this URL.
@@ -66,7 +70,8 @@ pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreE
         return Ok(());
     }
 
-    if !has_secrets(bucket).await? || !has_folder(bucket, "shards").await? {
+    let has_cluster = has_secrets(bucket).await? && has_folder(bucket, "shards").await?;
+    if !has_cluster {
         return Err(rejected(format_args!(
             "there is no cluster at {url}, and `cluster.create` is false; check `cluster.url`, or restore the cluster \
              with `lockgate backup restore`, which needs an empty URL"
@@ -81,8 +86,8 @@ pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreE
     Ok(())
 }
 
-/// Whether the CA's key or the admin's credential exists. Brokers that outlive their bucket can write shards again,
-/// but neither of these files.
+/// Whether the CA's key or the admin's credential exists. Shards alone do not prove that a cluster exists: brokers that keep running
+/// after their bucket was emptied can write shards again, but neither of these files.
 async fn has_secrets(bucket: &Bucket) -> Result<bool, StoreError> {
     Ok(has_object(bucket, CA_KEY).await? || has_object(bucket, ADMIN_CREDENTIAL).await?)
 }
@@ -109,7 +114,7 @@ async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
         return Ok(false);
     }
 
-    // A damaged shard stays offline, and brokers report why.
+    // A damaged shard does not count as lost: it stays offline, so no controller begins an empty catalog in it.
     let shard = match Snapshot::read(bucket, 0).await {
         Err(StoreError::Corrupt(_)) => return Ok(false),
         read => read?,
@@ -124,10 +129,11 @@ pub async fn is_emptied(bucket: &Bucket) -> Result<bool, StoreError> {
     if has_object(bucket, FIRST_FENCE).await? {
         return Ok(false);
     }
-    Ok(!has_secrets(bucket).await? || !has_folder(bucket, "shards/0/manifest").await?)
+    let has_cluster = has_secrets(bucket).await? && has_folder(bucket, "shards/0/manifest").await?;
+    Ok(!has_cluster)
 }
 
-/// What the restore that filled this bucket has left, to compare it with a later state. Fails while a restore runs.
+/// The serialized [`RestoreOutcome`], if this cluster was restored. A change in it shows another restore. Fails while a restore runs.
 pub async fn last_restore(bucket: &Bucket) -> Result<Option<Bytes>, StoreError> {
     check_no_restore(bucket).await?;
     get(bucket, &bucket.path(OUTCOME)).await
@@ -161,32 +167,45 @@ impl<'a> RestoreTarget<'a> {
         rejected(format_args!("{} is not empty: it has {content}; restore to a new URL", self.bucket.object_url("")))
     }
 
-    /// Fails unless the point can be restored here. Returns the outcome if it has been already.
+    /// Fails unless the point can be restored here. Returns the outcome if it is already restored, and `None` if that is still to do.
     pub async fn check(&self) -> Result<Option<RestoreOutcome>, StoreError> {
-        let own = self.point.status();
+        let point = self.point.status();
         if let Some(marker) = read_marker(self.bucket).await? {
-            let (marked_id, marked_origin_and_word) = marker.split_once(' ').unwrap_or_default();
-            // An unfinished restore may be continued with the same or a later point of its cluster, since its own point may be gone
-            // by now. A later point has the same shards or more, and shares most objects.
-            let can_continue = marked_origin_and_word.starts_with(&own.origin) && marked_id <= own.id.as_str();
-            let first_objects = self.bucket.store.list(Some(&self.bucket.path("shards"))).take(2);
-            let has_only_marker = first_objects.try_collect::<Vec<_>>().await.is_ok_and(|found| found.len() == 1);
-            if can_continue || has_only_marker {
-                return Ok(None);
-            }
-            return Err(self.not_empty(&format!("an unfinished restore of the point {marked_id:?}")));
+            self.check_can_take_over(&marker, &point).await?;
+            return Ok(None);
         }
 
         if let Some(json) = get(self.bucket, &self.bucket.path(OUTCOME)).await?
             && let Ok(outcome) = serde_json::from_slice::<RestoreOutcome>(&json)
             && has_folder(self.bucket, "shards/0").await?
         {
-            if outcome.point.id == own.id && outcome.point.origin == own.origin {
+            if outcome.point.id == point.id && outcome.point.origin == point.origin {
                 return Ok(Some(outcome));
             }
             return Err(self.not_empty(&format!("a cluster that was restored from the point {}", outcome.point.id)));
         }
 
+        self.check_empty().await?;
+        Ok(None)
+    }
+
+    /// Fails unless a restore of `point` may take over from the unfinished restore that wrote `marker`.
+    async fn check_can_take_over(&self, marker: &str, point: &RestorePointStatus) -> Result<(), StoreError> {
+        let (marked_id, marked_origin_and_word) = marker.split_once(' ').unwrap_or_default();
+        // An unfinished restore may be continued with the same or a later point of its cluster, since its own point may be gone
+        // by now. A later point has the same shards or more, and shares most objects.
+        let can_continue = marked_origin_and_word.starts_with(&point.origin) && marked_id <= point.id.as_str();
+
+        // Any point may take over if nothing was copied yet. The marker is in `shards` too, so a second object would be a copy.
+        let first_objects = self.bucket.store.list(Some(&self.bucket.path("shards"))).take(2);
+        let has_only_marker = first_objects.try_collect::<Vec<_>>().await.is_ok_and(|found| found.len() == 1);
+        if can_continue || has_only_marker {
+            return Ok(());
+        }
+        Err(self.not_empty(&format!("an unfinished restore of the point {marked_id:?}")))
+    }
+
+    async fn check_empty(&self) -> Result<(), StoreError> {
         for folder in ["shards", "floors", CONTROLLERS, BACKUP, POINTS] {
             if has_folder(self.bucket, folder).await? {
                 return Err(self.not_empty(&format!("{folder}/")));
@@ -195,7 +214,7 @@ impl<'a> RestoreTarget<'a> {
         if has_object(self.bucket, CA_KEY).await? {
             return Err(self.not_empty(CA_KEY));
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Writes the marker, which keeps brokers out. Then removes what an earlier attempt has written, except the copied objects,
@@ -204,21 +223,27 @@ impl<'a> RestoreTarget<'a> {
         let bucket = self.bucket;
         let is_continued = read_marker(bucket).await?.is_some();
         put(bucket, &bucket.path(MARKER), self.marker.clone()).await?;
-        if !is_continued {
-            if has_object(bucket, CA_KEY).await? {
-                delete(bucket, &bucket.path(MARKER)).await?;
-                return Err(self.not_empty("a broker that has just started"));
-            }
-            return Ok(());
+        if is_continued {
+            return self.clear_earlier_attempt().await;
         }
 
+        if has_object(bucket, CA_KEY).await? {
+            delete(bucket, &bucket.path(MARKER)).await?;
+            return Err(self.not_empty("a broker that has just started"));
+        }
+        Ok(())
+    }
+
+    async fn clear_earlier_attempt(&self) -> Result<(), StoreError> {
+        let bucket = self.bucket;
         let mut folders = Vec::new();
         for shard in self.point.manifests.keys() {
             folders.extend(["manifest", "wal", "compactions"].map(|folder| format!("shards/{shard}/{folder}")));
         }
         folders.extend(["shards/0/compacted", "floors"].map(str::to_owned));
         for folder in folders {
-            delete_all(bucket, list(&*bucket.store, &bucket.path(&folder)).await?.into_keys()).await?;
+            let objects = list(&*bucket.store, &bucket.path(&folder)).await?;
+            delete_all(bucket, objects.into_keys()).await?;
         }
         Ok(())
     }
@@ -231,7 +256,7 @@ impl<'a> RestoreTarget<'a> {
         Ok(())
     }
 
-    /// Lets brokers in.
+    /// Stores the outcome and deletes the marker, so that brokers can start.
     pub async fn finish(&self, outcome: &RestoreOutcome) -> Result<(), StoreError> {
         self.check_own().await?;
         put(self.bucket, &self.bucket.path(OUTCOME), serde_json::json!(outcome).to_string()).await?;

@@ -3,6 +3,9 @@
 //! An object is copied in one of two ways. The *copier* asks the store for a server-side copy. If there is none, or it does not
 //! work, the object *passes through* this process: it is downloaded and uploaded. A *fault* is damage to an object, and is
 //! returned as `Ok(Some(fault))`; `Ok(None)` means that the object is intact.
+//!
+//! [`Transfers::run`] starts a [`Job`] for each object, which is one of SlateDB's *files* or a data object. A *large* file is
+//! streamed in parts; all other objects are held in memory as a whole. A [`Fingerprint`] is the store's own checksum of an object.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -39,6 +42,7 @@ const MAX_OBJECTS: usize = 384;
 
 /// What the transfers of one command share.
 pub struct Transfers {
+    /// Limits the bytes in transfer.
     window: Arc<Window>,
     max_objects: usize,
     /// Only a few large files are in transfer, so that an interruption loses little.
@@ -133,7 +137,7 @@ impl Transfers {
 
         let mut running = JoinSet::new();
         for plan in plans {
-            let job = |object, size, action| Job {
+            let new_job = |object, size, action| Job {
                 transfers: self.clone(),
                 source: plan.source.clone(),
                 target: plan.target.clone(),
@@ -144,25 +148,35 @@ impl Transfers {
                 action,
             };
             for (file, action) in &plan.files {
-                running.spawn(job(Object::File(file.clone().into()), file.meta.size, *action).run());
-                join_until(&mut running, self.max_objects - 1).await?;
+                let job = new_job(Object::File(Box::new(file.clone())), file.meta.size, *action);
+                self.spawn_and_wait_for_room(job, &mut running).await?;
             }
 
             for &prefix in plan.source.files.keys() {
                 if !plan.objects.values().any(|objects| objects.has_prefix(prefix)) {
                     continue;
                 }
-                // The rows are read again, because the plan would otherwise have to hold all of them.
+                // A job needs the object's row, which describes its content. The plan omits the rows to save memory, so they are read again.
                 let mut rows = ObjectRows::of_prefix(&plan.source, prefix);
                 while let Some((name, row)) = rows.next().await? {
                     let planned = plan.objects.iter().find_map(|(action, objects)| Some((*action, objects.get(name)?)));
                     let Some((action, size)) = planned else { continue };
-                    running.spawn(job(Object::Data(name, row), size, action).run());
-                    join_until(&mut running, self.max_objects - 1).await?;
+                    let job = new_job(Object::Data(name, row), size, action);
+                    self.spawn_and_wait_for_room(job, &mut running).await?;
                 }
             }
         }
         join_until(&mut running, 0).await
+    }
+
+    /// Starts `job`, and returns when one more job may be started.
+    async fn spawn_and_wait_for_room(
+        &self,
+        job: Job,
+        tasks: &mut JoinSet<Result<(), StoreError>>,
+    ) -> Result<(), StoreError> {
+        tasks.spawn(job.run());
+        join_until(tasks, self.max_objects - 1).await
     }
 }
 
@@ -213,19 +227,19 @@ impl Job {
         Ok(())
     }
 
-    /// Returns what is wrong with the source's object, unless the target has an intact one.
+    /// Carries out the job's action once. Returns the fault of the source's object, unless the target has an intact copy.
     async fn attempt(&self) -> Result<Option<Fault>, StoreError> {
         let progress = &self.transfers.progress;
         let fault = match self.action {
             Action::Verify => return Ok(self.read(&self.source.bucket).await?.fault),
             Action::Copy => self.copy().await?,
             Action::Mend => {
-                let old = self.check_target().await?;
-                if old.fault.is_none() {
+                let existing_copy = self.check_target().await?;
+                if existing_copy.fault.is_none() {
                     progress.send_modify(|progress| progress.copied.skipped += 1);
                     return Ok(None);
                 }
-                self.pass_through(&old.bytes).await?
+                self.pass_through(&existing_copy.bytes).await?
             }
         };
 
@@ -243,26 +257,28 @@ impl Job {
 
     /// Copies an object that the target lacks: on the server side if possible, and else through this process.
     async fn copy(&self) -> Result<Option<Fault>, StoreError> {
-        let works = &self.transfers.copier_works;
+        let no_damaged_copy = &[];
+        let copier_works = &self.transfers.copier_works;
+        let has_copier_failed = copier_works.get() == Some(&false);
         let copier = match &self.transfers.copier {
-            Some(copier) if works.get() != Some(&false) => copier,
-            _ => return self.pass_through(&[]).await,
+            Some(copier) if !has_copier_failed => copier,
+            _ => return self.pass_through(no_damaged_copy).await,
         };
 
         // The copy is verified whatever the answer: some stores answer a failed copy with 200, or take it for an empty upload.
         let answer = copier.copy(&self.path(&self.source.bucket), &self.path(&self.target)).await;
         if self.is_intact_copy().await? {
-            _ = works.set(true);
+            _ = copier_works.set(true);
             return Ok(None);
         }
 
-        let fault = self.pass_through(&[]).await?;
+        let fault = self.pass_through(no_damaged_copy).await?;
         if fault.is_some() {
             // The source is damaged, so the failure says nothing about the copier.
             return Ok(fault);
         }
 
-        let is_first_verdict = works.set(false).is_ok();
+        let is_first_verdict = copier_works.set(false).is_ok();
         if is_first_verdict {
             let reason = match answer {
                 Ok(()) => "it reported a copy that was missing or differed".to_owned(),
@@ -273,7 +289,7 @@ impl Job {
         Ok(None)
     }
 
-    /// Whether this is a backup's job. Only a restore copies corrupt objects.
+    /// Whether the target is a backup. That follows from `corrupt_objects`: a backup skips them, and a restore copies them.
     fn fills_backup(&self) -> bool {
         self.corrupt_objects == CorruptObjects::Skip
     }
@@ -390,25 +406,30 @@ impl Job {
                 let has_size = bytes.len() as u64 >= row.bytes();
                 has_size && matches_pointers(&bytes, &self.source, *name, row).await?
             }
-            Object::File(file) => {
-                let memory = memory_bucket();
-                let meta = ObjectMeta { size: bytes.len() as u64, ..file.meta.clone() };
-                put(&memory, &meta.location, bytes.clone()).await?;
-                let mut check = self.begin_check(&memory, file, meta).await?;
-                check.add(&bytes);
-                check.is_intact()
-            }
+            Object::File(file) => self.is_intact_file(file, &bytes).await?,
         };
         Ok(Found { bytes, fault: (!is_intact).then_some(Fault::Corrupt), fingerprint })
+    }
+
+    async fn is_intact_file(&self, file: &StoredFile, bytes: &Bytes) -> Result<bool, StoreError> {
+        // The check reads the file's index from a bucket. One in memory avoids a second download.
+        let memory = memory_bucket();
+        let meta = ObjectMeta { size: bytes.len() as u64, ..file.meta.clone() };
+        put(&memory, &meta.location, bytes.clone()).await?;
+
+        let mut check = self.begin_check(&memory, file, meta).await?;
+        check.add(bytes);
+        Ok(check.is_intact())
     }
 
     async fn begin_check(&self, bucket: &Bucket, file: &StoredFile, meta: ObjectMeta) -> Result<FileCheck, StoreError> {
         FileCheck::begin(&Snapshot::empty(bucket, self.source.number), &StoredFile { meta, ..file.clone() }).await
     }
 
+    /// Downloads the whole object. Returns `None` if it does not exist.
     async fn load(&self, bucket: &Bucket) -> Result<Option<(ObjectMeta, Bytes)>, StoreError> {
         let path = self.path(bucket);
-        // Full data objects are a little larger than a part.
+        // Full data objects are a little larger than a part. The factor lets them be read with one request too.
         if self.size <= 2 * PART_BYTES {
             let response = match bucket.store.get(&path).await {
                 Err(Error::NotFound { .. }) => return Ok(None),
@@ -441,22 +462,23 @@ impl Job {
         // Parts are reserved in order, so none waits for memory that a later one holds.
         let mut reads = stream::iter(parts(meta.size))
             .then(|range| async move { (range, self.transfers.window.reserve(PART_BYTES).await) })
-            .map(|(range, reserved)| async move {
+            .map(|(range, reservation)| async move {
                 let bytes = read_range(bucket, path, range).await?;
-                Ok::<_, StoreError>((bytes, reserved))
+                Ok::<_, StoreError>((bytes, reservation))
             })
             .buffered(PARALLEL_PARTS)
             .boxed();
 
         let mut check = self.begin_check(bucket, file, meta).await?;
         let mut writes = JoinSet::new();
-        while let Some((bytes, reserved)) = reads.try_next().await? {
+        while let Some((bytes, reservation)) = reads.try_next().await? {
             check.add(&bytes);
             if let Some(upload) = &mut upload {
                 let part = upload.put_part(bytes.into());
                 let to = self.path(&self.target);
                 writes.spawn(async move {
-                    let _reserved = reserved;
+                    // The part's memory stays reserved until it is uploaded.
+                    let _reservation = reservation;
                     part.await.map_err(|error| failed("writing", &to, &error))
                 });
             }

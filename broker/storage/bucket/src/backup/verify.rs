@@ -1,4 +1,8 @@
 //! Finds the missing and corrupt objects of restore points, with one listing of each shard for all of them. It only reads.
+//!
+//! A point needs SlateDB's *files*, which are grouped by key *prefix*, and the data objects that those files refer to. The listing
+//! shows which of them are missing or too short. Their content is read only if the caller passes `checksums`: the [`Transfers`] that
+//! do the reading.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,17 +15,20 @@ use lockgate_common::extensions::RestorePointStatus;
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
 
-use super::inventory::{Inventory, file_ids, needed_objects};
+use super::inventory::{Inventory, ObjectSizes, file_ids, needed_objects};
 use super::plan::{Action, ShardPlan};
 use super::transfer::{CorruptObjects, Transfers};
 use super::{PARALLEL_SHARDS, PointStore, RestorePoint};
 use crate::check::Fault;
 use crate::check::snapshot::Snapshot;
+use crate::keys::SegmentPrefix;
 
 /// The most damaged objects that are reported by name for each shard of a point.
 const MAX_NAMED_OBJECTS: usize = 100;
 
 type Faults = BTreeMap<Path, Fault>;
+/// A point's position in the list of the points that are verified.
+type PointIndex = usize;
 
 impl PointStore {
     /// The status of all points, verified without checksums. If that fails or times out, they are returned as unverified.
@@ -42,21 +49,23 @@ impl PointStore {
         checksums: Option<&'a Arc<Transfers>>,
     ) -> BoxFuture<'a, Result<Vec<RestorePointStatus>, StoreError>> {
         Box::pin(async move {
-            let listed = if id.is_some() { Vec::new() } else { self.ids().await? };
-            let points = if id.is_some() { vec![self.read(id).await?] } else { self.read_valid().await? };
+            let (listed_ids, points) = match id {
+                Some(_) => (Vec::new(), vec![self.read(id).await?]),
+                None => (self.ids().await?, self.read_valid().await?),
+            };
             let mut statuses = self.statuses_of(&points).await?;
             self.verify_objects(&points, checksums, &mut statuses).await?;
 
             // A point that is listed but could not be read has a corrupt record.
-            for id in listed.into_iter().filter(|id| points.iter().all(|point| point.id != *id)) {
+            for id in listed_ids.into_iter().filter(|id| points.iter().all(|point| point.id != *id)) {
                 let record = Fault::Corrupt.of_object(&self.bucket, &self.folder().join(id.as_str()));
                 statuses.push(RestorePointStatus { id, damaged_objects: vec![record], ..Default::default() });
             }
             statuses.sort_by(|one, other| one.id.cmp(&other.id));
 
-            // A point that was deleted meanwhile is not damaged.
-            let ids = self.ids().await?;
-            statuses.retain(|status| ids.contains(&status.id));
+            // A point that was deleted meanwhile would look damaged, so it is left out.
+            let remaining_ids = self.ids().await?;
+            statuses.retain(|status| remaining_ids.contains(&status.id));
             Ok(statuses)
         })
     }
@@ -68,22 +77,22 @@ impl PointStore {
         checksums: Option<&Arc<Transfers>>,
         statuses: &mut [RestorePointStatus],
     ) -> Result<(), StoreError> {
-        // For each shard of each origin: the indexes of its points, with their manifests.
-        let mut shards = BTreeMap::<_, BTreeMap<_, _>>::new();
+        // A backup has a folder for each cluster. This maps a folder and a shard number to the manifest id of each point there.
+        let mut shards = BTreeMap::<_, BTreeMap<PointIndex, u64>>::new();
         for (index, point) in points.iter().enumerate() {
             for (&number, &manifest) in &point.manifests {
                 shards.entry((self.data(point).prefix, number)).or_default().insert(index, manifest);
             }
         }
 
-        let mut verified = stream::iter(shards)
-            .map(|((prefix, number), manifests)| async move {
-                let data = Bucket { prefix, ..self.bucket.clone() };
-                verify_shard(&data, number, manifests, checksums).await.map(|found| (number, found))
+        let mut results = stream::iter(shards)
+            .map(|((folder, number), manifests)| async move {
+                let data = Bucket { prefix: folder, ..self.bucket.clone() };
+                verify_shard(&data, number, manifests, checksums).await.map(|faults_by_point| (number, faults_by_point))
             })
             .buffered(PARALLEL_SHARDS);
-        while let Some((number, found)) = verified.try_next().await? {
-            for (index, faults) in found {
+        while let Some((number, faults_by_point)) = results.try_next().await? {
+            for (index, faults) in faults_by_point {
                 self.add_faults(&mut statuses[index], number, faults);
             }
         }
@@ -101,10 +110,14 @@ impl PointStore {
             self.add_faults(&mut status, plan.source.number, faults_of(&plan.source));
         }
         if status.is_damaged() {
-            // The read fails if the point was deleted meanwhile.
-            self.read(Some(&point.id)).await?;
+            self.check_not_deleted(point).await?;
         }
         Ok(status)
+    }
+
+    async fn check_not_deleted(&self, point: &RestorePoint) -> Result<(), StoreError> {
+        self.read(Some(&point.id)).await?;
+        Ok(())
     }
 
     fn add_faults(&self, status: &mut RestorePointStatus, shard: u32, faults: Faults) {
@@ -120,22 +133,22 @@ fn faults_of(shard: &Snapshot) -> Faults {
     shard.damaged.lock().iter().map(|(path, damage)| (path.clone(), damage.fault)).collect()
 }
 
-/// Finds the faults of one shard in several points. The keys of `manifests` and of the result are indexes of points.
+/// Finds the faults of one shard in several points.
 async fn verify_shard(
     data: &Bucket,
     number: u32,
-    manifests: BTreeMap<usize, u64>,
+    manifests: BTreeMap<PointIndex, u64>,
     checksums: Option<&Arc<Transfers>>,
-) -> Result<BTreeMap<usize, Faults>, StoreError> {
-    let listed = Inventory::list(data, number).await?;
+) -> Result<BTreeMap<PointIndex, Faults>, StoreError> {
+    let listing = Inventory::list(data, number).await?;
     // The objects whose checksums are still to be verified. Points share objects, and each is read only once.
-    let mut unread = if checksums.is_some() { listed.clone() } else { Inventory::default() };
+    let mut unread = if checksums.is_some() { listing.clone() } else { Inventory::default() };
     // The sets of file ids that an earlier point had under one prefix, without damage. They need no second scan.
-    let mut intact = BTreeSet::new();
+    let mut intact_file_sets = BTreeSet::new();
     let mut faults_by_point = BTreeMap::new();
 
     for (index, manifest) in manifests {
-        let shard = Arc::new(listed.snapshot(data, number, manifest).await?);
+        let shard = Arc::new(listing.snapshot(data, number, manifest).await?);
         let records = shard.folder("records");
         let mut plan = ShardPlan::empty(shard.clone(), data);
         for file in shard.files.values().flatten() {
@@ -146,39 +159,51 @@ async fn verify_shard(
         }
 
         let mut prefixes = Vec::from_iter(shard.files.keys().copied());
-        prefixes.retain(|prefix| !intact.contains(&file_ids(&shard, *prefix)));
+        prefixes.retain(|prefix| !intact_file_sets.contains(&file_ids(&shard, *prefix)));
         let mut scans = needed_objects(&shard, prefixes.clone());
-        while let Some((prefix, needed)) = scans.try_next().await? {
-            let mut noted_faults = 0;
-            for (name, least_size) in needed.into_entries() {
-                let fault = match listed.objects.get(name) {
-                    None => Some(Fault::Missing),
-                    Some(size) if size < least_size => Some(Fault::Corrupt),
-                    Some(_) => None,
-                };
-                if let Some(fault) = fault
-                    && noted_faults < MAX_NAMED_OBJECTS
-                {
-                    shard.note(name.path(&records), fault, Some(prefix));
-                    noted_faults += 1;
-                } else if let Some(size) = unread.objects.get(name) {
-                    unread.objects.remove(name);
-                    plan.add_object(name, size, Action::Verify);
-                }
-            }
+        while let Some((prefix, needed_sizes)) = scans.try_next().await? {
+            check_data_objects(prefix, needed_sizes, &listing, &mut unread, &mut plan);
         }
 
         if let Some(transfers) = checksums {
             transfers.run(&[plan], CorruptObjects::Skip).await?;
             // A damaged object is read again for each later point that needs it.
             for path in faults_of(&shard).keys() {
-                unread.add_from(&listed, &records, path);
+                unread.add_from(&listing, &records, path);
             }
         }
 
         prefixes.retain(|prefix| !shard.lacks_rows(*prefix));
-        intact.extend(prefixes.into_iter().map(|prefix| file_ids(&shard, prefix)));
+        intact_file_sets.extend(prefixes.into_iter().map(|prefix| file_ids(&shard, prefix)));
         faults_by_point.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS).collect());
     }
     Ok(faults_by_point)
+}
+
+/// Notes in `plan.source` which of the needed data objects are missing or too short. Moves the others from `unread` to the plan.
+fn check_data_objects(
+    prefix: SegmentPrefix,
+    needed_sizes: ObjectSizes,
+    listing: &Inventory,
+    unread: &mut Inventory,
+    plan: &mut ShardPlan,
+) {
+    let records = plan.source.folder("records");
+    let mut noted_faults = 0;
+    for (name, least_size) in needed_sizes.into_entries() {
+        let fault = match listing.objects.get(name) {
+            None => Some(Fault::Missing),
+            Some(size) if size < least_size => Some(Fault::Corrupt),
+            Some(_) => None,
+        };
+        if let Some(fault) = fault
+            && noted_faults < MAX_NAMED_OBJECTS
+        {
+            plan.source.note(name.path(&records), fault, Some(prefix));
+            noted_faults += 1;
+        } else if let Some(size) = unread.objects.get(name) {
+            unread.objects.remove(name);
+            plan.add_object(name, size, Action::Verify);
+        }
+    }
 }

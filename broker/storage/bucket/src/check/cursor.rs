@@ -1,5 +1,8 @@
 //! Reads the newest version of each row of a segment prefix, in key order, by merging the prefix's files and the write-ahead log.
 //! Unlike SlateDB's scans, it notes a damaged block and continues after it.
+//!
+//! A *row* is a key of SlateDB with its value or tombstone. Each file, and the write-ahead log, is a *source* of sorted rows. Each
+//! step of the merge takes one row from the source with the smallest next key, and sorts that source in again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -20,16 +23,24 @@ use super::window::WindowStore;
 
 /// A cache size above that of any index (bytes). Each file has a cache that holds only its own index.
 const INDEX_CACHE_BYTES: usize = 1 << 30;
+/// The source number of the write-ahead log. It sorts before the files, so the log wins over a file's row with the same sequence
+/// number, which a fenced owner may have written.
+const WAL_SOURCE: usize = 0;
+/// Sorts after everything that follows the prefix in a key.
+const AFTER_ALL_KEYS: [u8; 16] = [0xFF; 16];
 
 pub(crate) struct Cursor<'a> {
     shard: &'a Snapshot,
     prefix: SegmentPrefix,
+    /// The key at which the scan starts.
     from: Bytes,
     /// The files and the write-ahead log, ordered by their next rows. A file is opened when the scan reaches its first key.
     sources: BTreeMap<Position, Box<Source<'a>>>,
+    /// The key of the row that was taken last. More rows with this key are older versions.
     last_key: Bytes,
-    /// The highest number and time (ms since 1970) of the writes so far.
+    /// The highest sequence number of the rows so far.
     pub last_write: u64,
+    /// The latest write time of the rows so far (ms since 1970).
     pub last_write_ms: i64,
 }
 
@@ -38,7 +49,7 @@ pub(crate) struct Cursor<'a> {
 struct Position {
     key: Bytes,
     sequence: Reverse<u64>,
-    /// The write-ahead log is source 0, and the files count from 1.
+    /// [`WAL_SOURCE`], or the number of a file, from 1 on.
     source: usize,
 }
 
@@ -52,6 +63,7 @@ impl Position {
 struct Source<'a> {
     /// The file of these rows, or `None` for the write-ahead log.
     file: Option<&'a StoredFile>,
+    /// Set when the file has been opened.
     opened: Option<UnreadBlocks>,
     /// The rows that were read, and not yet returned.
     rows: VecDeque<RowEntry>,
@@ -81,10 +93,9 @@ impl<'a> Cursor<'a> {
             sources.insert(position, Box::new(Source { file: Some(file), ..Source::default() }));
         }
 
-        // As source 0, the write-ahead log wins over a file's row with the same sequence number, which a fenced owner may have written.
         let rows: VecDeque<_> = shard.wal.range(key_range(prefix)).map(|(_, row)| row.clone()).collect();
         if let Some(first) = rows.front() {
-            let position = Position::of(first, 0);
+            let position = Position::of(first, WAL_SOURCE);
             sources.insert(position, Box::new(Source { rows, ..Source::default() }));
         }
 
@@ -93,10 +104,14 @@ impl<'a> Cursor<'a> {
 
     /// The next key in a range, with its value. Rows before the range are skipped.
     pub(crate) async fn next(&mut self, keys: &Range<Bytes>) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        while let Some(first) = self.sources.first_entry()
-            && first.key().key < keys.end
-        {
-            let (position, mut source) = first.remove_entry();
+        while let Some(first_source) = self.sources.first_entry() {
+            let position = first_source.key();
+            if position.key >= keys.end {
+                break;
+            }
+
+            // Take the source's next row, and sort the source in again by the row after it.
+            let (position, mut source) = first_source.remove_entry();
             let row = source.rows.pop_front();
             if let Some(file) = source.file
                 && source.rows.is_empty()
@@ -155,6 +170,7 @@ impl<'a> Cursor<'a> {
         Ok(Some(UnreadBlocks { sst, blocks: first_block..index.len() }))
     }
 
+    /// Notes in the snapshot that the file is corrupt.
     fn note(&self, file: &StoredFile) {
         self.shard.note(file.meta.location.clone(), Fault::Corrupt, Some(self.prefix));
     }
@@ -174,24 +190,25 @@ pub(crate) async fn open_file(shard: &Snapshot, file: &StoredFile) -> Result<Ope
     let reader = SstReader::new(shard.path.clone(), store.clone(), Some(Arc::new(cache.build())), None);
 
     let opened_by_footer = decoded(reader.open(file.id.value())).await?;
-    let has_footer = match &opened_by_footer {
-        Some(opened) => file.handle.as_ref().is_none_or(|in_manifest| in_manifest.info == *opened.info()),
+    let has_intact_footer = match &opened_by_footer {
+        Some(sst) => file.handle.as_ref().is_none_or(|in_manifest| in_manifest.info == *sst.info()),
         None => false,
     };
-    let Some(opened) = opened_by_footer.or_else(|| reader.open_with_handle(file.handle.clone()?).ok()) else {
+    let Some(sst) = opened_by_footer.or_else(|| reader.open_with_handle(file.handle.clone()?).ok()) else {
         return Ok(OpenedFile { content: None, is_damaged: true });
     };
 
-    let info = opened.info();
+    let info = sst.info();
     let filter = store.read(info.filter_offset..info.filter_offset + info.filter_len).await.map_err(unknown)?;
-    let index = decoded(opened.index()).await?;
-    let is_damaged = !has_footer
-        || index.is_none()
-        || filter.is_some_and(|filter| !ends_with_crc(&filter))
-        || decoded(opened.stats()).await?.is_none();
-    Ok(OpenedFile { content: index.map(|index| (opened, index)), is_damaged })
+    let index = decoded(sst.index()).await?;
+    let is_intact = has_intact_footer
+        && index.is_some()
+        && filter.is_none_or(|filter| ends_with_crc(&filter))
+        && decoded(sst.stats()).await?.is_some();
+    Ok(OpenedFile { content: index.map(|index| (sst, index)), is_damaged: !is_intact })
 }
 
+/// Whether the last four bytes are the CRC-32 of the bytes before them.
 pub(crate) fn ends_with_crc(bytes: &[u8]) -> bool {
     bytes.split_last_chunk().is_some_and(|(data, stored)| {
         let mut crc = flate2::Crc::new();
@@ -202,5 +219,7 @@ pub(crate) fn ends_with_crc(bytes: &[u8]) -> bool {
 
 /// All keys with a prefix.
 pub(crate) fn key_range(prefix: SegmentPrefix) -> Range<Bytes> {
-    prefix.to_bytes()..[&prefix.to_bytes()[..], &[0xFF; 16]].concat().into()
+    let start = prefix.to_bytes();
+    let end = [&start[..], &AFTER_ALL_KEYS].concat();
+    start..Bytes::from(end)
 }

@@ -1,8 +1,15 @@
-//! Reads the *headers* of a shard, which are the rows of its partitions and segments, and reconstructs those that are lost.
+//! Reads the *headers* of a shard, and reconstructs those that are lost. Headers are the *rows* (keys of SlateDB with their values)
+//! that describe partitions and segments. Their keys name a partition by its *number* in the shard.
 //!
 //! Lost rows are derived from the shard's batches, and from the rows that moves have left in other shards. In a move, the old shard
-//! *seals* its row and *lends* its batches; the new shard *imports* the row and *borrows* them.
+//! *seals* its row, which makes it read-only, and *lends* its batches; the new shard *imports* the row and *borrows* them. A borrowed
+//! segment names the lender as its *home*.
+//!
+//! A partition that is *set aside* keeps its data, but cannot be found by its id. One that is neither sealed nor set aside is *served*.
+//!
+//! [`ShardScan::complete_headers`] has the steps of the reconstruction. It changes only the headers in memory.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -28,11 +35,14 @@ pub(super) const UNKNOWN_BYTES: u64 = u64::MAX;
 
 #[derive(Default)]
 pub(crate) struct Headers {
+    /// The lowest partition number that was never used.
     pub next_number: PartitionNumber,
     pub partitions: BTreeMap<PartitionNumber, StoredPartition>,
     /// Formats, journal members and the state of partitions.
     pub others: BTreeMap<Bytes, Bytes>,
+    /// The highest sequence number of the rows.
     pub last_write: u64,
+    /// The latest write time of the rows (ms since 1970).
     pub last_write_ms: i64,
 }
 
@@ -42,8 +52,11 @@ pub(crate) struct StoredPartition {
     pub segments: Vec<BucketSegment>,
 }
 
-/// The rows of all shards that have taken part in a move.
+/// The partitions of all shards that have taken part in a move, each with the shard and number under which it is stored.
 pub(crate) type MovedRows = Vec<(SegmentHome, StoredPartition)>;
+
+/// This release cannot decode a row.
+struct UnknownFormat;
 
 impl Headers {
     pub(crate) async fn read(shard: &Snapshot) -> Result<Self, StoreError> {
@@ -51,24 +64,22 @@ impl Headers {
         let keys = key_range(SegmentPrefix::META);
         let mut rows = Cursor::new(shard, SegmentPrefix::META, Bytes::new());
         while let Some((key, value)) = rows.next(&keys).await? {
-            let is_decoded = headers.add(key, value).is_some();
-            if !is_decoded {
-                return Err(rejected(format_args!(
-                    "shard {} has a later format; use the release that wrote it",
-                    shard.number
-                )));
-            }
+            headers.add(key, value).map_err(|UnknownFormat| {
+                rejected(format_args!("shard {} has a later format; use the release that wrote it", shard.number))
+            })?;
         }
         Ok(Self { last_write: rows.last_write, last_write_ms: rows.last_write_ms, ..headers })
     }
 
-    /// Adds a stored row. Returns `None` if this release cannot decode it.
-    fn add(&mut self, key: Bytes, value: Bytes) -> Option<()> {
-        match ShardKey::parse(&key)? {
-            ShardKey::Shard => self.next_number = ShardRow::decode(&value)?.next_number,
-            ShardKey::Partition(number) => self.partition(number).row = PartitionRow::decode(&value)?,
+    fn add(&mut self, key: Bytes, value: Bytes) -> Result<(), UnknownFormat> {
+        match ShardKey::parse(&key).ok_or(UnknownFormat)? {
+            ShardKey::Shard => self.next_number = ShardRow::decode(&value).ok_or(UnknownFormat)?.next_number,
+            ShardKey::Partition(number) => {
+                self.partition(number).row = PartitionRow::decode(&value).ok_or(UnknownFormat)?
+            }
             ShardKey::Segment(number, start) => {
-                self.partition(number).segments.push(BucketSegment { start, row: SegmentRow::decode(&value)? });
+                let row = SegmentRow::decode(&value).ok_or(UnknownFormat)?;
+                self.partition(number).segments.push(BucketSegment { start, row });
             }
             other => {
                 if let ShardKey::State(number) = other {
@@ -77,10 +88,11 @@ impl Headers {
                 self.others.insert(key, value);
             }
         }
-        Some(())
+        Ok(())
     }
 
-    /// Finds or adds a partition. Only its row says to which topic a number belongs, so one without a row is set aside.
+    /// Finds or adds a partition. Only a partition's row names its topic. So an added partition starts with a placeholder row, which has
+    /// the nil topic and is set aside.
     fn partition(&mut self, number: PartitionNumber) -> &mut StoredPartition {
         self.next_number = self.next_number.max(number + 1);
         let id = PartitionId { topic: Uuid::nil(), index: number as i32 };
@@ -90,21 +102,25 @@ impl Headers {
 
     /// Completes the rows, so that they lend all that other shards borrow. Returns the offsets that were not lent before.
     fn add_loans(&mut self, shard: u32, moved: &MovedRows) -> Vec<PartitionOffsets> {
-        let mut refused = Vec::new();
-        for (place, StoredPartition { row, segments }) in moved.iter().filter(|(_, other)| other.is_served()) {
-            for segment in segments.iter().filter(|segment| segment.row.end > row.log_start) {
+        let mut newly_lent_offsets = Vec::new();
+        for (location, borrower) in moved.iter().filter(|(_, partition)| partition.is_served()) {
+            for segment in borrower.segments.iter().filter(|segment| segment.row.end > borrower.row.log_start) {
                 let Some(home) = segment.row.home.filter(|home| home.shard == shard) else { continue };
-                let from = segment.start.max(row.log_start);
-                let lent = BucketSegment { start: segment.start, row: SegmentRow { home: None, ..segment.row } };
-                if let Some(offsets) = self.partition(home.number).lend(lent, from, row, place.shard) {
-                    refused.push(PartitionOffsets { id: row.id, offsets });
+                let from = segment.start.max(borrower.row.log_start);
+                let lent_segment =
+                    BucketSegment { start: segment.start, row: SegmentRow { home: None, ..segment.row } };
+
+                let lender = self.partition(home.number);
+                if let Some(offsets) = lender.lend(lent_segment, from, &borrower.row, location.shard) {
+                    newly_lent_offsets.push(PartitionOffsets { id: borrower.row.id, offsets });
                 }
             }
         }
-        refused
+        newly_lent_offsets
     }
 
-    /// The imports that are lost, from the sealed rows of their sources.
+    /// Finds the partitions that were sealed for a move to `shard`, but have no row from that move or a later one. Returns the rows
+    /// that their import would create.
     fn lost_imports(&self, shard: u32, moved: &MovedRows) -> Vec<StoredPartition> {
         let mut imports = Vec::new();
         for (home, source) in moved {
@@ -131,10 +147,15 @@ impl Headers {
 impl ShardScan {
     /// Completes the headers, so that the segments of each partition are contiguous and include all its batches.
     pub(super) async fn complete_headers(&mut self, moved: &MovedRows) -> Result<(), StoreError> {
-        let broken = self.headers.partitions.values().filter(|one| find_damage(&one.row, &one.segments).is_some());
-        self.offline = broken.map(StoredPartition::offsets).collect();
+        let broken_partitions = self
+            .headers
+            .partitions
+            .values()
+            .filter(|partition| find_damage(&partition.row, &partition.segments).is_some());
+        self.offline = broken_partitions.map(StoredPartition::offsets).collect();
         self.lacks_headers = self.shard.lacks_rows(SegmentPrefix::META) || !self.offline.is_empty();
         if self.shard.lacks_rows(SegmentPrefix::META) {
+            // Old objects of the write-ahead log may still have the rows that the files have lost.
             self.shard.add_replaced_wal().await?;
             self.headers = Headers::read(&self.shard).await?;
         }
@@ -142,11 +163,19 @@ impl ShardScan {
         for partition in self.headers.partitions.values_mut() {
             partition.remove_overlaps();
         }
-        self.offline.extend(self.headers.add_loans(self.shard.number, moved));
+        // Borrowers cannot read the offsets that the stored rows fail to lend.
+        let newly_lent_offsets = self.headers.add_loans(self.shard.number, moved);
+        self.offline.extend(newly_lent_offsets);
         if self.lacks_headers {
             self.rebuild_lost_rows(moved).await?;
         }
 
+        self.make_partitions_consistent();
+        Ok(())
+    }
+
+    /// Leaves at most one served partition for each id, and makes the segments of each partition contiguous.
+    fn make_partitions_consistent(&mut self) {
         // Go from the newest partition number to the oldest.
         let mut served_ids = BTreeSet::new();
         for partition in self.headers.partitions.values_mut().rev() {
@@ -166,7 +195,6 @@ impl ShardScan {
                 partition.roll();
             }
         }
-        Ok(())
     }
 
     /// Rebuilds rows from the shard's batches, and from the sources of the partitions that have moved here.
@@ -174,7 +202,7 @@ impl ShardScan {
         let shard = self.shard.number;
         let imports = self.headers.lost_imports(shard, moved);
 
-        // A partition that has returned borrows from its own shard.
+        // A partition that has moved away and back borrows from an older row in this shard.
         let imported =
             self.headers.partitions.values().chain(&imports).filter(|partition| partition.row.moves.made_by > 0);
         // `add_loans` uses only the borrower's shard, so any partition number will do.
@@ -185,7 +213,8 @@ impl ShardScan {
             self.add_batches(prefix).await?;
         }
         for import in imports {
-            *self.headers.partition(self.headers.next_number) = import;
+            let unused_number = self.headers.next_number;
+            *self.headers.partition(unused_number) = import;
             self.headers.others.insert(keys::format(Feature::PartitionMoves), FORMAT_ROW);
         }
         Ok(())
@@ -243,6 +272,7 @@ impl StoredPartition {
         PartitionOffsets { id: self.row.id, offsets: self.row.log_start..end }
     }
 
+    /// Whether a segment that is stored in this shard under `prefix` includes the offset.
     fn covers(&self, prefix: SegmentPrefix, offset: Offset) -> bool {
         let found = self.segments.get(self.segments.partition_point(|segment| segment.row.end <= offset));
         found.is_some_and(|segment| {
@@ -267,6 +297,7 @@ impl StoredPartition {
             return None;
         }
 
+        // A placeholder row takes the borrower's id.
         if self.row.id.topic.is_nil() {
             self.row = PartitionRow { id: borrower.id, aside: false, log_start: from, ..self.row };
         }
@@ -289,8 +320,8 @@ impl StoredPartition {
 
     /// Sorts the segments. Where two overlap, the wider one counts: the other is an earlier version, or was merged into it.
     fn remove_overlaps(&mut self) {
-        self.segments.sort_by_key(|segment| (segment.start, -segment.row.end));
-        self.segments.dedup_by(|next, kept| next.start < kept.row.end || next.start == kept.start);
+        self.segments.sort_by_key(|segment| (segment.start, Reverse(segment.row.end)));
+        self.segments.dedup_by(|next, previous| next.start < previous.row.end || next.start == previous.start);
     }
 
     /// Makes the segments contiguous from the log start on, and ends them with one that is stored in this shard.
@@ -318,8 +349,8 @@ impl StoredPartition {
         self.segments = contiguous;
     }
 
-    /// Starts a new open segment. If the row of the open one is lost, the last one may be compacted, and brokers would
-    /// take its holes for damage.
+    /// Appends an empty segment. If the row of the active segment is lost, the last remaining segment may be a compacted one. Brokers
+    /// would treat that as the active segment, and take its holes for damage.
     fn roll(&mut self) {
         if let Some(&last) = self.segments.last()
             && last.start < last.row.end

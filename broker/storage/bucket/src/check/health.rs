@@ -1,4 +1,9 @@
 //! What the owner of a shard knows of its damage: from failed reads, and from a search for missing objects.
+//!
+//! - [`OfflineShards`] remembers the shards that could not be opened.
+//! - [`ShardHealth`] remembers the damage in an open shard.
+//! - [`Shard::search_regularly`] compares listings of the bucket with what the shard refers to: the files in its manifest, and the
+//!   data objects that have a *row* (a key in SlateDB).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,7 +45,7 @@ const STATE_OFFSET: Offset = Offset::MAX;
 #[derive(Default)]
 pub struct OfflineShards {
     failures: Mutex<BTreeMap<u32, FailedOpening>>,
-    /// Whether none may be opened any more, because the bucket was emptied.
+    /// Whether the bucket was emptied. No shard may be opened then.
     pub is_emptied: AtomicBool,
 }
 
@@ -83,6 +88,7 @@ impl OfflineShards {
 
 #[derive(Default)]
 pub(crate) struct ShardHealth {
+    /// The names of the objects that the last search found missing.
     missing: Mutex<BTreeSet<String>>,
     has_lost_catalog: AtomicBool,
     /// The last failed read of each partition.
@@ -120,6 +126,7 @@ impl ShardHealth {
         }
     }
 
+    /// Forgets the partition's failed read, if this read has covered its offset. `rows` are the batches with their last offsets.
     pub(crate) fn read_succeeded(&self, partition: PartitionNumber, from: Offset, rows: &[(Offset, Bytes)]) {
         let mut unreadable = self.unreadable.lock();
         let end = rows.last().map_or(from, |(last, _)| last + 1);
@@ -130,7 +137,7 @@ impl ShardHealth {
 }
 
 impl Shard {
-    /// An error for each partition in which a read has met damage that may still be there.
+    /// An error for each partition in which a read has met damage. Forgets the failures whose records were deleted since.
     pub fn unreadable(&self) -> Vec<Arc<str>> {
         let partitions = self.context.registry.read();
         let mut unreadable = self.context.health.unreadable.lock();
@@ -158,27 +165,33 @@ impl Shard {
     /// Searches for missing objects at intervals. Never returns.
     pub fn search_regularly(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let shard = self.number();
             let mut rounds = 1;
             loop {
                 tokio::time::sleep(self.context.settings.garbage_interval * rounds).await;
-                // Only a search that finds everything in place is followed by the long pause.
-                rounds = 1;
-                match self.find_missing_objects().await {
-                    Ok(missing) => {
-                        match missing.first() {
-                            Some(first) => {
-                                tracing::error!(shard, objects = missing.len(), first, "objects missing in the bucket")
-                            }
-                            None => rounds = SEARCH_ROUNDS,
-                        }
-                        *self.context.health.missing.lock() = missing;
-                    }
-                    Err(_) if self.context.is_ending() => {}
-                    Err(error) => tracing::warn!(shard, %error, "shard not searched for missing objects"),
-                }
+                rounds = self.search_once().await;
             }
         })
+    }
+
+    /// Searches for missing objects, and stores and logs the result. Returns the rounds of garbage collection until the next search:
+    /// only one, unless everything was in place.
+    async fn search_once(&self) -> u32 {
+        let shard = self.number();
+        let mut rounds = 1;
+        match self.find_missing_objects().await {
+            Ok(missing) => {
+                match missing.first() {
+                    Some(first) => {
+                        tracing::error!(shard, objects = missing.len(), first, "objects missing in the bucket")
+                    }
+                    None => rounds = SEARCH_ROUNDS,
+                }
+                *self.context.health.missing.lock() = missing;
+            }
+            Err(_) if self.context.is_ending() => {}
+            Err(error) => tracing::warn!(shard, %error, "shard not searched for missing objects"),
+        }
+        rounds
     }
 
     /// Compares listings with the manifest and with the rows of data objects.
@@ -193,37 +206,43 @@ impl Shard {
         }
 
         let mut names: BTreeSet<_> = missing.iter().map(Path::to_string).collect();
-        if let Some(numbered) = find_missing(bucket, self.number()).await? {
-            names.insert(format!("{numbered} of {}", shard_path(bucket, self.number())));
+        if let Some(description) = find_missing(bucket, self.number()).await? {
+            names.insert(format!("{description} of {}", shard_path(bucket, self.number())));
         }
         Ok(names)
     }
 
+    /// The files and data objects that the shard refers to, and that the bucket does not list.
     async fn unlisted_objects(&self) -> Result<BTreeSet<Path>, StoreError> {
         let shard = &self.context;
         let bucket = &self.context.moves.bucket;
         let manifest = shard.db.manifest();
-        let last = shard.objects.last_durable();
+        let last_durable_id = shard.objects.last_durable();
+
         let path = shard_path(bucket, self.number());
-        let files = list(&*bucket.store, &path.clone().join("compacted")).await?;
-        let named = manifest.all_sst_views().map(|view| file_path(&path, view.sst.id));
+        let listed_files = list(&*bucket.store, &path.clone().join("compacted")).await?;
+        let manifest_files = manifest.all_sst_views().map(|view| file_path(&path, view.sst.id));
         let mut missing: BTreeSet<_> =
-            named.filter(|file| !files.contains_key(file)).take(MAX_MISSING_OBJECTS).collect();
+            manifest_files.filter(|file| !listed_files.contains_key(file)).take(MAX_MISSING_OBJECTS).collect();
 
         let mut prefixes = BTreeSet::<SegmentPrefix>::new();
         for partition in shard.registry.all() {
             prefixes.extend(partition.log.lock().segments.iter().map(|segment| segment.row.prefix));
         }
 
-        let mut result = Ok(());
+        let mut first_error = None;
         for prefix in prefixes {
-            result = result.and(self.find_missing_data_objects(ObjectName { prefix, id: last }, &mut missing).await);
+            let last_object = ObjectName { prefix, id: last_durable_id };
+            if let Err(error) = self.find_missing_data_objects(last_object, &mut missing).await {
+                first_error.get_or_insert(error);
+            }
         }
+
         // A missing file fails the scan of its prefix, so an error counts only if nothing is missing.
-        if missing.is_empty() {
-            result?;
+        match first_error {
+            Some(error) if missing.is_empty() => Err(error),
+            _ => Ok(missing),
         }
-        Ok(missing)
     }
 
     /// Adds the missing data objects under the prefix of `last`, up to that one.
@@ -238,18 +257,19 @@ impl Shard {
         let mut rows =
             shard.db.scan_with_options(keys::object(first)..=keys::object(last), &options).await.map_err(read_error)?;
 
-        // A listing is a paid request, and many prefixes have no data objects.
+        // A prefix without data objects is not listed, because a listing is a paid request.
         let mut next = rows.next().await.map_err(read_error)?;
         if next.is_none() {
             return Ok(());
         }
 
-        let stored = self.list_data_objects(last.prefix).await?;
+        let listed_ids = self.list_data_objects(last.prefix).await?;
         while let Some(row) = next
             && missing.len() < MAX_MISSING_OBJECTS
         {
+            // An object counts as missing only if it has records that are not deleted.
             if let Some(ShardKey::Object(name)) = ShardKey::parse(&row.key)
-                && !stored.contains(&name.id)
+                && !listed_ids.contains(&name.id)
                 && let Some(ObjectRow { runs }) = ObjectRow::decode(&row.value)
                 && runs.iter().any(|run| !shard.registry.read().is_deleted(run.partition, run.last_offset))
             {
@@ -281,10 +301,11 @@ impl Shard {
             for partition in partitions.by_id.values().chain(partitions.sealed.values()) {
                 let mut log = partition.log.lock();
                 // Segments below the log start are not written again, because a trim may be deleting their rows.
-                let kept = &log.segments[log.closed_below(log.log_start).len()..];
-                let segments = kept.iter().map(|segment| segment.put_op(partition.number, log.moves));
+                let trimmed_count = log.closed_below(log.log_start).len();
+                let segment_ops =
+                    log.segments[trimmed_count..].iter().map(|segment| segment.put_op(partition.number, log.moves));
                 let aside = false;
-                let ops = segments.chain([partition.put_op(&log, aside)]).collect();
+                let ops = segment_ops.chain([partition.put_op(&log, aside)]).collect();
                 self.context.send(ops, log.next_route(), WriteCallback::None)?;
             }
         }

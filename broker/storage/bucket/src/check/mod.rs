@@ -7,8 +7,13 @@
 //! | its partitions, and the loans that other shards need | [`headers`] |
 //! | the batches and pointers of each segment | [`segments`] |
 //!
-//! Invariants: an error of the bucket is never damage. Owners write and delete meanwhile, so only what a second scan of a newer
-//! state finds again is reported.
+//! A *row* is a key of SlateDB with its value. *Headers* are the rows that describe partitions and segments. Keys, files and data
+//! objects are grouped by *prefix*, see [`super::keys`].
+//!
+//! Invariants:
+//!
+//! - A failed request to the bucket never counts as damage.
+//! - Damage is reported only if a second, later scan finds it again, because owners write and delete during the check.
 
 pub(super) mod cursor;
 pub(super) mod headers;
@@ -42,7 +47,7 @@ const PARALLEL_READS: usize = 16;
 const PARALLEL_SHARDS: usize = 3;
 /// Failed reads in a row after which a check ends. A read also fails when an owner has just deleted the object.
 const MAX_ATTEMPTS: u32 = 6;
-/// The pause before a finding is confirmed. It is longer than the bucket lacks the writes that a journal has acknowledged.
+/// The pause before the second scan. It gives writes that only a journal has acknowledged the time to reach the bucket.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +105,7 @@ pub struct ShardReport {
 
 impl ShardReport {
     pub fn is_damaged(&self) -> bool {
-        !(self.objects.is_empty() && self.lost.is_empty() && self.offline.is_empty())
+        !self.objects.is_empty() || !self.lost.is_empty() || !self.offline.is_empty()
     }
 
     /// Keeps only the damage that an earlier scan has found too.
@@ -112,11 +117,16 @@ impl ShardReport {
 }
 
 /// Keeps the ranges that begin within an earlier range of the same partition, or are equal to one.
-fn keep_confirmed_offsets(now: &mut Vec<PartitionOffsets>, earlier: &[PartitionOffsets]) {
-    let starts: BTreeMap<_, _> = earlier.iter().map(|one| ((one.id, one.offsets.start), &one.offsets)).collect();
-    now.retain(|PartitionOffsets { id, offsets }| {
-        let before = starts.range((*id, 0)..=(*id, offsets.start)).next_back();
-        before.is_some_and(|(_, before)| offsets.start < before.end || offsets == *before)
+fn keep_confirmed_offsets(ranges: &mut Vec<PartitionOffsets>, earlier_ranges: &[PartitionOffsets]) {
+    let mut earlier_by_start = BTreeMap::new();
+    for PartitionOffsets { id, offsets } in earlier_ranges {
+        earlier_by_start.insert((*id, offsets.start), offsets);
+    }
+
+    ranges.retain(|PartitionOffsets { id, offsets }| {
+        // The partition's last earlier range that does not start after this one.
+        let nearest = earlier_by_start.range((*id, 0)..=(*id, offsets.start)).next_back();
+        nearest.is_some_and(|(_, earlier)| offsets.start < earlier.end || offsets == *earlier)
     });
 }
 
@@ -131,45 +141,57 @@ pub fn check_scope(
     scope: Scope,
 ) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
     Box::pin(async move {
-        let moved = read_moved_rows(bucket).await?;
+        let Scope(prefixes) = scope;
+        let moved_rows = read_moved_rows(bucket).await?;
         let shards = list_shards(bucket).await?;
         let checks =
-            stream::iter(shards).map(|number| check_shard(bucket, number, &moved, checksums, scope.0.as_ref()));
+            stream::iter(shards).map(|number| check_shard(bucket, number, &moved_rows, checksums, prefixes.as_ref()));
         let mut reports: Vec<_> = checks.buffered(PARALLEL_SHARDS).try_collect().await?;
 
         if reports.iter().any(ShardReport::is_damaged) {
-            tokio::time::sleep(CONFIRMATION_DELAY).await;
-            let moved = read_moved_rows(bucket).await?;
-            for report in &mut reports {
-                if report.is_damaged() {
-                    let mut again =
-                        check_shard(bucket, report.shard, &moved, checksums, Some(&report.prefixes)).await?;
-                    again.keep_confirmed(report);
-                    *report = again;
-                }
-            }
+            confirm_damage(bucket, checksums, &mut reports).await?;
         }
         Ok(reports)
     })
 }
 
-/// Checks one shard. A scan can take longer than its files exist, and then continues in a newer state.
+/// Scans the damaged shards again after a pause, and leaves in their reports what both scans have found.
+async fn confirm_damage(bucket: &Bucket, checksums: bool, reports: &mut [ShardReport]) -> Result<(), StoreError> {
+    tokio::time::sleep(CONFIRMATION_DELAY).await;
+    let moved_rows = read_moved_rows(bucket).await?;
+    for report in reports {
+        if report.is_damaged() {
+            let mut second_report =
+                check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes)).await?;
+            second_report.keep_confirmed(report);
+            *report = second_report;
+        }
+    }
+    Ok(())
+}
+
+/// Checks one shard. The owner may delete files during a long scan. The scan then fails, and resumes in a new snapshot.
 pub(super) async fn check_shard(
     bucket: &Bucket,
     number: u32,
-    moved: &MovedRows,
+    moved_rows: &MovedRows,
     checksums: bool,
-    only: Option<&BTreeSet<SegmentPrefix>>,
+    only_prefixes: Option<&BTreeSet<SegmentPrefix>>,
 ) -> Result<ShardReport, StoreError> {
     let mut report = ShardReport { shard: number, ..Default::default() };
-    let mut position = Bytes::new();
-    let mut failures = 0;
+    let mut next_key = Bytes::new();
+    let mut failures_without_progress = 0;
     loop {
-        let scan = retry(|| ShardScan::new(bucket, number, moved, checksums)).await?;
-        let before = position.clone();
-        let Err(error) = scan.examine(only, &mut position, &mut report).await else { return Ok(report) };
-        failures = if position == before { failures + 1 } else { 0 };
-        if failures == MAX_ATTEMPTS {
+        let scan = retry(|| ShardScan::new(bucket, number, moved_rows, checksums)).await?;
+        let start_key = next_key.clone();
+        let Err(error) = scan.examine(only_prefixes, &mut next_key, &mut report).await else { return Ok(report) };
+
+        if next_key == start_key {
+            failures_without_progress += 1;
+        } else {
+            failures_without_progress = 0;
+        }
+        if failures_without_progress == MAX_ATTEMPTS {
             return Err(error);
         }
     }
@@ -204,6 +226,7 @@ pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreE
         .await
 }
 
+/// The shard's partitions that have taken part in a move. Moves are numbered from 1.
 async fn moved_rows_of(bucket: &Bucket, shard: u32) -> Result<MovedRows, StoreError> {
     let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
     let rows = headers.partitions.into_iter().filter(|(_, partition)| partition.row.moves.last() > 0);
@@ -213,7 +236,9 @@ async fn moved_rows_of(bucket: &Bucket, shard: u32) -> Result<MovedRows, StoreEr
 /// The batches of the catalog that can be read, in order.
 pub fn read_catalog_batches(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<Bytes>, StoreError>> {
     Box::pin(retry(move || async move {
-        let scan = ShardScan::new(bucket, 0, &Vec::new(), false).await?;
+        let catalog_shard = 0;
+        let checksums = false;
+        let scan = ShardScan::new(bucket, catalog_shard, &MovedRows::new(), checksums).await?;
         let mut batches = BTreeMap::new();
         for prefix in scan.prefixes() {
             let mut rows = Cursor::new(&scan.shard, prefix, Bytes::new());

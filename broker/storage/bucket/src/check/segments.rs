@@ -1,7 +1,10 @@
 //! Compares the batches of a shard with its segments and its data objects.
 //!
-//! *Headers* are the rows that describe partitions and segments. A *hole* is a range of offsets without a batch, which Kafka's
-//! compaction may have left. A *gap* is a range of offsets whose records count as lost.
+//! A *row* is a key of SlateDB with its value. Each batch has a row, keyed by its last offset, whose value is the batch or a *pointer*
+//! into a data object. *Headers* are the rows that describe partitions and segments.
+//!
+//! A *hole* is a range of offsets without a batch, which Kafka's compaction may have left. A *gap* is a range of offsets whose records
+//! count as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -29,6 +32,7 @@ pub(crate) struct ShardScan {
     pub headers: Headers,
     /// The data objects in the bucket, with their sizes.
     pub objects: BTreeMap<ObjectName, u64>,
+    /// Whether headers may be lost, so that `headers` is partly reconstructed.
     pub lacks_headers: bool,
     /// The offsets that brokers refuse to read because of the shard's headers.
     pub offline: Vec<PartitionOffsets>,
@@ -101,15 +105,15 @@ impl ShardScan {
     }
 
     /// Adds the damage from the key `position` on to the report. It advances `position`, so that a scan can be resumed.
-    /// `only` limits the scan to the prefixes that an earlier scan has found damaged.
+    /// `only_prefixes` limits the scan, unless headers are lost. The report is updated even if the scan fails.
     pub(crate) async fn examine(
         &self,
-        only: Option<&BTreeSet<SegmentPrefix>>,
+        only_prefixes: Option<&BTreeSet<SegmentPrefix>>,
         position: &mut Bytes,
         report: &mut ShardReport,
     ) -> Result<(), StoreError> {
-        let only = if self.lacks_headers { None } else { only };
-        let examined = self.examine_segments(only, position, report).await;
+        let only_prefixes = if self.lacks_headers { None } else { only_prefixes };
+        let scan_result = self.examine_segments(only_prefixes, position, report).await;
 
         for (path, damage) in self.shard.damaged.lock().iter() {
             report.objects.insert(path.clone(), damage.fault);
@@ -122,24 +126,25 @@ impl ShardScan {
         let in_use = partitions.clone().filter(|partition| !partition.row.aside);
         report.ends = in_use.map(|partition| (partition.row.id, partition.offsets().offsets.end)).collect();
 
+        // A partition whose own row is lost has the nil topic.
         let unnamed = partitions.filter(|partition| self.lacks_headers && partition.row.id.topic.is_nil());
         report.unnamed =
             unnamed.map(StoredPartition::offsets).filter(|partition| !partition.offsets.is_empty()).collect();
         report.offline = self.offline.clone();
         report.lacks_writes = self.lacks_headers;
-        examined
+        scan_result
     }
 
     async fn examine_segments(
         &self,
-        only: Option<&BTreeSet<SegmentPrefix>>,
+        only_prefixes: Option<&BTreeSet<SegmentPrefix>>,
         position: &mut Bytes,
         report: &mut ShardReport,
     ) -> Result<(), StoreError> {
         for prefix in self.prefixes() {
             let end = key_range(prefix).end;
             let is_done = end <= *position;
-            let is_selected = only.is_none_or(|only| only.contains(&prefix));
+            let is_selected = only_prefixes.is_none_or(|prefixes| prefixes.contains(&prefix));
             if is_done || !is_selected {
                 continue;
             }
@@ -156,14 +161,15 @@ impl ShardScan {
                         report.lost.push(PartitionOffsets { id: row.id, offsets });
                     }
                 }
+                // The segment's row was reconstructed, so a repair has to write it even if no batch is lost.
                 if segment.row.bytes == UNKNOWN_BYTES {
                     report.prefixes.insert(prefix);
                 }
                 *position = keys::batch(prefix, number, segment.row.end);
             }
 
-            // Damage in the remaining blocks would make merges fail. Asking for an empty range at the end reads through them.
-            rows.next(&(end.clone()..end.clone())).await?;
+            // The blocks after the last segment are checked too, because damage in them would make merges fail.
+            check_blocks_before(&mut rows, &end).await?;
             *position = end;
         }
         Ok(())
@@ -181,24 +187,26 @@ impl ShardScan {
         let from = start.max(self.headers.partitions[&number].row.log_start);
         let keys = keys::batch_range(prefix, number, start..segment.end);
         let mut rows = Vec::new();
-        let mut bytes = 0;
+        let mut found_bytes = 0;
         while let Some((key, value)) = cursor.next(&keys).await? {
-            let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
-            bytes += batch_len(&value);
-            if last >= from {
-                rows.push((last, value));
+            let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&key) else { continue };
+            found_bytes += batch_len(&value);
+            if last_offset >= from {
+                rows.push((last_offset, value));
             }
         }
 
         let has_known_damage = self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix);
         let has_wrong_size = if has_known_damage {
-            bytes != segment.bytes
+            found_bytes != segment.bytes
         } else {
             // A partly trimmed segment may be smaller, because merges drop the batches below the log start.
-            bytes < segment.bytes && from == start
+            let is_partly_trimmed = from > start;
+            found_bytes < segment.bytes && !is_partly_trimmed
         };
 
         let runs = rows.chunk_by(|(_, value), (_, next_value)| object_of(value) == object_of(next_value));
+        // Finding the holes needs each batch's first offset, which a pointer does not have.
         let reads_objects = self.checksums || has_wrong_size;
         let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, reads_objects)).collect();
         let batches: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
@@ -218,13 +226,15 @@ impl ShardScan {
     ) -> Result<Vec<Readable>, StoreError> {
         let pointers: Vec<_> = run.iter().filter_map(|(_, value)| BatchPointer::decode(value)).collect();
         let (Some(first), Some(last)) = (pointers.first(), pointers.last()) else {
-            return Ok(run.iter().map(|(last, batch)| Readable::of(batch, *last)).collect());
+            // The rows have the batches themselves.
+            return Ok(run.iter().map(|(last_offset, batch)| Readable::of(batch, *last_offset)).collect());
         };
 
         let name = ObjectName { prefix, id: first.object };
         let path = name.path(&self.shard.folder("records"));
-        let size = self.objects.get(&name).copied();
-        let range = first.range().start..last.range().end.min(size.unwrap_or(0));
+        let object_size = self.objects.get(&name).copied();
+        // The part of the run that the object has. It is empty if the object is missing.
+        let range = first.range().start..last.range().end.min(object_size.unwrap_or(0));
         let bytes = if reads_object && !range.is_empty() {
             self.shard.bucket.store.get_range(&path, range.clone()).await.map_err(unknown)?
         } else {
@@ -247,10 +257,18 @@ impl ShardScan {
         }
 
         if batches.contains(&Readable::No) {
-            self.shard.note(path, if size.is_some() { Fault::Corrupt } else { Fault::Missing }, None);
+            let fault = if object_size.is_some() { Fault::Corrupt } else { Fault::Missing };
+            self.shard.note_without_prefix(path, fault);
         }
         Ok(batches)
     }
+}
+
+/// Makes the cursor read all blocks before `key`, so that it notes the damaged ones. It skips them on its way to an empty range.
+async fn check_blocks_before(cursor: &mut Cursor<'_>, key: &Bytes) -> Result<(), StoreError> {
+    let empty_range = key.clone()..key.clone();
+    cursor.next(&empty_range).await?;
+    Ok(())
 }
 
 /// The data object that a row points to, or `None` if the row has the batch itself.

@@ -1,4 +1,17 @@
 //! A shard at one moment, as far as it can be read: its newest manifest, the files in it, and the write-ahead log after it.
+//!
+//! SlateDB keeps a shard in these folders:
+//!
+//! | folder | content |
+//! | --- | --- |
+//! | `manifest` | numbered versions of the list of files |
+//! | `compactions` | numbered versions of the compactor's state |
+//! | `compacted` | the *files* (SSTs), each with *rows* (keys and values) of one key prefix |
+//! | `wal` | the numbered objects of the write-ahead log |
+//! | `gc` | for the first two folders, the *boundary*: the number up to which versions are garbage |
+//!
+//! Unlike SlateDB, a snapshot does not fail at damage. It *notes* the object in [`Snapshot::damaged`], and continues with what is left.
+//! *Headers* are the rows under [`SegmentPrefix::META`], which describe partitions and segments.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -39,13 +52,16 @@ pub(crate) struct Snapshot {
     pub manifest: Option<VersionedManifest>,
     /// Whether the manifest is lost. Then the files are those of the listing, in unknown order.
     pub is_manifest_lost: bool,
-    /// The highest numbers that are known to be used.
+    /// The highest id that is known to be used in the folder `manifest`.
     pub last_manifest: u64,
+    /// The same for `compactions`.
     pub last_compactions: u64,
+    /// The same for `wal`.
     pub last_wal: u64,
     pub files: BTreeMap<SegmentPrefix, Vec<StoredFile>>,
     /// Files that the manifest does not name.
     pub other_files: Vec<Path>,
+    /// The newest row of each key in the write-ahead log.
     pub wal: BTreeMap<Bytes, RowEntry>,
     /// The damaged objects. Scans add to them.
     pub damaged: Mutex<BTreeMap<Path, Damage>>,
@@ -56,6 +72,14 @@ pub(crate) struct Damage {
     pub fault: Fault,
     /// The prefix whose rows the object may have had.
     pub prefix: Option<SegmentPrefix>,
+}
+
+/// The versions in the folder `manifest` or `compactions`.
+struct Versions {
+    /// The ids above the boundary, newest first.
+    ids: Vec<u64>,
+    /// The highest id that was used, even if its object is gone. It is 0 if none was.
+    last_id: u64,
 }
 
 /// A part of the write-ahead log.
@@ -106,33 +130,36 @@ impl Snapshot {
     ) -> Result<Self, StoreError> {
         let mut shard = Self { last_manifest: id, ..Self::empty(bucket, number) };
         let path = shard.numbered("manifest", id);
-        let mut fault = Fault::Missing;
         if let Some(bytes) = get(bucket, &path).await? {
-            fault = Fault::Corrupt;
-            shard.manifest = decoded(shard.admin_with(&path, bytes).await?.read_manifest(Some(id))).await?.flatten();
-        }
-        if shard.manifest.is_none() {
-            shard.lose_manifest(path, fault);
+            let admin = shard.admin_with(&path, bytes).await?;
+            shard.manifest = decode_manifest(&admin, id).await?;
+            if shard.manifest.is_none() {
+                shard.lose_manifest(path, Fault::Corrupt);
+            }
+        } else {
+            shard.lose_manifest(path, Fault::Missing);
         }
 
-        let lacks_first_wal = false;
-        shard.add_files(files, lacks_first_wal).await?;
+        let may_wal_be_collected = false;
+        shard.add_files(files, may_wal_be_collected).await?;
         for file in shard.files.values().flatten().filter(|file| file.is_truncated()) {
             shard.note(file.meta.location.clone(), Fault::Corrupt, Some(file.prefix()));
         }
         Ok(shard)
     }
 
+    /// Reads the shard's present state.
     pub(crate) async fn read(bucket: &Bucket, number: u32) -> Result<Self, StoreError> {
         let mut shard =
             Self { floor: read_floor(bucket, number).await?.unwrap_or_default(), ..Self::empty(bucket, number) };
         shard.read_compactions().await?;
         shard.read_manifest().await?;
 
-        let replayed = shard.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id);
-        let wal = shard.list_wal(replayed).await?;
+        // The files have all writes of the write-ahead log up to this id.
+        let last_flushed_wal = shard.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id);
+        let wal = shard.list_wal(last_flushed_wal).await?;
         let files = list(&*bucket.store, &shard.folder("compacted")).await?;
-        // Without a write-ahead log or a manifest, no remaining object shows that others are missing.
+        // The loss of a whole folder leaves no hole in any numbering, so it needs a check of its own.
         if wal.is_empty() || shard.manifest.is_none() {
             shard.find_missing_folders().await?;
         }
@@ -140,7 +167,7 @@ impl Snapshot {
         let last_wal_in_manifest =
             shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
         shard.last_wal =
-            wal.keys().copied().chain([replayed, last_wal_in_manifest, shard.floor.wal_id]).max().unwrap_or(0);
+            wal.keys().copied().chain([last_flushed_wal, last_wal_in_manifest, shard.floor.wal_id]).max().unwrap_or(0);
 
         // An earlier manifest can stand in for a lost one if all its files and the write-ahead log after it still exist. That is
         // better than using all listed files, which include those of fenced owners.
@@ -148,14 +175,15 @@ impl Snapshot {
             shard.is_manifest_lost = false;
         }
         if !shard.is_manifest_lost {
-            for id in (replayed + 1..=shard.last_wal).filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
+            let missing_ids = (last_flushed_wal + 1..=shard.last_wal).filter(|id| !wal.contains_key(id));
+            for id in missing_ids.take(MAX_NAMED_HOLES) {
                 shard.note(shard.numbered("wal", id), Fault::Missing, Some(SegmentPrefix::META));
             }
         }
 
-        let lacks_first_wal = replayed < shard.last_wal && !wal.contains_key(&(replayed + 1));
-        let may_be_collected = lacks_first_wal && !shard.has_writes_up_to(replayed).await?;
-        shard.add_files(files, may_be_collected).await?;
+        let lacks_first_wal = last_flushed_wal < shard.last_wal && !wal.contains_key(&(last_flushed_wal + 1));
+        let may_wal_be_collected = lacks_first_wal && !shard.has_writes_up_to(last_flushed_wal).await?;
+        shard.add_files(files, may_wal_be_collected).await?;
         shard.add_wal(wal, WalPart::Current).await?;
         Ok(shard)
     }
@@ -172,13 +200,20 @@ impl Snapshot {
         self.path.clone().join(name)
     }
 
+    /// The path of the object with this id in `manifest`, `compactions` or `wal`.
     pub(crate) fn numbered(&self, folder: &str, id: u64) -> Path {
         let extension = if folder == "wal" { "sst" } else { folder };
         self.folder(folder).join(format!("{id:020}.{extension}"))
     }
 
+    /// Notes a damaged object. `prefix` is the one whose rows the object may have had.
     pub(crate) fn note(&self, path: Path, fault: Fault, prefix: Option<SegmentPrefix>) {
         self.damaged.lock().insert(path, Damage { fault, prefix });
+    }
+
+    /// Notes a damaged object that is not known to have had rows of any prefix.
+    pub(super) fn note_without_prefix(&self, path: Path, fault: Fault) {
+        self.note(path, fault, None);
     }
 
     /// Whether rows of this prefix may be lost. Damage to the write-ahead log is noted under the prefix of the headers.
@@ -186,6 +221,7 @@ impl Snapshot {
         self.damaged.lock().values().any(|damage| damage.prefix == Some(prefix))
     }
 
+    /// Marks the manifest as lost if all manifests are gone, or the whole write-ahead log.
     async fn find_missing_folders(&mut self) -> Result<(), StoreError> {
         if self.damaged.get_mut().is_empty() {
             match find_missing(&self.bucket, self.number).await? {
@@ -199,14 +235,15 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Marks the manifest as lost, and notes `path` as the cause.
     fn lose_manifest(&mut self, path: Path, fault: Fault) {
         self.is_manifest_lost = true;
         self.note(path, fault, Some(SegmentPrefix::META));
     }
 
-    /// The numbers in a folder that garbage collection has not passed, newest first, and the highest number that was used.
-    async fn list_versions(&self, folder: &str) -> Result<(Vec<u64>, u64), StoreError> {
+    async fn list_versions(&self, folder: &str) -> Result<Versions, StoreError> {
         let path = self.folder("gc").join(format!("{folder}.boundary"));
+        // This is `None` if the boundary's object is corrupt. Without such an object, no version is garbage yet.
         let boundary: Option<u64> = match get(&self.bucket, &path).await? {
             Some(text) => String::from_utf8_lossy(&text).trim().parse().ok(),
             None => Some(0),
@@ -214,7 +251,7 @@ impl Snapshot {
         let listed = match boundary {
             Some(_) => list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?,
             None => {
-                self.note(path, Fault::Corrupt, None);
+                self.note_without_prefix(path, Fault::Corrupt);
                 list(&*self.bucket.store, &self.folder(folder)).await?
             }
         };
@@ -223,8 +260,8 @@ impl Snapshot {
         if let Some(boundary) = boundary {
             ids.retain(|id| *id > boundary);
         }
-        let last = ids.first().copied().or(boundary).unwrap_or(0);
-        Ok((ids, last))
+        let last_id = ids.first().copied().or(boundary).unwrap_or(0);
+        Ok(Versions { ids, last_id })
     }
 
     async fn admin_of(&self, path: &Path) -> Result<Admin, StoreError> {
@@ -239,28 +276,40 @@ impl Snapshot {
         Ok(Admin::builder(self.path.clone(), copy).build())
     }
 
+    /// Checks the newest version of the compactor's state, and sets `last_compactions`.
     async fn read_compactions(&mut self) -> Result<(), StoreError> {
-        let (ids, last) = self.list_versions("compactions").await?;
-        let path = self.numbered("compactions", last);
-        if ids.is_empty() && last > 0 {
-            self.note(self.folder("compactions"), Fault::Missing, None);
-        } else if last > 0 && decoded(self.admin_of(&path).await?.read_compactions(Some(last))).await?.is_none() {
-            self.note(path, Fault::Corrupt, None);
+        let Versions { ids, last_id } = self.list_versions("compactions").await?;
+        self.last_compactions = last_id;
+        if last_id == 0 {
+            return Ok(());
         }
-        self.last_compactions = last;
+        if ids.is_empty() {
+            self.note_without_prefix(self.folder("compactions"), Fault::Missing);
+            return Ok(());
+        }
+
+        let path = self.numbered("compactions", last_id);
+        let admin = self.admin_of(&path).await?;
+        if decoded(admin.read_compactions(Some(last_id))).await?.is_none() {
+            self.note_without_prefix(path, Fault::Corrupt);
+        }
         Ok(())
     }
 
+    /// Sets `manifest` to the newest one that can be read, and notes the newer ones as corrupt.
     pub(crate) async fn read_manifest(&mut self) -> Result<(), StoreError> {
-        let (ids, last) = self.list_versions("manifest").await?;
-        self.last_manifest = last;
+        let Versions { ids, last_id } = self.list_versions("manifest").await?;
+        self.last_manifest = last_id;
 
         let mut later_formats = 0;
         for id in ids {
             let path = self.numbered("manifest", id);
-            self.manifest = decoded(self.admin_of(&path).await?.read_manifest(Some(id))).await?.flatten();
+            let admin = self.admin_of(&path).await?;
+            self.manifest = decode_manifest(&admin, id).await?;
+
+            // A repair locks the shard by writing a manifest with another extractor name.
             match self.manifest.as_ref().and_then(VersionedManifest::segment_extractor_name) {
-                Some(LOCKED) => self.note(path, Fault::RepairUnfinished, None),
+                Some(LOCKED) => self.note_without_prefix(path, Fault::RepairUnfinished),
                 Some(LOCKED_WITHOUT_FILES) => self.lose_manifest(path, Fault::RepairUnfinished),
                 Some(name) if name == SegmentPrefixExtractor.name() => {}
                 _ => {
@@ -278,9 +327,10 @@ impl Snapshot {
             break;
         }
 
+        // The floor and the used ids can prove that there was a newer manifest than any that is left.
         let lacks_manifests = match &self.manifest {
             Some(manifest) => manifest.writer_epoch() < self.floor.epoch,
-            None => self.floor.epoch > 0 || last > 0,
+            None => self.floor.epoch > 0 || last_id > 0,
         };
         if !self.is_manifest_lost && lacks_manifests {
             self.lose_manifest(self.folder("manifest"), Fault::Missing);
@@ -288,28 +338,34 @@ impl Snapshot {
         Ok(())
     }
 
-    async fn add_files(&mut self, listed: BTreeMap<Path, ObjectMeta>, lacks_first_wal: bool) -> Result<(), StoreError> {
-        let mut files = BTreeMap::new();
+    /// Fills `files` with the manifest's files, or with all listed ones if the manifest is lost. `may_wal_be_collected` means that the
+    /// start of the manifest's write-ahead log is gone, and that garbage collection can have deleted it.
+    async fn add_files(
+        &mut self,
+        listing: BTreeMap<Path, ObjectMeta>,
+        may_wal_be_collected: bool,
+    ) -> Result<(), StoreError> {
+        let mut manifest_files = BTreeMap::new();
         if let Some(manifest) = &self.manifest {
             for view in manifest.all_sst_views() {
-                files.insert(file_path(&self.path, view.sst.id), view.sst.clone());
+                manifest_files.insert(file_path(&self.path, view.sst.id), view.sst.clone());
             }
         }
-        self.other_files = listed.keys().filter(|path| !files.contains_key(path)).cloned().collect();
+        self.other_files = listing.keys().filter(|path| !manifest_files.contains_key(path)).cloned().collect();
 
         // If the start of the write-ahead log is gone, and the newest file is not in this manifest, there must have been a later
         // manifest. File names begin with their time, so they sort by age.
-        let newest_is_unnamed =
-            self.other_files.last().is_some_and(|unnamed| files.keys().all(|named| named < unnamed));
-        if lacks_first_wal && newest_is_unnamed {
+        let has_newer_file =
+            self.other_files.last().is_some_and(|other_file| manifest_files.keys().all(|file| file < other_file));
+        if may_wal_be_collected && has_newer_file {
             self.is_manifest_lost = true;
         }
         if self.is_manifest_lost {
-            return self.add_listed_files(&listed).await;
+            return self.add_listed_files(&listing).await;
         }
 
-        for (path, handle) in files {
-            match listed.get(&path) {
+        for (path, handle) in manifest_files {
+            match listing.get(&path) {
                 Some(meta) => self.add_file(StoredFile::new(handle.id, &handle.info, Some(handle.clone()), meta)),
                 None => {
                     self.note(path, Fault::Missing, handle.info.first_entry.as_deref().and_then(SegmentPrefix::parse))
@@ -326,7 +382,7 @@ impl Snapshot {
             let reader = SstReader::new(self.path.clone(), WindowStore::new(&self.bucket.store, meta), None, None);
             match decoded(reader.open(id)).await? {
                 Some(file) => self.add_file(StoredFile::new(SsTableId::new(id), file.info(), None, meta)),
-                None => self.note(path.clone(), Fault::Corrupt, None),
+                None => self.note_without_prefix(path.clone(), Fault::Corrupt),
             }
         }
         Ok(())
@@ -395,6 +451,11 @@ impl Snapshot {
     }
 }
 
+/// Returns `None` if the manifest is damaged.
+async fn decode_manifest(admin: &Admin, id: u64) -> Result<Option<VersionedManifest>, StoreError> {
+    Ok(decoded(admin.read_manifest(Some(id))).await?.flatten())
+}
+
 async fn read_wal_rows(reader: WalReader, id: u64) -> Result<Vec<RowEntry>, slatedb::Error> {
     let file = reader.get(id);
     let mut entries = file.iterator().await?;
@@ -450,8 +511,13 @@ pub(crate) async fn list(store: &dyn ObjectStore, folder: &Path) -> Result<BTree
     listed.map_err(|error| unknown(format_args!("listing {folder} failed: {}", store_error_reason(&error))))
 }
 
+/// Reads a whole object. Returns `None` if it does not exist.
 pub(crate) async fn get(bucket: &Bucket, path: &Path) -> Result<Option<Bytes>, StoreError> {
-    match async { bucket.store.get(path).await?.bytes().await }.await {
+    let content = match bucket.store.get(path).await {
+        Ok(response) => response.bytes().await,
+        Err(error) => Err(error),
+    };
+    match content {
         Err(object_store::Error::NotFound { .. }) => Ok(None),
         Err(error) => Err(unknown(format_args!("reading {path} failed: {}", store_error_reason(&error)))),
         Ok(bytes) => Ok(Some(bytes)),
@@ -460,9 +526,10 @@ pub(crate) async fn get(bucket: &Bucket, path: &Path) -> Result<Option<Bytes>, S
 
 /// Runs a read, and returns `None` if the bytes are damaged. SlateDB's decoders panic at some damage that no checksum covers.
 pub(super) async fn decoded<T>(read: impl Future<Output = Result<T, slatedb::Error>>) -> Result<Option<T>, StoreError> {
-    match AssertUnwindSafe(read).catch_unwind().await {
-        Ok(Ok(value)) => Ok(Some(value)),
-        Ok(Err(error)) if error.kind() == ErrorKind::Unavailable => Err(unknown(error)),
-        Ok(Err(_)) | Err(_) => Ok(None),
+    let Ok(result) = AssertUnwindSafe(read).catch_unwind().await else { return Ok(None) };
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.kind() == ErrorKind::Unavailable => Err(unknown(error)),
+        Err(_) => Ok(None),
     }
 }

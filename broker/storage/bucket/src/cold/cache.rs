@@ -19,6 +19,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 256;
 pub(crate) struct ClockCache {
     max_bytes: usize,
     entries: Mutex<Entries>,
+    /// The loads in progress. Callers that miss the same key wait for the same cell.
     loading: Mutex<HashMap<CachedKey, Arc<OnceCell<CachedEntry>>>>,
 }
 
@@ -58,7 +59,7 @@ impl Entries {
     }
 }
 
-/// Ends the sharing of a load, also when it is cancelled.
+/// Removes a key from [`ClockCache::loading`] when its load ends or is cancelled.
 struct SharedLoad<'a> {
     cache: &'a ClockCache,
     key: &'a CachedKey,

@@ -16,9 +16,11 @@ use slatedb::{Filter, FilterBuilder, FilterPolicy, FilterQuery, FilterTarget, Ro
 use super::super::keys::{PREFIX_LEN, ShardKey};
 
 /// Bytes that the keys of a partition's batches have in common.
-const PARTITION_LEN: usize = PREFIX_LEN + 4;
-const KEY_LEN: usize = PARTITION_LEN + 8;
-const ENTRY_LEN: usize = KEY_LEN + 8;
+const PARTITION_LEN: usize = PREFIX_LEN + size_of::<u32>();
+const OFFSET_LEN: usize = 8;
+const KEY_LEN: usize = PARTITION_LEN + OFFSET_LEN;
+/// An encoded entry is a partition's first key, and the offset of its last key.
+const ENTRY_LEN: usize = KEY_LEN + OFFSET_LEN;
 
 type Key = [u8; KEY_LEN];
 
@@ -62,9 +64,9 @@ struct OffsetFilterBuilder(Option<OffsetFilter>);
 impl FilterBuilder for OffsetFilterBuilder {
     fn add_entry(&mut self, entry: &RowEntry) {
         let Some(filter) = &mut self.0 else { return };
-        let added = filter.add(&entry.key);
-        if added.is_err() {
-            self.0 = None;
+        match filter.add(&entry.key) {
+            Ok(()) => {}
+            Err(UnsupportedKey) => self.0 = None,
         }
     }
 

@@ -1,9 +1,11 @@
 //! Cold reads: records that are no longer in memory, and come from the bucket.
 //!
+//! A *load* is a background task that reads consecutive batches of one partition into memory, ahead of a consumer's fetches.
+//!
 //! | step | where |
 //! | --- | --- |
 //! | a fetch takes what is loaded, and starts the next loads | [`read_ahead`] |
-//! | a scan ends at the offset that its size can reach | [`scan`] |
+//! | a load scans SlateDB for the offsets that are expected to fill its memory | [`scan`] |
 //! | SlateDB skips the files without these offsets | [`filter`] |
 //! | pointers are replaced by their batches | [`super::objects::read`] |
 //! | adjacent ranges of an object become one request, also for different partitions | [`queue`] |
@@ -37,8 +39,8 @@ use self::runtime::ColdRuntime;
 use self::warm::WarmedPrefixes;
 use crate::limits::{COLD_READS, COLD_REQUESTS};
 
-/// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request; a request costs more than the
-/// smaller amount of data does.
+/// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request, but fewer and larger requests are
+/// cheaper, even if some of their data is not used.
 const MAX_READ_AHEAD: usize = 4 << 20;
 const MIN_READ_AHEAD: usize = 256 << 10;
 const MAX_FETCH_TASKS: usize = 4;
@@ -53,12 +55,14 @@ pub struct ColdReads {
     pub(super) cache: Arc<dyn DbCache>,
     /// The memory for loaded batches. It is granted in order, so that no consumer starves.
     memory: Arc<Semaphore>,
+    /// The total number of permits of `memory`.
     memory_units: u32,
-    /// Loads that wait for memory. Receivers are woken only when the first one begins.
+    /// The number of loads that wait for memory. Receivers are woken only when it rises from 0 to 1.
     memory_waiters: watch::Sender<usize>,
     /// The permits for loads. A load takes its permit before its memory: otherwise loads that need more memory could wait
     /// for each other.
     loads: Semaphore,
+    /// The permits for requests to the bucket.
     requests: Arc<Semaphore>,
     runtime: ColdRuntime,
     last_warning: Mutex<Option<Instant>>,
@@ -129,11 +133,13 @@ impl ColdReads {
 
     /// Logs a failed read, because a fetch response has only an error code.
     pub(super) fn warn(&self, id: PartitionId, offset: Offset, error: &StoreError) {
-        let mut last = self.last_warning.lock();
-        if !matches!(error, StoreError::Unknown(_) | StoreError::NotOwner(_))
-            && last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL)
-        {
-            *last = Some(Instant::now());
+        if matches!(error, StoreError::Unknown(_) | StoreError::NotOwner(_)) {
+            return;
+        }
+
+        let mut last_warning = self.last_warning.lock();
+        if last_warning.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
+            *last_warning = Some(Instant::now());
             tracing::warn!(topic_id = %id.topic, partition = id.index, offset, %error, "records not readable");
         }
     }
@@ -146,6 +152,7 @@ impl<'a> MemoryWaiter<'a> {
     fn new(waiters: &'a watch::Sender<usize>) -> Self {
         waiters.send_if_modified(|count| {
             *count += 1;
+            // Only the first waiter wakes the receivers.
             *count == 1
         });
         Self(waiters)
@@ -156,6 +163,7 @@ impl Drop for MemoryWaiter<'_> {
     fn drop(&mut self) {
         self.0.send_if_modified(|count| {
             *count -= 1;
+            // The receivers need no wake-up when a wait ends.
             false
         });
     }
@@ -181,7 +189,7 @@ pub(super) fn scan_options(bytes: usize) -> ScanOptions {
     ScanOptions::default()
         .with_read_ahead_bytes(read_ahead)
         .with_max_fetch_tasks(bytes.div_ceil(read_ahead).clamp(1, MAX_FETCH_TASKS))
-        // The first and the last block also have rows of the next scan, or of other partitions.
+        // Blocks are cached, because the first and the last one also have rows of the next scan, or of other partitions.
         .with_cache_blocks(true)
 }
 

@@ -45,7 +45,7 @@ struct MergedRequest {
 pub(crate) struct RangeQueue {
     store: Arc<dyn ObjectStore>,
     limits: Arc<ColdReads>,
-    /// The ranges that wait. There are some only while a task is about to send them.
+    /// The ranges that wait. Whoever adds the first one spawns the task that sends them all.
     queued: Mutex<Vec<QueuedRange>>,
 }
 
@@ -69,9 +69,9 @@ impl RangeQueue {
 
     async fn send_queued(self: Arc<Self>) {
         for _ in 0..MAX_COLLECT_INTERVALS {
-            let before = self.queued.lock().len();
+            let count_before = self.queued.lock().len();
             tokio::time::sleep(COLLECT_INTERVAL).await;
-            if self.queued.lock().len() == before {
+            if self.queued.lock().len() == count_before {
                 break;
             }
         }
@@ -90,6 +90,7 @@ impl RangeQueue {
     }
 }
 
+/// Combines adjacent or overlapping ranges into requests. Drops the ranges whose readers have gone.
 fn merge(mut queued: Vec<QueuedRange>) -> Vec<MergedRequest> {
     queued.retain(|part| !part.response.is_closed());
     queued.sort_unstable_by(|one, two| (&one.path, one.range.start).cmp(&(&two.path, two.range.start)));
@@ -109,6 +110,7 @@ fn merge(mut queued: Vec<QueuedRange>) -> Vec<MergedRequest> {
 
 impl MergedRequest {
     fn can_add(&self, part: &QueuedRange) -> bool {
+        // A request that is already above the size limit still takes the parts that lie within it.
         let max_end = self.range.end.max(self.range.start + MAX_MERGED_BYTES);
         self.path == part.path && part.range.start <= self.range.end && part.range.end <= max_end
     }
@@ -116,14 +118,14 @@ impl MergedRequest {
     async fn send(self, store: &dyn ObjectStore) {
         let Self { path, range, mut parts } = self;
         let ranges: Vec<_> = parts.iter().map(|part| part.range.clone()).collect();
-        let abandoned = async {
+        let all_readers_gone = async {
             for part in &mut parts {
                 part.response.closed().await;
             }
         };
         let result = tokio::select! {
             result = get_and_split(store, &path, range, &ranges) => result,
-            () = abandoned => return,
+            () = all_readers_gone => return,
         };
 
         match result {

@@ -3,6 +3,16 @@
 //! A *chunk* is the consecutive batches that one load reads. A load belongs to the partition, not to the fetch that started it,
 //! so it goes on when that fetch has to answer. *Inline* batches are stored in SlateDB, and not in data objects.
 //!
+//! The life of a chunk:
+//!
+//! 1. [`BucketPartitionHandle::start_load`] adds it as `Loading`, and spawns its task, [`run_chunk`].
+//! 2. The task reserves memory, scans SlateDB for the batches' *rows* (a batch, or a pointer to it), and reads the data objects. The
+//!    chunk becomes `Loaded` or `Failed`, and the fetches that wait for it are woken.
+//! 3. Fetches take batches with [`BucketPartitionHandle::read_loaded`]. Once they have begun, the next chunk may be loaded.
+//! 4. The task removes the chunk when it has been idle for a while, or sooner if other loads wait for memory.
+//!
+//! Chunks end where the partition's *tail* starts: its newest batches, which are in memory anyway.
+//!
 //! Invariant: a loaded chunk has every batch of the log whose last offset is between its start and its end.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,7 +47,9 @@ const MAX_SEARCHED_CHUNKS: usize = 2 * MAX_POSITIONS;
 
 /// The chunks of one partition handle.
 #[derive(Default)]
-pub(crate) struct ReadAhead(Mutex<Chunks>);
+pub(crate) struct ReadAhead {
+    chunks: Mutex<Chunks>,
+}
 
 #[derive(Default)]
 struct Chunks {
@@ -55,7 +67,9 @@ struct Position {
     offsets: Offset,
     bytes: usize,
     batches: usize,
+    /// The size of the largest inline batch, or 0.
     largest_inline: usize,
+    /// When the load finished.
     loaded: Instant,
 }
 
@@ -71,6 +85,7 @@ impl Position {
 
 /// Consecutive batches. Dropping it cancels the load and frees the memory.
 struct Chunk {
+    /// Tells this chunk from an earlier one with the same start offset.
     id: u64,
     state: ChunkState,
     /// When the chunk was loaded, or last asked for.
@@ -96,6 +111,7 @@ struct LoadedChunk {
     is_started: bool,
     /// Whether the last batch was returned to a fetch.
     is_consumed: bool,
+    /// When the load finished.
     loaded: Instant,
     _memory: OwnedSemaphorePermit,
 }
@@ -140,45 +156,52 @@ impl LoadedChunk {
 
     /// Adds batches to a slice. Returns why it stopped, or `None` if the slice got all batches from `from` on.
     fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> Option<ReadEnd> {
-        let (first, start) = self.seek(from);
+        let (first_index, start_byte) = self.seek(from);
         let initial_slice_bytes = slice.len();
-        let mut end = start;
+        let mut end_byte = start_byte;
         let mut count = 0;
-        let mut reason = None;
-        for &BatchEnd { last_offset, end_byte } in &self.batches[first..] {
-            if last_offset >= read.until {
-                reason = Some(ReadEnd::Until);
+        let mut stop_reason = None;
+        for batch in &self.batches[first_index..] {
+            if batch.last_offset >= read.until {
+                stop_reason = Some(ReadEnd::Until);
                 break;
             }
-            let slice_bytes = initial_slice_bytes + end - start;
-            let batch_bytes = end_byte - end;
+            let slice_bytes = initial_slice_bytes + end_byte - start_byte;
+            let batch_bytes = batch.end_byte - end_byte;
             if !read.fits(slice_bytes, batch_bytes) {
-                reason = Some(ReadEnd::Full);
+                stop_reason = Some(ReadEnd::Full);
                 break;
             }
-            end = end_byte;
+            end_byte = batch.end_byte;
             count += 1;
-            slice.next_offset = last_offset + 1;
+            slice.next_offset = batch.last_offset + 1;
         }
 
         match &self.bytes {
             ChunkBytes::Joined(_) if count == 0 => {}
-            ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start..end))),
+            ChunkBytes::Joined(bytes) => slice.pieces.push(ByteSource::Memory(bytes.slice(start_byte..end_byte))),
             ChunkBytes::Separate(batches) => {
-                slice.pieces.extend(batches[first..first + count].iter().cloned().map(ByteSource::Memory));
+                slice.pieces.extend(batches[first_index..first_index + count].iter().cloned().map(ByteSource::Memory));
             }
         }
 
-        self.is_consumed |= reason.is_none();
-        self.is_started |= end > start || self.is_consumed;
-        reason
+        self.is_consumed |= stop_reason.is_none();
+        self.is_started |= end_byte > start_byte || self.is_consumed;
+        stop_reason
     }
 }
 
 impl Chunk {
     fn add_waiter(&mut self, waiter: &Arc<Notify>) {
+        // Drop the waiters that have gone, and an earlier entry of this one.
         self.waiters.retain(|other| other.strong_count() > 0 && other.as_ptr() != Arc::as_ptr(waiter));
         self.waiters.push(Arc::downgrade(waiter));
+    }
+
+    fn finish_loading(&mut self, state: ChunkState) {
+        self.state = state;
+        self.used = Instant::now();
+        self.wake_waiters();
     }
 
     fn wake_waiters(&mut self) {
@@ -221,6 +244,37 @@ impl Chunks {
         self.by_start.get_mut(&start).filter(|chunk| chunk.id == id)
     }
 
+    /// Stores the result of a load in its chunk, and wakes the fetches that wait. Returns whether the chunk still exists.
+    fn finish_load(&mut self, load: &Load, outcome: LoadOutcome) -> bool {
+        let Some(chunk) = self.get(load.from, load.id) else { return false };
+        match outcome {
+            LoadOutcome::Loaded(content, position) => {
+                chunk.finish_loading(ChunkState::Loaded(content));
+                self.remember_position(position);
+                true
+            }
+            LoadOutcome::Failed(error) => {
+                chunk.finish_loading(ChunkState::Failed(error));
+                true
+            }
+            LoadOutcome::Abandoned => {
+                self.by_start.remove(&load.from);
+                false
+            }
+        }
+    }
+
+    fn remember_position(&mut self, position: Position) {
+        // An empty chunk says nothing about the size of batches.
+        if position.batches == 0 {
+            return;
+        }
+        if self.positions.len() == MAX_POSITIONS {
+            self.positions.pop_front();
+        }
+        self.positions.push_back(position);
+    }
+
     /// Adds loaded batches to a slice, and moves `from` past the chunks that it has finished.
     fn read(
         &mut self,
@@ -240,7 +294,7 @@ impl Chunks {
                     *from = loaded.end;
                     chunk.consumed.notify_one();
                 }
-                // The next fetch tries again.
+                // The chunk is removed, so that the next fetch starts a new load.
                 ChunkState::Failed(error) if slice.is_empty() => {
                     let error = error.clone();
                     self.by_start.remove(&start);
@@ -276,7 +330,7 @@ impl Chunks {
     /// begun to read. `waiter` is woken when a chunk on the way has something to report.
     fn next_start(&mut self, mut from: Offset, waiter: &Arc<Notify>) -> Option<Offset> {
         while let Some((_, chunk)) = self.find(from) {
-            // Another fetch may have started this chunk since the caller's read.
+            // The caller may not know this chunk, because another fetch can have added it since the caller's read.
             let loaded = match &chunk.state {
                 ChunkState::Loaded(loaded) => loaded,
                 ChunkState::Loading { .. } => {
@@ -289,11 +343,12 @@ impl Chunks {
                 }
             };
 
-            if !loaded.batches.is_empty() || !loaded.is_started {
-                waiter.notify_one();
-            }
             if !loaded.is_started {
+                waiter.notify_one();
                 return None;
+            }
+            if !loaded.batches.is_empty() {
+                waiter.notify_one();
             }
             from = loaded.end;
         }
@@ -304,7 +359,7 @@ impl Chunks {
 impl ReadAhead {
     /// Forgets all chunks, because stored batches were replaced.
     pub(crate) fn clear(&self) {
-        self.0.lock().by_start.clear();
+        self.chunks.lock().by_start.clear();
     }
 }
 
@@ -313,10 +368,19 @@ struct Load {
     id: u64,
     from: Offset,
     bytes: usize,
+    /// The position of the chunk that ends at `from`, if the consumer reads sequentially.
     previous: Option<Position>,
 }
 
+enum LoadOutcome {
+    Loaded(LoadedChunk, Position),
+    Failed(StoreError),
+    /// The consumer went away while the load waited for its permit or its memory.
+    Abandoned,
+}
+
 impl BucketPartitionHandle {
+    /// Returns the batches that are in memory, in chunks or in the tail. If the next one is being loaded, `waiter` is woken later.
     pub(crate) fn read_loaded(&self, read: ReadRange, waiter: &Arc<Notify>) -> Result<BufferedRead, StoreError> {
         let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
         let log = self.partition.log.lock();
@@ -328,7 +392,7 @@ impl BucketPartitionHandle {
             return Ok(BufferedRead { slice, cold: None });
         }
 
-        let mut chunks = self.read_ahead.0.lock();
+        let mut chunks = self.read_ahead.chunks.lock();
         let cold = match chunks.read(&mut from, tail_start, &read, &mut slice, waiter)? {
             ReadEnd::Until => None,
             ReadEnd::Tail => {
@@ -346,7 +410,7 @@ impl BucketPartitionHandle {
     /// Starts to load the next chunk for a consumer at `from`. Returns its size, or 0 if no load is needed.
     pub(crate) fn start_load(&self, from: Offset, max_bytes: usize, waiter: &Arc<Notify>) -> usize {
         let tail_start = self.partition.log.lock().tail.start();
-        let mut chunks = self.read_ahead.0.lock();
+        let mut chunks = self.read_ahead.chunks.lock();
         let Some(from) = chunks.next_start(from, waiter).filter(|from| *from < tail_start) else { return 0 };
 
         let previous = chunks.positions.iter().rev().find(|position| position.end == from).copied();
@@ -372,43 +436,53 @@ impl BucketPartitionHandle {
         bytes
     }
 
-    /// Loads a chunk. Returns `None` if its consumer went away while it waited.
-    async fn load_chunk(&self, load: &Load) -> Option<Result<(LoadedChunk, Position), StoreError>> {
+    async fn load_chunk(&self, load: &Load) -> LoadOutcome {
         let limits = &self.shard.reads.broker;
         let _permit = limits.loads.acquire().await;
-        // The end of a scan is an estimate, and its last rows should not be thrown away.
+        // The end of a scan is an estimate. A quarter more memory avoids throwing away its last rows.
         let max_bytes = load.bytes + load.bytes / 4;
         let memory = limits.reserve(max_bytes).await;
 
-        let is_wanted = self.read_ahead.0.lock().get(load.from, load.id).is_some_and(|chunk| {
+        let is_wanted = self.read_ahead.chunks.lock().get(load.from, load.id).is_some_and(|chunk| {
             chunk.used.elapsed() < READ_AHEAD_IDLE || chunk.waiters.iter().any(|waiter| waiter.strong_count() > 0)
         });
         if !is_wanted {
-            return None;
+            return LoadOutcome::Abandoned;
         }
 
-        let loading = async {
-            let until = self.partition.log.lock().tail.start();
-            let read = ReadRange { from: load.from, until, max_bytes, at_least_one: true };
-            let rows = self.with_read_timeout(load.from, self.scan_chunk(read, load)).await?;
-            let needed_bytes = rows.iter().map(|row| row.len() + size_of::<(Offset, usize)>()).sum();
-            let memory = limits.resize(memory, needed_bytes).await;
-            self.with_read_timeout(load.from, self.load_rows(read, rows, memory)).await
-        };
-        Some(loading.await)
+        match self.scan_and_load(load, max_bytes, memory).await {
+            Ok((chunk, position)) => LoadOutcome::Loaded(chunk, position),
+            Err(error) => LoadOutcome::Failed(error),
+        }
+    }
+
+    async fn scan_and_load(
+        &self,
+        load: &Load,
+        max_bytes: usize,
+        memory: OwnedSemaphorePermit,
+    ) -> Result<(LoadedChunk, Position), StoreError> {
+        let until = self.partition.log.lock().tail.start();
+        let read = ReadRange { from: load.from, until, max_bytes, at_least_one: true };
+        let rows = self.with_read_timeout(load.from, self.scan_chunk(read, load)).await?;
+
+        let needed_bytes = rows.iter().map(|row| row.len() + size_of::<BatchEnd>()).sum();
+        let memory = self.shard.reads.broker.resize(memory, needed_bytes).await;
+        self.with_read_timeout(load.from, self.load_rows(read, rows, memory)).await
     }
 
     async fn scan_chunk(&self, read: ReadRange, load: &Load) -> Result<Vec<BatchRow>, StoreError> {
-        // Sizes of records may change within a segment.
-        let (batch_offsets, max_offsets) = match load.previous {
-            Some(previous) => {
-                let offsets = previous.offsets as f64 * load.bytes as f64 / previous.bytes as f64;
-                (previous.offsets / previous.batches as Offset, offsets.ceil() as Offset)
-            }
-            None => (1, Offset::MAX),
-        };
+        // The scan estimates its end from a segment's average record size. Sizes may change within a segment, so the previous chunk
+        // gives a second estimate.
+        let mut offsets_per_batch = 1;
+        let mut max_offsets = Offset::MAX;
+        if let Some(previous) = load.previous {
+            offsets_per_batch = previous.offsets / previous.batches as Offset;
+            let expected_offsets = previous.offsets as f64 * load.bytes as f64 / previous.bytes as f64;
+            max_offsets = expected_offsets.ceil() as Offset;
+        }
 
-        let mut scan = RowScan::new(self, read, batch_offsets);
+        let mut scan = RowScan::new(self, read, offsets_per_batch);
         while scan.rows.is_empty() && !scan.is_done() {
             scan.advance(load.bytes, max_offsets).await?;
         }
@@ -452,46 +526,27 @@ impl BucketPartitionHandle {
 
 /// The task of a chunk: loads it, and removes it when it has expired.
 async fn run_chunk(handle: BucketPartitionHandle, load: Load, consumed: Arc<Notify>) {
-    let result = handle.load_chunk(&load).await;
-    {
-        let mut chunks = handle.read_ahead.0.lock();
-        let Some(chunk) = chunks.get(load.from, load.id) else { return };
-        let (state, position) = match result {
-            Some(Ok((loaded, position))) => (ChunkState::Loaded(loaded), Some(position)),
-            Some(Err(error)) => (ChunkState::Failed(error), None),
-            None => {
-                chunks.by_start.remove(&load.from);
-                return;
-            }
-        };
-        chunk.state = state;
-        chunk.used = Instant::now();
-        chunk.wake_waiters();
-
-        if let Some(position) = position
-            && position.batches > 0
-        {
-            if chunks.positions.len() == MAX_POSITIONS {
-                chunks.positions.pop_front();
-            }
-            chunks.positions.push_back(position);
-        }
+    let outcome = handle.load_chunk(&load).await;
+    let chunk_exists = handle.read_ahead.chunks.lock().finish_load(&load, outcome);
+    if !chunk_exists {
+        return;
     }
 
-    // The chunks of a closed partition are dropped with its handle.
-    let chunks = Arc::downgrade(&handle.read_ahead);
+    // From here on the task has only a weak reference, so that it does not keep the chunks of a closed partition alive.
+    let read_ahead = Arc::downgrade(&handle.read_ahead);
     let limits = handle.shard.reads.broker.clone();
     drop(handle);
-    expire(&chunks, &load, &limits, &consumed).await;
+    expire(&read_ahead, &load, &limits, &consumed).await;
 }
 
-async fn expire(chunks: &Weak<ReadAhead>, load: &Load, limits: &ColdReads, consumed: &Notify) {
+/// Waits until the load's chunk has no time left, and removes it.
+async fn expire(read_ahead: &Weak<ReadAhead>, load: &Load, limits: &ColdReads, consumed: &Notify) {
     let mut memory_waiters = limits.memory_waiters.subscribe();
     loop {
         let is_memory_full = *memory_waiters.borrow_and_update() > 0;
         let time_left = {
-            let Some(chunks) = chunks.upgrade() else { return };
-            let mut chunks = chunks.0.lock();
+            let Some(read_ahead) = read_ahead.upgrade() else { return };
+            let mut chunks = read_ahead.chunks.lock();
             let Some(chunk) = chunks.get(load.from, load.id) else { return };
             let time_left = chunk.time_left(is_memory_full);
             if time_left.is_zero() {

@@ -1,4 +1,5 @@
-//! Finds the rows of a partition's batches in SlateDB.
+//! Finds the *rows* of a partition's batches in SlateDB. A row's key has the batch's last offset, and its value is the batch or a
+//! pointer into a data object.
 //!
 //! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the offset that
 //! the wanted bytes are expected to reach, and another one follows if that was too early.
@@ -98,6 +99,7 @@ impl<'a> RowScan<'a> {
             let until = from.saturating_add(offset_count).min(self.read.until);
             (scan_ranges(&log.segments, from, until), until, log.unwritten_replacements > 0)
         };
+        // Log compaction has replaced batches, and SlateDB does not have the new rows yet.
         if has_unwritten_rows {
             self.handle.shard.wait_readable().await?;
         }
@@ -165,6 +167,7 @@ impl<'a> RowScan<'a> {
         self.read.max_bytes.saturating_sub(self.bytes)
     }
 
+    /// Adds the row if its batch fits, and otherwise marks the scan as full.
     fn add(&mut self, row: BatchRow) {
         self.is_full |= !self.read.fits(self.bytes, row.len());
         if !self.is_full {

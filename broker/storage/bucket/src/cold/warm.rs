@@ -1,4 +1,5 @@
-//! Loads the filters of a segment prefix in parallel. A scan opens four files at a time, which takes 25 round trips for 100.
+//! Loads the filters of a segment prefix into the cache, in parallel. A scan would load only four at a time, which takes 25 round
+//! trips for 100 files.
 
 use std::collections::HashMap;
 use std::sync::Arc;

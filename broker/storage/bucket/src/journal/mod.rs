@@ -63,7 +63,8 @@ pub trait ShardJournal: Send + Sync + 'static {
 
 /// Finds the writes of a shard's previous owner that the bucket lacks.
 pub trait JournalReader: Send + Sync + 'static {
-    /// Returns the writes after `last`, the last one in the bucket, without a gap. They may be none.
+    /// Returns the writes after the sequence number `last`, the last one in the bucket, each with its sequence number. The list has
+    /// no gap, and may be empty.
     ///
     /// `epoch` is the writer epoch of the new owner, and `members` the content of the row.
     fn read(
@@ -118,9 +119,12 @@ pub(super) async fn read_journal(
     let reader =
         reader.ok_or_else(|| unknown(format_args!("shard {shard} has journal members; a broker has to open it")))?;
 
-    let last = db.subscribe().borrow().durable_seq;
-    let reading = tokio::time::timeout(member_timeout, reader.read(shard, db.manifest().writer_epoch(), members, last));
-    reading.await.map_err(|_| unknown("the journal members of the last owner are unreachable"))?.map(Some)
+    let last_durable = db.subscribe().borrow().durable_seq;
+    let reading = reader.read(shard, db.manifest().writer_epoch(), members, last_durable);
+    match tokio::time::timeout(member_timeout, reading).await {
+        Ok(writes) => Ok(Some(writes?)),
+        Err(_) => Err(unknown("the journal members of the last owner are unreachable")),
+    }
 }
 
 /// Repeats the writes of [`read_journal`] in the database and in its headers, and removes the journal members.
@@ -151,9 +155,9 @@ pub(super) async fn recover(
     if let Some(row) = db.get(keys::shard()).await.map_err(read_error)? {
         ops.push(WriteOp::Put(keys::shard(), row));
     }
-    let removed = db.write(batch(ops)).await.map_err(failed)?;
+    let removal = db.write(batch(ops)).await.map_err(failed)?;
     db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await.map_err(failed)?;
-    removed.await_durable().await.map_err(failed)?;
+    removal.await_durable().await.map_err(failed)?;
     tracing::info!(shard, writes = count, "journal recovered");
     Ok(())
 }

@@ -246,6 +246,7 @@ fn pack_change(change: &Change<'_>, last: &mut LastValues, packed: &mut Vec<u8>)
 
 /// Returns the bytes that [`pack_write`] was given, or `None` if the packed write is damaged.
 pub fn unpack_write(mut packed: &[u8]) -> Option<Bytes> {
+    // The capacity is only an estimate of the unpacked size.
     let mut write = Vec::with_capacity(3 * packed.len());
     let written_ms = take_number(&mut packed)?;
     write.put_i64(written_ms);

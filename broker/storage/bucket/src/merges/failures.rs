@@ -17,6 +17,7 @@ use super::super::keys::SegmentPrefix;
 pub(crate) struct FailingMerges {
     /// The progress of the unfinished merges, by their ids.
     progress: Mutex<HashMap<u128, Progress>>,
+    /// The prefixes of the merges that fail.
     prefixes: ArcSwap<Vec<SegmentPrefix>>,
 }
 

@@ -3,6 +3,9 @@
 //! A flushed memtable becomes an *L0 file*, and a merge writes a sorted *run*. A *cleanup* is a series of merges that rewrites
 //! all files of a prefix in order to drop deleted records.
 //!
+//! A prefix groups the records that were appended in one *time span* and have a similar retention. *Headers*, which describe
+//! partitions and segments, have a prefix of their own. *Live* records are those that are not deleted.
+//!
 //! | files | are merged |
 //! | --- | --- |
 //! | L0 files | 16 at a time; 8 if they are small; all when their time span is over |
@@ -44,7 +47,7 @@ const SMALL_MERGE_BYTES: u64 = 4 << 20;
 pub(crate) struct Source {
     pub(crate) id: SourceId,
     pub(crate) bytes: u64,
-    /// Whether a merge or a drain of it is running or scheduled.
+    /// Whether a merge or a removal of this source is running or scheduled.
     pub(crate) is_busy: bool,
 }
 
@@ -95,6 +98,7 @@ pub(crate) struct Merge {
     /// The oldest of the merged runs, which the result replaces. `None` for L0 files, which become a new run.
     pub(crate) replaced_run: Option<u32>,
     pub(crate) kind: MergeKind,
+    /// The progress that the prefix's cleanup makes with this merge. `None` if the merge is not part of a cleanup.
     cleanup: Option<Cleanup>,
 }
 
@@ -165,9 +169,9 @@ impl MergePlanner {
                 self.cleanups.insert(files.prefix, cleanup);
             }
 
-            let is_at_start = matches!(cleanup, None | Some(Cleanup::Finished)) || files.runs.is_empty();
+            let is_before_runs = matches!(cleanup, None | Some(Cleanup::Finished)) || files.runs.is_empty();
             // A cleanup starts with the L0 files: they may hold the tombstones of the records in the runs.
-            let cleans_l0 = needs_cleanup && is_at_start && !files.l0.is_empty();
+            let cleans_l0 = needs_cleanup && is_before_runs && !files.l0.is_empty();
             let starts_cleanup_now = cleans_l0 && are_idle(&files.runs);
             if let Some(merge) = self.l0_merge(files, starts_cleanup_now) {
                 merges.push((Urgency::L0(files.l0.len()), merge));
@@ -193,8 +197,8 @@ impl MergePlanner {
         }
     }
 
-    /// Whether a prefix has more deleted than live bytes, and enough of them for a cleanup. Even for the smallest batch, a row
-    /// is at most twice as long as the batch. So the overhead of rows alone never starts another cleanup.
+    /// Whether a prefix has more deleted than live bytes, and enough of them for a cleanup. Keys and other overhead at most double the
+    /// stored size of a batch. So a prefix without deleted records never passes this test.
     fn has_many_deleted_bytes(&self, files: &PrefixFiles) -> bool {
         if files.prefix.class == RetentionClass::META {
             return false;
@@ -224,7 +228,7 @@ impl MergePlanner {
         Some(Merge::of_l0_files(files, oldest(&files.l0), cleanup))
     }
 
-    /// Whether a run counts as small. Headers are overwritten, so they do not grow with the number of merges.
+    /// Whether a run counts as small. Runs of headers always do: headers are overwritten, so merging does not make their runs grow.
     fn is_small(&self, files: &PrefixFiles, bytes: u64) -> bool {
         files.prefix.class == RetentionClass::META || bytes < SMALL_RUN * self.l0_bytes
     }

@@ -3,6 +3,8 @@
 //! The compactor's coordinator, which proposes and commits merges, and its worker, which runs them, each poll the bucket at a
 //! fixed interval. Short intervals cost requests while a shard is idle, and long ones limit its throughput. All changes that they
 //! look for come from this process, so the shard's clock ends their waits after such a change.
+//!
+//! SlateDB gets [`MergePolls`] as its clock. For those two tickers it uses a [`PollClock`], whose sleep can be cut short.
 
 use std::fmt;
 use std::pin::Pin;
@@ -28,21 +30,26 @@ pub(crate) struct MergePolls {
     has_new_merges: AtomicBool,
 }
 
-/// The poll intervals of the coordinator and of the worker, in this order. The clock can recognize a ticker only by its interval,
-/// so one or two nanoseconds are added to make each unique.
-pub(crate) fn poll_intervals(settings: &BucketSettings) -> [Duration; 2] {
-    [1, 2].map(|nanos| settings.compactor_poll + Duration::from_nanos(nanos))
+pub(crate) struct PollIntervals {
+    pub(crate) coordinator: Duration,
+    pub(crate) worker: Duration,
+}
+
+/// The clock can recognize a ticker only by its interval, so one or two nanoseconds are added to make each interval unique.
+pub(crate) fn poll_intervals(settings: &BucketSettings) -> PollIntervals {
+    PollIntervals {
+        coordinator: settings.compactor_poll + Duration::from_nanos(1),
+        worker: settings.compactor_poll + Duration::from_nanos(2),
+    }
 }
 
 impl MergePolls {
     pub(crate) fn new(clock: Arc<ClusterClock>, settings: &BucketSettings) -> Arc<Self> {
         let delay = settings.compactor_poll.min(settings.garbage_age) / DELAY_DIVISOR;
-        let [coordinator, worker] = poll_intervals(settings).map(|interval| PollClock {
-            clock: clock.clone(),
-            interval,
-            delay,
-            wake: Arc::default(),
-        });
+        let intervals = poll_intervals(settings);
+        let coordinator =
+            PollClock { clock: clock.clone(), interval: intervals.coordinator, delay, wake: Arc::default() };
+        let worker = PollClock { clock: clock.clone(), interval: intervals.worker, delay, wake: Arc::default() };
         Arc::new(Self { clock, coordinator, worker, has_new_merges: AtomicBool::new(false) })
     }
 

@@ -26,8 +26,11 @@ pub(crate) struct MergeSlots {
 
 #[derive(Default)]
 struct SlotState {
+    /// The last id that was given to a [`ShardSlots`].
     next_shard: u64,
+    /// The running merges, by that id.
     running: HashMap<u64, Vec<MergeKind>>,
+    /// The requests for a slot, oldest first.
     waiting: Vec<Waiting>,
 }
 
@@ -50,8 +53,8 @@ impl MergeSlots {
         ShardSlots { slots: self.clone(), shard: state.next_shard, wake }
     }
 
-    fn has_room(&self, taken: &[MergeKind], kind: MergeKind) -> bool {
-        let count = |kind| taken.iter().filter(|taken| **taken == kind).count();
+    fn has_room(&self, used_slots: &[MergeKind], kind: MergeKind) -> bool {
+        let count = |kind| used_slots.iter().filter(|slot| **slot == kind).count();
         let has_large_slot = count(MergeKind::L0) + count(MergeKind::Runs) < self.large_merges;
         match kind {
             MergeKind::Small => count(MergeKind::Small) < SMALL_MERGES,
@@ -83,21 +86,21 @@ impl ShardSlots {
 
         // Hand out the free slots in the order of the queue.
         state.running.remove(&self.shard);
-        let mut taken: Vec<_> = state.running.values().flatten().chain(running).copied().collect();
+        let mut used_slots: Vec<_> = state.running.values().flatten().chain(running).copied().collect();
         let mut granted = Vec::new();
-        for waiting in std::mem::take(&mut state.waiting) {
-            if !self.slots.has_room(&taken, waiting.kind) {
-                state.waiting.push(waiting);
+        for request in std::mem::take(&mut state.waiting) {
+            if !self.slots.has_room(&used_slots, request.kind) {
+                state.waiting.push(request);
                 continue;
             }
 
-            taken.push(waiting.kind);
-            if waiting.shard == self.shard {
-                granted.push(waiting.kind);
+            used_slots.push(request.kind);
+            if request.shard == self.shard {
+                granted.push(request.kind);
             } else {
                 // The request stays queued, and so reserves the slot until its shard takes it or no longer wants it.
-                waiting.wake.notify_one();
-                state.waiting.push(waiting);
+                request.wake.notify_one();
+                state.waiting.push(request);
             }
         }
 
@@ -110,6 +113,7 @@ impl ShardSlots {
 
 impl Drop for ShardSlots {
     fn drop(&mut self) {
+        // Running nothing and wanting nothing frees the slots, and wakes the shards that wait for them.
         self.update(&[], &[]);
     }
 }

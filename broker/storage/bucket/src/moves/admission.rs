@@ -1,4 +1,4 @@
-//! Finds the partitions that their shard could not export. A stored move only goes forward, so theirs must not start.
+//! Finds the partitions that are too damaged to be exported. Their moves must not start, because a move cannot be undone.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl ShardContext {
     pub(super) async fn answer_damage(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Bytes)> {
         let checks = ids.into_iter().map(|id| async move {
             let partition = self.registry.read().rows_of(id).next_back().cloned()?;
-            match partition.check_undamaged().and(self.read_state(partition.number, &[], usize::MAX).await) {
+            match partition.check_undamaged().and(self.read_whole_state(partition.number).await) {
                 Err(StoreError::Corrupt(reason)) => Some((id, reason.to_string().into())),
                 _ => None,
             }

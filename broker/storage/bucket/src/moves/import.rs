@@ -1,4 +1,11 @@
 //! The target's step of a move: it fetches the rows of partitions, and writes them under new partition numbers.
+//!
+//! A partition's *rows* are its entries in SlateDB other than batches: its own row, and those of its segments and its state. Its
+//! old shard, the *source*, has to *seal* the partition first, so that they no longer change.
+//!
+//! 1. The rows of the partitions that are not imported yet are fetched from their sources, page by page, without a lock.
+//! 2. Under the registry's lock, the partitions are added in memory, and one write for all of them is queued.
+//! 3. The import returns when the bucket has that write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +25,8 @@ use super::rules::{Step, decide_import, first_own_segment};
 use super::{MovedRow, PartitionMove, invalid_response};
 use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
 
-/// All rows of a partition, joined into one page. `Ok(None)` means that they were not requested.
-type Fetched = Result<Option<ExportPage>, StoreError>;
+/// All rows of a partition, joined into one page.
+type Fetched = Result<ExportPage, StoreError>;
 
 /// A partition whose source has more pages.
 struct UnfinishedFetch {
@@ -34,20 +41,22 @@ impl Shard {
     /// result is `Rejected` while the source cannot be reached, or has not sealed the partition.
     pub fn import<'a>(&'a self, moves: &'a [PartitionMove]) -> BoxFuture<'a, Vec<Result<(), StoreError>>> {
         Box::pin(async move {
-            let mut fetched = self.fetch_missing(moves).await;
+            let mut exports = self.fetch_missing(moves).await;
 
             let mut ops = Vec::new();
             let mut rows = Vec::new();
             let mut results = Vec::with_capacity(moves.len());
-            let sent = {
+            let queued_write = {
                 let mut partitions = self.context.registry.write();
-                for (index, wanted) in moves.iter().enumerate() {
-                    let exported = fetched.remove(&index).unwrap_or(Ok(None));
-                    let imported = self.import_in_memory(&mut partitions, wanted, exported, &mut ops);
-                    if let Ok(Some(row)) = &imported {
-                        rows.push(row.clone());
+                for (index, partition_move) in moves.iter().enumerate() {
+                    let result =
+                        self.import_in_memory(&mut partitions, partition_move, exports.remove(&index), &mut ops);
+                    if result.is_ok()
+                        && let Some(row) = newest_row(&partitions, partition_move)
+                    {
+                        rows.push(row);
                     }
-                    results.push(imported.map(drop));
+                    results.push(result);
                 }
                 if !ops.is_empty() {
                     ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number: partitions.next_number }.encode()));
@@ -55,17 +64,17 @@ impl Shard {
                 self.context.send_moved_rows(ops)
             };
 
-            let stored = self.context.confirm_moved_rows(sent, &rows).await;
-            results.into_iter().map(|result| result.and_then(|()| stored.clone())).collect()
+            let write_result = self.context.confirm_moved_rows(queued_write, &rows).await;
+            results.into_iter().map(|result| result.and_then(|()| write_result.clone())).collect()
         })
     }
 
     /// The rows that this shard lacks, by the index of their move.
     async fn fetch_missing(&self, moves: &[PartitionMove]) -> BTreeMap<usize, Fetched> {
         let mut by_source: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
-        for (index, wanted) in moves.iter().enumerate() {
-            if matches!(self.decide(&self.context.registry.read(), wanted), Ok(Step::Write)) {
-                by_source.entry(wanted.source).or_default().push(index);
+        for (index, partition_move) in moves.iter().enumerate() {
+            if matches!(self.decide(&self.context.registry.read(), partition_move), Ok(Step::Write)) {
+                by_source.entry(partition_move.source).or_default().push(index);
             }
         }
 
@@ -99,7 +108,7 @@ impl Shard {
                 let page = page
                     .map_err(|reason| rejected(format_args!("shard {source} did not export the partition: {reason}")));
                 match page.and_then(|page| add_page(rows, page)) {
-                    Ok(rows) if rows.is_last => finished.push((index, Ok(Some(rows)))),
+                    Ok(rows) if rows.is_last => finished.push((index, Ok(rows))),
                     Ok(rows) => unfinished.push(UnfinishedFetch { index, rows: Some(rows) }),
                     Err(error) => finished.push((index, Err(error))),
                 }
@@ -108,35 +117,41 @@ impl Shard {
         finished
     }
 
-    fn decide(&self, partitions: &ShardPartitions, wanted: &PartitionMove) -> Result<Step, StoreError> {
+    fn decide(&self, partitions: &ShardPartitions, partition_move: &PartitionMove) -> Result<Step, StoreError> {
         self.context.check_usable()?;
-        if wanted.target != self.number() || wanted.number == 0 {
-            let PartitionMove { number, target, .. } = wanted;
+        if partition_move.target != self.number() || partition_move.number == 0 {
+            let PartitionMove { number, target, .. } = partition_move;
             return Err(rejected(format_args!("shard {} cannot import move {number} to {target}", self.number())));
         }
-        decide_import(&partitions.moves_of(wanted.id), wanted.number)
+        decide_import(&partitions.moves_of(partition_move.id), partition_move.number)
     }
 
-    /// Adds the partition to the registry and its writes to `ops`, unless it is already imported. Returns the partition's last
-    /// row in this shard, with the number of the move that created the row.
+    /// Adds the partition to the registry and its writes to `ops`, unless it is already imported. `export` is `None` if nothing was
+    /// fetched, because no import seemed necessary then.
     fn import_in_memory(
         &self,
         partitions: &mut ShardPartitions,
-        wanted: &PartitionMove,
-        exported: Fetched,
+        partition_move: &PartitionMove,
+        export: Option<Fetched>,
         ops: &mut Vec<WriteOp>,
-    ) -> Result<Option<MovedRow>, StoreError> {
+    ) -> Result<(), StoreError> {
         // The decision is made again, because another call may have been faster.
-        if self.decide(partitions, wanted)? == Step::Write {
-            let exported = exported?.ok_or_else(|| rejected("the partition was deleted during its import"))?;
-            add_partition(partitions, wanted, exported, ops)?;
+        if self.decide(partitions, partition_move)? == Step::Write {
+            let Some(export) = export else { return Err(rejected("the partition was deleted during its import")) };
+            add_partition(partitions, partition_move, export?, ops)?;
         }
-        let mut rows = partitions.rows_of(wanted.id).map(|row| (row.clone(), row.log.lock().moves.made_by));
-        Ok(rows.next_back())
+        Ok(())
     }
 }
 
-fn next_request(wanted: &PartitionMove, rows: Option<&ExportPage>) -> ExportRequest {
+/// The partition's newest row in this shard, with the number of the move that created it.
+fn newest_row(partitions: &ShardPartitions, partition_move: &PartitionMove) -> Option<MovedRow> {
+    let partition = partitions.rows_of(partition_move.id).next_back()?;
+    let creating_move = partition.log.lock().moves.made_by;
+    Some((partition.clone(), creating_move))
+}
+
+fn next_request(partition_move: &PartitionMove, rows: Option<&ExportPage>) -> ExportRequest {
     let mut segments_from = 0;
     let mut state_from = Bytes::new();
     if let Some(rows) = rows {
@@ -148,10 +163,17 @@ fn next_request(wanted: &PartitionMove, rows: Option<&ExportPage>) -> ExportRequ
             state_from = [&key[..], b"\0"].concat().into();
         }
     }
-    ExportRequest { id: wanted.id, number: wanted.number, target: wanted.target, segments_from, state_from }
+    ExportRequest {
+        id: partition_move.id,
+        number: partition_move.number,
+        target: partition_move.target,
+        segments_from,
+        state_from,
+    }
 }
 
 fn add_page(rows: Option<ExportPage>, page: ExportPage) -> Result<ExportPage, StoreError> {
+    // An empty page makes no progress, so the fetch would never end.
     if !page.is_last && page.segments.is_empty() && page.state.is_empty() {
         return Err(invalid_response());
     }
@@ -167,18 +189,18 @@ fn add_page(rows: Option<ExportPage>, page: ExportPage) -> Result<ExportPage, St
 
 fn add_partition(
     partitions: &mut ShardPartitions,
-    wanted: &PartitionMove,
+    partition_move: &PartitionMove,
     exported: ExportPage,
     ops: &mut Vec<WriteOp>,
 ) -> Result<(), StoreError> {
     let ExportPage { log_start, end, mut segments, state, .. } = exported;
-    let moves = RowMoves { made_by: wanted.number, seal: None };
-    let row = PartitionRow { id: wanted.id, aside: false, log_start, moves };
+    let moves = RowMoves { made_by: partition_move.number, seal: None };
+    let row = PartitionRow { id: partition_move.id, aside: false, log_start, moves };
     segments.push(first_own_segment(end));
     if find_damage(&row, &segments).is_some() || segments[0].start > log_start {
         return Err(rejected(format_args!(
             "the segments from shard {} do not cover {log_start}..{end}",
-            wanted.source
+            partition_move.source
         )));
     }
 
@@ -191,6 +213,6 @@ fn add_partition(
 
     let partition = Arc::new(BucketPartition::imported(number, row, segments));
     partitions.by_number.insert(number, partition.clone());
-    partitions.by_id.insert(wanted.id, partition);
+    partitions.by_id.insert(partition_move.id, partition);
     Ok(())
 }

@@ -3,6 +3,9 @@
 //! When a partition moves away, its row here is *sealed*, and its batches stay as a *loan* to the new shard. This shard, their
 //! *home*, regularly asks the partition's current shard from which offset on it still needs them, and moves the log start of the
 //! sealed row there. [`super::super::retention`] and the sweep then delete the earlier batches like any expired records.
+//!
+//! A *row* is a partition's entry in the shard's database. A sealed row is *obsolete*, and is deleted, when its loan is empty and
+//! the shard has a newer row of the same partition.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,12 +16,12 @@ use lockgate_log::store::{Offset, StoreError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::super::Shard;
 use super::super::context::ShardContext;
 use super::super::keys::{self, PartitionNumber};
 use super::super::partition::BucketPartition;
-use super::super::rows::{Seal, SegmentHome};
+use super::super::rows::{RowMoves, Seal, SegmentHome};
 use super::super::writer::{WriteOp, WriteRoute};
+use super::super::{BucketStore, Shard};
 use super::invalid_response;
 use super::messages::{Loan, Request, Response};
 use super::rules::{is_obsolete, needed_from};
@@ -76,54 +79,70 @@ struct LoanAnswer {
     received: Instant,
 }
 
+/// What a round does with the sealed rows.
+struct RoundPlan {
+    obsolete_rows: Vec<(Arc<BucketPartition>, RowMoves)>,
+    /// The rows to ask about, by the current shard of their partition.
+    questions: BTreeMap<u32, Vec<(Arc<BucketPartition>, Seal)>>,
+}
+
 impl LoanAnswers {
     /// Applies the answers that are old enough at `now`, and asks for new ones. A failure affects only its own loans.
     pub(crate) async fn round(&mut self, shard: &ShardContext, now: Instant) -> Result<(), StoreError> {
-        let due = self.take_due(now, shard.settings.garbage_age);
+        let due_answers = self.take_due(now, shard.settings.garbage_age);
         let mut results = Vec::new();
-        for answers in due.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+        for answers in due_answers.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
             let shrinking = answers.iter().map(|answer| shard.shrink_loan(&answer.partition, answer.needed_from));
             results.extend(join_all(shrinking).await);
         }
 
-        // Each sealed row is either obsolete, or its partition's present shard may have to be asked about it.
-        let mut questions = BTreeMap::<u32, Vec<_>>::new();
-        let mut obsolete = Vec::new();
         let Some(store) = shard.moves.store() else { return Ok(()) };
-        for partition in shard.sealed_rows().into_iter().filter(|partition| partition.check_undamaged().is_ok()) {
-            let (moves, is_empty) = {
-                let log = partition.log.lock();
-                (log.moves, log.log_start >= log.end())
-            };
-            let Some(seal) = moves.seal else { continue };
-            let is_finished = is_empty && seal.is_imported;
-            if is_obsolete(moves, is_empty, &shard.registry.read().moves_of(partition.id)) {
-                obsolete.push((partition, moves));
-            } else if !is_finished
-                && !self.waiting.contains_key(&partition.number)
-                && let Some(current_shard) = store.placement.shard_of(partition.id)
-            {
-                questions.entry(current_shard).or_default().push((partition, seal));
-            }
-        }
+        let RoundPlan { obsolete_rows, questions } = self.plan_round(shard, &store);
         drop(store);
 
-        for rows in obsolete.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+        for rows in obsolete_rows.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
             results.extend(join_all(rows.iter().map(|(row, moves)| shard.delete_row(row, *moves))).await);
         }
 
-        let mut asking = Vec::new();
+        let mut requests = Vec::new();
         for (current_shard, rows) in &questions {
-            asking
-                .extend(rows.chunks(MAX_SHARD_REQUEST_PARTITIONS).map(|chunk| shard.ask_loans(*current_shard, chunk)));
+            for chunk in rows.chunks(MAX_SHARD_REQUEST_PARTITIONS) {
+                requests.push(shard.ask_loans(*current_shard, chunk));
+            }
         }
-        for answers in join_all(asking).await {
+        for answers in join_all(requests).await {
             match answers {
                 Ok(answers) => self.waiting.extend(answers.into_iter().map(|answer| (answer.partition.number, answer))),
                 Err(error) => results.push(Err(error)),
             }
         }
         results.into_iter().collect()
+    }
+
+    fn plan_round(&self, shard: &ShardContext, store: &BucketStore) -> RoundPlan {
+        let mut questions = BTreeMap::<u32, Vec<_>>::new();
+        let mut obsolete_rows = Vec::new();
+        for partition in shard.sealed_rows().into_iter().filter(|partition| partition.check_undamaged().is_ok()) {
+            let (moves, is_empty) = {
+                let log = partition.log.lock();
+                (log.moves, log.log_start >= log.end())
+            };
+            let Some(seal) = moves.seal else { continue };
+            if is_obsolete(moves, is_empty, &shard.registry.read().moves_of(partition.id)) {
+                obsolete_rows.push((partition, moves));
+                continue;
+            }
+
+            let has_nothing_to_free = is_empty && seal.is_imported;
+            let has_answer = self.waiting.contains_key(&partition.number);
+            if has_nothing_to_free || has_answer {
+                continue;
+            }
+            if let Some(current_shard) = store.placement.shard_of(partition.id) {
+                questions.entry(current_shard).or_default().push((partition, seal));
+            }
+        }
+        RoundPlan { obsolete_rows, questions }
     }
 
     fn take_due(&mut self, now: Instant, age: Duration) -> Vec<LoanAnswer> {
@@ -186,9 +205,9 @@ impl ShardContext {
     async fn shrink_loan(&self, partition: &BucketPartition, needed_from: Offset) -> Result<(), StoreError> {
         let number = partition.number;
         let is_imported = partition.log.lock().moves.seal.is_some_and(|seal| seal.is_imported);
-        let state = if is_imported { Vec::new() } else { self.read_state(number, &[], usize::MAX).await?.entries };
+        let state = if is_imported { Vec::new() } else { self.read_whole_state(number).await? };
 
-        let (start, removed, stored) = {
+        let (start, removed_segments, durable_write) = {
             let partitions = self.registry.read();
             let mut log = partition.log.lock();
             let start = needed_from.min(log.end()).max(log.log_start);
@@ -204,17 +223,19 @@ impl ShardContext {
                 seal.is_imported = true;
             }
             log.tail.remove_below(start);
-            let removed = log.closed_below(start);
+            let removed_segments = log.closed_below(start);
 
             let aside = false;
             let mut ops = vec![partition.put_op(&log, aside)];
-            ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(number, *start))));
+            ops.extend(
+                removed_segments.iter().map(|segment_start| WriteOp::Delete(keys::segment(number, *segment_start))),
+            );
             ops.extend(state.iter().map(|(key, _)| WriteOp::Delete(keys::state(number, key))));
-            (start, removed, self.write_durably(ops, WriteRoute::Withheld)?)
+            (start, removed_segments, self.write_durably(ops, WriteRoute::Withheld)?)
         };
 
-        stored.await?;
-        partition.finish_trim(start, &removed);
+        durable_write.await?;
+        partition.finish_trim(start, &removed_segments);
         Ok(())
     }
 }

@@ -1,4 +1,7 @@
-//! What shards ask each other, and its encoding.
+//! What shards ask each other about partitions that move between them, and its encoding.
+//!
+//! The old shard *seals* the partition against writes, and *exports* its segment list and state. It keeps the batches as a *loan*,
+//! which the new shard reads from there. A *row* is an entry of a shard's database.
 //!
 //! Numbers are big-endian. A message begins with its kind. Lists and byte strings begin with their length (4), and an optional
 //! value with 0 or 1. A new kind or field needs a feature that all brokers have.
@@ -24,7 +27,9 @@ pub(super) const ROW_OVERHEAD_BYTES: usize = 12;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Request {
+    /// Asks the old shard for the next page of each partition.
     Export(Vec<ExportRequest>),
+    /// Asks the old shard for batches of a loan.
     Read(LoanRead),
     /// Asks from which offset the shard needs these loans.
     Loans(Vec<Loan>),
@@ -37,6 +42,7 @@ pub(super) enum Request {
 pub(super) enum Response {
     Export(Vec<Result<ExportPage, String>>),
     Read(LentRows),
+    /// The first needed offset of each loan, or `None` if the shard cannot tell.
     Loans(Vec<Option<Offset>>),
     /// The damaged partitions, each with the reason.
     Damage(Vec<(PartitionId, Bytes)>),

@@ -1,4 +1,5 @@
-//! Moves of partitions between shards. A move copies the rows of a partition, its segments and its state, but no batch.
+//! Moves of partitions from a *source* shard to a *target* shard. A move copies no batch. It copies only the *rows* (entries in
+//! SlateDB) that describe the partition, its segments and its state. Later moves have higher numbers.
 //!
 //! | step | shard | where |
 //! | --- | --- | --- |
@@ -14,11 +15,13 @@
 //!
 //! Invariants:
 //!
-//! 1. At most one shard has an unsealed row of a partition. Only the target of a seal gets the rows, and only when the bucket has
-//!    the seal: a journal may be lost.
-//! 2. A move seals only a row that an earlier move has made, and is imported only into a shard without a row of it or a later one.
-//! 3. The newest sealed row of a partition stays until its topic is deleted. It refuses creations and stale imports.
-//! 4. A loan shrinks only by an answer from a durable, unsealed row that its move or a later one has made, `garbage_age` later.
+//! 1. At most one shard has an unsealed row of a partition. The source exports the rows only to the target that the seal names, and
+//!    only when the seal is in the bucket, because a journal may be lost.
+//! 2. A move seals only a row that is older than the move. It is imported only if the target has no row from this move or a later one.
+//! 3. The newest sealed row of a partition stays until its topic is deleted. It prevents that the partition is created again in
+//!    that shard, or imported by a delayed request.
+//! 4. A loan shrinks only `garbage_age` after the borrower has answered that it needs less. That answer has to come from a durable,
+//!    unsealed row that was created by the loan's move or a later one.
 //! 5. A read below the start of a loan fails.
 //! 6. No shard deletes data of another.
 
@@ -96,6 +99,7 @@ impl Shard {
 type MovedRow = (Arc<BucketPartition>, MoveNumber);
 
 impl BucketStore {
+    /// Asks a shard directly if this broker has its lease, and otherwise through its owner.
     async fn call(&self, shard: u32, request: Request) -> Result<Response, StoreError> {
         let remote = self.remote.get();
         let has_lease = || remote.is_none_or(|remote| remote.has_lease(shard));
@@ -147,7 +151,7 @@ impl ShardContext {
     }
 
     /// Sends the rows of seals or imports as one write. The caller holds the registry's lock, so that the write is on its way
-    /// when others see these rows in memory.
+    /// when others see these rows in memory. Returns the result of [`Self::write_durably`], or `None` if there is nothing to write.
     fn send_moved_rows(
         &self,
         mut ops: Vec<WriteOp>,
@@ -156,19 +160,20 @@ impl ShardContext {
             return None;
         }
         ops.push(WriteOp::Put(keys::format(Feature::PartitionMoves), FORMAT_ROW));
-        // The journal may lack earlier writes of these partitions.
+        // The write is withheld from the journal, because the journal may lack earlier writes of these partitions.
         Some(self.write_durably(ops, WriteRoute::Withheld))
     }
 
-    /// Waits until the bucket has these rows. `sent` is the write of the new ones; an earlier call may have sent others.
+    /// Waits until the bucket has these rows, and marks their moves as durable. `queued_write` comes from [`Self::send_moved_rows`].
     async fn confirm_moved_rows(
         &self,
-        sent: Option<Result<impl Future<Output = Result<(), StoreError>>, StoreError>>,
+        queued_write: Option<Result<impl Future<Output = Result<(), StoreError>>, StoreError>>,
         rows: &[MovedRow],
     ) -> Result<(), StoreError> {
-        match sent {
-            Some(written) => written?.await?,
+        match queued_write {
+            Some(durable_write) => durable_write?.await?,
             None if rows.iter().all(|(partition, number)| partition.is_move_durable(*number)) => return Ok(()),
+            // An earlier call has queued the rows, and they may still be on their way.
             None => self.wait_durable().await?,
         }
 

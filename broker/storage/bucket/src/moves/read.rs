@@ -1,5 +1,7 @@
-//! Reads of foreign segments. Their home scans its database, and answers with the rows: small batches, and pointers into its data
-//! objects, which the reader gets from the bucket itself.
+//! Reads the batches that a moved partition has left as a *loan* in its old shard, their *home*.
+//!
+//! The partition's handle sends the request, in `read_loan`. The home scans its database, in `read_lent_rows`, and answers with a
+//! *row* for each batch: either the batch itself, or a pointer into a data object, which the reader then gets from the bucket.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use super::invalid_response;
 use super::messages::{LentRows, LoanRead, ROW_OVERHEAD_BYTES, Request, Response};
 use crate::limits::MAX_SHARD_RESPONSE_BYTES;
 
+/// How long a request is retried, so that it outlasts a change of the home's owner.
 const HAND_OVER_TIME: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -54,7 +57,9 @@ impl BucketPartitionHandle {
 
         let is_ordered = rows.is_sorted_by(|(one, _), (two, _)| one < two);
         let is_in_range = rows.iter().all(|(last_offset, _)| offsets.contains(last_offset));
-        if !is_ordered || !is_in_range || (rows.is_empty() && next_len > 0) {
+        let makes_progress = !rows.is_empty() || next_len == 0;
+        let is_valid = is_ordered && is_in_range && makes_progress;
+        if !is_valid {
             return Err(invalid_response());
         }
 
@@ -66,37 +71,39 @@ impl BucketPartitionHandle {
 
 impl ShardContext {
     pub(super) async fn read_lent_rows(&self, read: &LoanRead) -> Result<LentRows, StoreError> {
-        let lent = self.scan_lent_rows(read).await;
-        match &lent {
-            Ok(lent) => self.health.read_succeeded(read.number, read.offsets.start, &lent.rows),
+        let result = self.scan_lent_rows(read).await;
+        match &result {
+            Ok(page) => self.health.read_succeeded(read.number, read.offsets.start, &page.rows),
             Err(error) => self.health.read_failed(read.number, read.offsets.start, error),
         }
-        lent
+        result
     }
 
     async fn scan_lent_rows(&self, read: &LoanRead) -> Result<LentRows, StoreError> {
         self.check_lent(read)?;
         let max_bytes = read.max_bytes as usize;
         let scanned_bytes = max_bytes.min(MAX_SHARD_RESPONSE_BYTES);
-        let mut stored = StoredRows::scan(self, read.prefix, read.number, read.offsets.clone(), scanned_bytes).await?;
+        let mut scan = StoredRows::scan(self, read.prefix, read.number, read.offsets.clone(), scanned_bytes).await?;
 
-        let mut lent = LentRows { rows: Vec::new(), next_len: 0 };
+        let mut page = LentRows { rows: Vec::new(), next_len: 0 };
         let mut batch_bytes = 0;
         let mut response_bytes = 0;
-        while let Some((last_offset, value)) = stored.next().await? {
+        while let Some((last_offset, value)) = scan.next().await? {
             let len = BatchRow::decode(None, read.prefix, last_offset, value.clone())?.len();
             batch_bytes += len;
             response_bytes += value.len() + ROW_OVERHEAD_BYTES;
-            if !lent.rows.is_empty() && (batch_bytes > max_bytes || response_bytes > MAX_SHARD_RESPONSE_BYTES) {
-                lent.next_len = u32::try_from(len).unwrap_or(u32::MAX).max(1);
+            let exceeds_limit = batch_bytes > max_bytes || response_bytes > MAX_SHARD_RESPONSE_BYTES;
+            if exceeds_limit && !page.rows.is_empty() {
+                // The length is at least 1, because 0 means that no batch follows.
+                page.next_len = u32::try_from(len).unwrap_or(u32::MAX).max(1);
                 break;
             }
-            lent.rows.push((last_offset, value));
+            page.rows.push((last_offset, value));
         }
 
         // The loan may have shrunk during the scan.
         self.check_lent(read)?;
-        Ok(lent)
+        Ok(page)
     }
 
     /// Fails unless the loan still has the whole range. Unlike the read of a log, this one must not begin later than it

@@ -1,4 +1,4 @@
-//! The decisions of moves and loans, as functions of rows.
+//! The decisions of moves and loans, without I/O. See [`super`] for the terms, and for the invariants that they keep.
 
 use lockgate_log::store::{Offset, StoreError};
 
@@ -16,8 +16,8 @@ pub(super) enum Step {
 }
 
 /// Decides whether a move has to seal the partition. `rows` are all that the source has of it.
-pub(super) fn decide_seal(rows: &[RowMoves], wanted: &PartitionMove) -> Result<Step, StoreError> {
-    let PartitionMove { number, target, .. } = *wanted;
+pub(super) fn decide_seal(rows: &[RowMoves], partition_move: &PartitionMove) -> Result<Step, StoreError> {
+    let PartitionMove { number, target, .. } = *partition_move;
     if rows.iter().filter_map(|row| row.seal).any(|seal| seal.number == number && seal.target == target) {
         return Ok(Step::IsWritten);
     }

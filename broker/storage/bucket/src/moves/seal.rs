@@ -26,8 +26,8 @@ impl Shard {
         let mut results = Vec::with_capacity(moves.len());
         let sent = {
             let mut partitions = self.context.registry.write();
-            for wanted in moves {
-                let sealed = self.seal_in_memory(&mut partitions, wanted, &mut ops);
+            for partition_move in moves {
+                let sealed = self.seal_in_memory(&mut partitions, partition_move, &mut ops);
                 if let Ok(Some(row)) = &sealed {
                     rows.push(row.clone());
                 }
@@ -51,21 +51,22 @@ impl Shard {
     fn seal_in_memory(
         &self,
         partitions: &mut ShardPartitions,
-        wanted: &PartitionMove,
+        partition_move: &PartitionMove,
         ops: &mut Vec<WriteOp>,
     ) -> Result<Option<MovedRow>, StoreError> {
-        let PartitionMove { id, number, source, target } = *wanted;
+        let PartitionMove { id, number, source, target } = *partition_move;
         self.context.check_usable()?;
         if source != self.number() || target == source {
             return Err(rejected(format_args!("shard {} cannot seal a move from {source} to {target}", self.number())));
         }
 
-        if decide_seal(&partitions.moves_of(id), wanted)? == Step::Write {
+        if decide_seal(&partitions.moves_of(id), partition_move)? == Step::Write {
             let partition = partitions.by_id.get(&id).cloned().ok_or(StoreError::NotFound)?;
             partition.check_undamaged()?;
             let mut log = partition.log.lock();
             log.seal(Seal { number, target, is_imported: false });
-            ops.push(partition.put_op(&log, false));
+            let aside = false;
+            ops.push(partition.put_op(&log, aside));
             // The partition stays in `by_number`, so merges and the sweep keep its batches.
             partitions.remove_id(id, partition.number);
             partitions.sealed.insert((id, partition.number), partition.clone());

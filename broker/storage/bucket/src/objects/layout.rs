@@ -1,4 +1,5 @@
-//! Names of data objects, and the rows that refer to them. All numbers are big-endian.
+//! Names of data objects, and the *rows* (values in SlateDB) that refer to them. A *run* is an object's batches of one partition.
+//! All numbers are big-endian.
 //!
 //! | | |
 //! | --- | --- |
@@ -115,8 +116,9 @@ impl BatchPointer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectRun {
     pub partition: PartitionNumber,
-    /// The offsets in the keys of its first and last pointer. The first is larger if compaction has left none.
+    /// The last offset of the run's first batch. It is above `last_offset` if compaction has left no batch.
     pub first_offset: Offset,
+    /// The last offset of the run's last batch.
     pub last_offset: Offset,
     pub bytes: u32,
 }

@@ -1,4 +1,7 @@
 //! Reads the batches that pointers refer to. SlateDB's checksums do not cover them, so each batch is checked here.
+//!
+//! Each batch has a *row* in SlateDB. Its value is the batch itself (*inline*), or a *pointer* to a range of a data object. A *run*
+//! is a series of rows that are all inline, or that point to adjacent ranges, which one request reads.
 
 use std::ops::Range;
 
@@ -27,7 +30,7 @@ pub(crate) struct BatchRow {
 
 enum BatchValue {
     Inline(Bytes),
-    /// The batch is in a data object. For a foreign segment, `home` is the shard that has the object.
+    /// The batch is in a data object. `home` is the shard that has the object, if the partition has moved here from there.
     Pointer {
         home: Option<u32>,
         object: ObjectName,
@@ -107,6 +110,7 @@ pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Res
     Ok(batches)
 }
 
+/// Returns a result for each batch of a run, or a single error if the request fails.
 async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
     let Some(BatchValue::Pointer { home, object, range }) = run.first().map(|row| &row.value) else {
         return run.iter().filter_map(BatchRow::inline_batch).map(Ok).collect();

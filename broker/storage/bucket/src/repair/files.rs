@@ -1,4 +1,5 @@
-//! Writes rows to new files of a shard, without opening it. A database in memory builds each file.
+//! Writes *rows* (keys with their values) to new SST files of a shard, without opening it. To build a file, a temporary database in
+//! memory takes the rows and flushes them. Its only file is then uploaded.
 
 use std::sync::Arc;
 
@@ -84,8 +85,10 @@ impl<'a> FileWriter<'a> {
         self.seed += SEEDS_PER_FILE;
 
         let memory = Arc::new(InMemory::new());
+        let is_local_directory = false;
+        let settings = BucketSettings::default().slatedb(is_local_directory);
         let builder = Db::builder(self.shard.path.clone(), memory.clone())
-            .with_settings(Settings { garbage_collector_options: None, ..BucketSettings::default().slatedb(false) })
+            .with_settings(Settings { garbage_collector_options: None, ..settings })
             .with_system_clock(ClusterClock::new(Arc::new(FixedClock(self.last_write_ms))))
             .with_filter_policies(filter_policies())
             .with_db_cache_disabled()

@@ -1,4 +1,5 @@
-//! Encodes SlateDB's manifest and its list of compactions, both in version 2. SlateDB has no call that removes a file.
+//! Encodes SlateDB's manifest and its list of compactions, both in version 2. A repair has to write them itself, because SlateDB
+//! has no call that removes a damaged file from a manifest.
 //!
 //! They are FlatBuffers. Each field is a pair of its position in SlateDB's schema and its value. A comment has the field's
 //! name in that schema where the value does not tell it.
@@ -18,6 +19,7 @@ const VERSION: u16 = 2;
 #[derive(Default)]
 pub(crate) struct Tree {
     pub(crate) l0: Vec<SsTableView>,
+    /// The sorted runs, each with its id.
     pub(crate) runs: Vec<(u32, Vec<SsTableView>)>,
 }
 
@@ -28,6 +30,7 @@ pub(crate) struct Manifest {
     /// The files have all writes up to this object of the write-ahead log.
     pub(crate) replay_after: u64,
     pub(crate) last_wal: u64,
+    /// The sequence number of the last write in the files.
     pub(crate) last_write: u64,
     pub(crate) trees: BTreeMap<Bytes, Tree>,
     /// The checkpoints of restore points, which have a name and do not expire.
@@ -186,6 +189,7 @@ fn add(builder: &mut FlatBufferBuilder<'_>, value: &Value) -> Option<WIPOffset<U
             builder.create_vector(&offsets).as_union_value()
         }
         Table(fields) => {
+            // FlatBuffers requires nested values to be written before their table is started.
             let offsets: Vec<_> = fields.iter().map(|(_, value)| add(builder, value)).collect();
             let table = builder.start_table();
             for ((field, value), offset) in fields.iter().zip(offsets) {

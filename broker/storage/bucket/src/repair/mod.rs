@@ -1,13 +1,13 @@
 //! Makes a damaged shard readable again, and accepts the loss.
 //!
-//! 1. A manifest with a higher epoch fences the owner. It names another format of keys, so no release opens the shard.
+//! 1. A manifest with a higher epoch fences the owner. This *lock manifest* names an unknown format of keys, so no release opens the shard.
 //! 2. An empty object at the end of the write-ahead log stops the owner's last writes.
 //! 3. What can be read of the damaged segment prefixes is written to new files, see [`rewrite`].
 //! 4. What garbage collection would now delete is copied to `set-aside/<shard>/<epoch>/`.
 //! 5. The next manifest names the new files, and ends the repair.
 //!
-//! Invariant: nothing is deleted, and no row changes before the last step. An interrupted repair can be repeated, and of two
-//! concurrent ones the earlier fails.
+//! Invariant: nothing is deleted, and the shard's content changes only in the last step. An interrupted repair can be repeated, and
+//! of two concurrent ones the earlier fails.
 
 pub(super) mod files;
 pub(super) mod manifest;
@@ -56,53 +56,75 @@ pub struct RepairedShard {
 /// Repairs a shard that [`check`](super::check()) has found damaged. `None` if it no longer is.
 pub fn repair<'a>(
     bucket: &'a Bucket,
-    found: &'a ShardReport,
+    damage: &'a ShardReport,
     checksums: bool,
 ) -> BoxFuture<'a, Result<Option<RepairedShard>, StoreError>> {
-    Box::pin(async move {
-        let number = found.shard;
-        let only = Some(&found.prefixes);
-        let moved = read_moved_rows(bucket).await?;
-        let before = check_shard(bucket, number, &moved, checksums, only).await?;
-        if !before.is_damaged() {
-            return Ok(None);
-        }
-
-        let (mut manifest, lock_manifest_id) = retry(|| fence(bucket, number)).await?;
-        let moved = read_moved_rows(bucket).await?;
-        let scan = retry(|| ShardScan::new(bucket, number, &moved, checksums)).await?;
-        let shard = &scan.shard;
-        if shard.last_manifest != lock_manifest_id {
-            return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
-        }
-
-        let mut report = ShardReport { shard: number, ..ShardReport::default() };
-        scan.examine(only, &mut Bytes::new(), &mut report).await?;
-        // The repair's own manifest is no damage. But fencing has superseded any damaged manifest or list of compactions, so
-        // those are taken from the check before it.
-        report.objects.remove(&shard.numbered("manifest", lock_manifest_id));
-        report.objects.extend(before.objects);
-
-        let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
-        let set_aside = format!("set-aside/{number}/{}", manifest.writer_epoch);
-        copy_endangered(shard, &report, orphans, &bucket.path(&set_aside)).await?;
-
-        manifest.replay_after = shard.last_wal;
-        manifest.last_wal = shard.last_wal;
-        write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal }).await?;
-        let unlocked = manifest.encode(SegmentPrefixExtractor.name());
-        let is_created = create(bucket, &shard.numbered("manifest", lock_manifest_id + 1), unlocked).await?;
-        if !is_created {
-            return Err(rejected(format_args!("another repair of shard {number} has begun")));
-        }
-
-        let moved = read_moved_rows(bucket).await?;
-        let after = check_shard(bucket, number, &moved, checksums, Some(&report.prefixes)).await?;
-        Ok(Some(RepairedShard { report, set_aside, is_complete: !after.is_damaged() }))
-    })
+    Box::pin(repair_shard(bucket, damage, checksums))
 }
 
-/// Copies to `folder` the objects that may have lost records, and that garbage collection would delete after the repair.
+async fn repair_shard(
+    bucket: &Bucket,
+    damage: &ShardReport,
+    checksums: bool,
+) -> Result<Option<RepairedShard>, StoreError> {
+    let number = damage.shard;
+    let report_before = check_again(bucket, damage, checksums).await?;
+    if !report_before.is_damaged() {
+        return Ok(None);
+    }
+
+    // Steps 1 and 2.
+    let (mut manifest, lock_manifest_id) = retry(|| fence(bucket, number)).await?;
+    let moved_rows = read_moved_rows(bucket).await?;
+    let scan = retry(|| ShardScan::new(bucket, number, &moved_rows, checksums)).await?;
+    let shard = &scan.shard;
+    if shard.last_manifest != lock_manifest_id {
+        return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
+    }
+
+    let mut report = ShardReport { shard: number, ..ShardReport::default() };
+    let mut start_key = Bytes::new();
+    scan.examine(Some(&damage.prefixes), &mut start_key, &mut report).await?;
+    // The scan reports the lock manifest as an unfinished repair, which is no damage here.
+    report.objects.remove(&shard.numbered("manifest", lock_manifest_id));
+    // The scan no longer sees a damaged manifest or list of compactions, because fencing has written newer ones.
+    report.objects.extend(report_before.objects);
+
+    // Steps 3 to 5.
+    let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
+    let set_aside = format!("set-aside/{number}/{}", manifest.writer_epoch);
+    copy_endangered(shard, &report, orphans, &bucket.path(&set_aside)).await?;
+    unlock(shard, manifest, lock_manifest_id).await?;
+
+    let report_after = check_again(bucket, &report, checksums).await?;
+    Ok(Some(RepairedShard { report, set_aside, is_complete: !report_after.is_damaged() }))
+}
+
+/// Checks the shard and the prefixes that an earlier report names.
+async fn check_again(bucket: &Bucket, report: &ShardReport, checksums: bool) -> Result<ShardReport, StoreError> {
+    let moved_rows = read_moved_rows(bucket).await?;
+    check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes)).await
+}
+
+/// Writes the floor and the manifest that ends the repair.
+async fn unlock(shard: &Snapshot, mut manifest: Manifest, lock_manifest_id: u64) -> Result<(), StoreError> {
+    let bucket = &shard.bucket;
+    let number = shard.number;
+    // The new files include the write-ahead log, so nothing is left to replay.
+    manifest.replay_after = shard.last_wal;
+    manifest.last_wal = shard.last_wal;
+    write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal }).await?;
+
+    let content = manifest.encode(SegmentPrefixExtractor.name());
+    let is_created = create(bucket, &shard.numbered("manifest", lock_manifest_id + 1), content).await?;
+    if !is_created {
+        return Err(rejected(format_args!("another repair of shard {number} has begun")));
+    }
+    Ok(())
+}
+
+/// Copies to `folder` the objects that may still contain lost records, and that garbage collection would delete after the repair.
+/// `orphans` are the data objects among them.
 async fn copy_endangered(
     shard: &Snapshot,
     report: &ShardReport,
@@ -124,31 +146,32 @@ async fn copy_endangered(
 /// Fences the owner. Returns the manifest that keeps brokers out, and its number.
 async fn fence(bucket: &Bucket, number: u32) -> Result<(Manifest, u64), StoreError> {
     let mut shard = Snapshot::read(bucket, number).await?;
-    let mut epoch = shard.floor.epoch;
-    let is_lost = shard.is_manifest_lost;
+    let mut highest_known_epoch = shard.floor.epoch;
+    let is_manifest_lost = shard.is_manifest_lost;
     let manifests = shard.folder("manifest");
-    let is_epoch_lost = is_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
+    let is_epoch_lost = is_manifest_lost || shard.damaged.get_mut().keys().any(|path| path.prefix_matches(&manifests));
     if is_epoch_lost && number == 0 {
         // The owner of shard 0 is the controller, so the names in this folder show which epochs it has had.
         let controllers = list(&*bucket.store, &bucket.path("controller")).await?;
-        epoch = controllers.keys().filter_map(stem).fold(epoch, u64::max);
+        highest_known_epoch = controllers.keys().filter_map(stem).fold(highest_known_epoch, u64::max);
     }
     let step = if is_epoch_lost { EPOCH_MARGIN } else { 1 };
 
     let manifest = loop {
         let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
-        manifest.writer_epoch = manifest.writer_epoch.max(epoch) + step;
+        manifest.writer_epoch = manifest.writer_epoch.max(highest_known_epoch) + step;
         manifest.compactor_epoch = manifest.writer_epoch.max(manifest.compactor_epoch + step);
-        if is_lost {
+        if is_manifest_lost {
             manifest.trees.clear();
         }
 
-        let encoded = manifest.encode(if is_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
+        let encoded = manifest.encode(if is_manifest_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
         let path = shard.numbered("manifest", shard.last_manifest + 1);
         // `create` does not fit here: another repair would write the same bytes, and both would succeed.
         match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
             Ok(_) => break manifest,
-            Err(Error::AlreadyExists { .. }) if !is_lost => shard.read_manifest().await?,
+            // Someone has written a manifest meanwhile. Try again on top of it.
+            Err(Error::AlreadyExists { .. }) if !is_manifest_lost => shard.read_manifest().await?,
             Err(error) => return Err(unknown(error)),
         }
     };
@@ -174,10 +197,13 @@ async fn create_next(shard: &Snapshot, folder: &str, mut last: u64, content: Byt
     let newer: Vec<_> = newer.map_ok(|meta| stem(&meta.location)).try_collect().await.map_err(unknown)?;
     last = newer.into_iter().flatten().fold(last, u64::max);
 
-    while !create(bucket, &shard.numbered(folder, last + 1), content.clone()).await? {
+    loop {
+        let is_created = create(bucket, &shard.numbered(folder, last + 1), content.clone()).await?;
+        if is_created {
+            return Ok(());
+        }
         last += 1;
     }
-    Ok(())
 }
 
 /// Creates an object if it is absent. Returns false if it exists with another content.

@@ -1,5 +1,11 @@
 //! Writes the rows of a repaired shard: the batches that can still be read, empty batches in place of lost ones, and *headers*
 //! (the rows of the shard, its partitions and its segments) that match them.
+//!
+//! A *row* is a key of SlateDB with its value. A *gap* is a range of lost offsets. An *orphan* is a data object that may still contain
+//! lost batches, to which no row points any more.
+//!
+//! Each key prefix has its own files. Those of the headers and of damaged prefixes are replaced. Intact prefixes only get their
+//! rows from the write-ahead log as additional files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,14 +86,14 @@ impl Rewrite<'_> {
             self.files.add(op).await?;
         }
         if self.scan.lacks_headers {
-            // This is called only to note the orphans.
-            self.object_rows(prefix).await?;
+            let object_rows = self.object_rows(prefix).await?;
+            self.add_orphans_without_row(prefix, &object_rows);
         }
         Ok(())
     }
 
-    /// Returns the rows of the prefix's data objects that exist in the bucket, and adds the objects without a row to `orphans`.
-    async fn object_rows(&mut self, prefix: SegmentPrefix) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
+    /// Returns the rows of the prefix's data objects that exist in the bucket.
+    async fn object_rows(&self, prefix: SegmentPrefix) -> Result<BTreeMap<ObjectName, ObjectRow>, StoreError> {
         let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
         let keys = keys::object(first)..key_range(prefix).end;
         let mut found = BTreeMap::new();
@@ -100,16 +106,20 @@ impl Rewrite<'_> {
                 found.insert(name, row);
             }
         }
-
-        let stored = self.scan.objects.range(first..).map(|(name, _)| *name).take_while(|name| name.prefix == prefix);
-        self.orphans.extend(stored.filter(|name| !found.contains_key(name)));
         Ok(found)
+    }
+
+    /// Adds the prefix's data objects that are not in `object_rows` to the orphans.
+    fn add_orphans_without_row(&mut self, prefix: SegmentPrefix, object_rows: &BTreeMap<ObjectName, ObjectRow>) {
+        let first = ObjectName { prefix, id: ObjectId::from_bits(0) };
+        let names = self.scan.objects.range(first..).map(|(name, _)| *name).take_while(|name| name.prefix == prefix);
+        self.orphans.extend(names.filter(|name| !object_rows.contains_key(name)));
     }
 
     /// Rewrites all batches of a prefix with the gaps filled, and rebuilds the rows of the data objects that they point to.
     async fn write_records(&mut self, prefix: SegmentPrefix) -> Result<(), StoreError> {
         let mut cursor = Cursor::new(&self.scan.shard, prefix, Bytes::new());
-        let mut runs = BTreeMap::<_, Vec<ObjectRun>>::new();
+        let mut runs_by_object = BTreeMap::<_, Vec<ObjectRun>>::new();
         let mut gap_ends = BTreeMap::new();
         for (number, segment) in self.scan.segments(prefix) {
             let SegmentContent { mut rows, gaps } = self.scan.read_segment(&mut cursor, number, segment).await?;
@@ -123,20 +133,22 @@ impl Rewrite<'_> {
 
             for (last_offset, value) in rows {
                 if let Some(BatchPointer { object, len, .. }) = BatchPointer::decode(&value) {
-                    let object_runs = runs.entry(ObjectName { prefix, id: object }).or_default();
+                    let object_runs = runs_by_object.entry(ObjectName { prefix, id: object }).or_default();
                     add_to_runs(object_runs, number, last_offset, len);
                 }
                 self.files.add(WriteOp::Put(keys::batch(prefix, number, last_offset), value)).await?;
             }
         }
 
-        for (name, row) in self.object_rows(prefix).await? {
+        let old_object_rows = self.object_rows(prefix).await?;
+        self.add_orphans_without_row(prefix, &old_object_rows);
+        for (name, row) in old_object_rows {
             if row.runs.iter().any(|run| has_gap(run, &gap_ends)) {
                 self.orphans.insert(name);
             }
         }
 
-        for (name, runs) in runs {
+        for (name, runs) in runs_by_object {
             self.files.add(WriteOp::Put(keys::object(name), ObjectRow { runs }.encode())).await?;
         }
         Ok(())
@@ -170,7 +182,7 @@ impl Rewrite<'_> {
     }
 }
 
-/// Adds a batch to the runs of its data object.
+/// Adds a batch to the runs of its data object. A run is the object's batches of one partition.
 fn add_to_runs(runs: &mut Vec<ObjectRun>, partition: PartitionNumber, last_offset: Offset, bytes: u32) {
     match runs.last_mut() {
         Some(run) if run.partition == partition => {

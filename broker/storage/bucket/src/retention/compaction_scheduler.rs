@@ -39,6 +39,7 @@ struct RetentionScheduler {
     planner: Mutex<MergePlanner>,
     slots: ShardSlots,
     polls: Arc<MergePolls>,
+    /// How long the worker may take to start a scheduled merge: two polls. After that, the merge counts as failing.
     start_time: Duration,
     /// SlateDB's own scheduler, which checks that merges keep the order of files.
     size_tiered: Box<dyn CompactionScheduler + Send + Sync>,
@@ -50,39 +51,39 @@ impl CompactionScheduler for RetentionScheduler {
             Some(compactions) => compactions.recent_compactions().collect(),
             None => Vec::new(),
         };
-        let unfinished = compactions.iter().copied().filter(|compaction| compaction.active());
-        let active: Vec<_> = unfinished.clone().map(|compaction| compaction.spec()).collect();
+        let active_compactions = compactions.iter().copied().filter(|compaction| compaction.active());
+        let active_specs: Vec<_> = active_compactions.clone().map(|compaction| compaction.spec()).collect();
         let live_bytes = self.retention.live_bytes(state.manifest().writer_epoch());
-        let prefixes = self.files_by_prefix(state, &active, live_bytes.as_ref());
+        let prefixes = self.files_by_prefix(state, &active_specs, live_bytes.as_ref());
 
         // A merge that keeps failing does not count as running, or it would hold a slot that other shards need.
-        let not_failing = self.retention.registry.failing_merges.update(unfinished, self.start_time);
+        let healthy_compactions = self.retention.registry.failing_merges.update(active_compactions, self.start_time);
         let running_kinds: Vec<_> =
-            not_failing.iter().filter_map(|compaction| running_kind(compaction.spec(), &prefixes)).collect();
+            healthy_compactions.iter().filter_map(|compaction| running_kind(compaction.spec(), &prefixes)).collect();
 
         // Prefixes that are about to be drained are not merged.
-        let (empty, kept): (Vec<_>, Vec<_>) =
+        let (drainable_prefixes, kept_prefixes): (Vec<_>, Vec<_>) =
             prefixes.into_iter().partition(|files| can_be_drained(files.prefix, live_bytes.as_ref()));
         let mut planner = self.planner.lock();
-        let merges = planner.plan(&kept);
+        let merges = planner.plan(&kept_prefixes);
         let wanted_kinds: Vec<_> = merges.iter().map(|merge| merge.kind).collect();
-        let granted = self.slots.update(&running_kinds, &wanted_kinds);
+        let granted_kinds = self.slots.update(&running_kinds, &wanted_kinds);
 
         // SlateDB itself resubmits the merges that the last owner has left unfinished. Its worker has to be woken for those too.
         let has_submitted = compactions.iter().any(|compaction| compaction.status() == CompactionStatus::Submitted);
-        self.polls.set_has_new_merges(has_submitted || !granted.is_empty());
+        self.polls.set_has_new_merges(has_submitted || !granted_kinds.is_empty());
 
-        let starting = merges.iter().filter(|merge| granted.contains(&merge.kind));
+        let granted_merges = merges.iter().filter(|merge| granted_kinds.contains(&merge.kind));
         let mut proposed = Vec::new();
-        let unused_run_ids = first_unused_run(state, &active)..;
-        for (merge, new_run) in starting.zip(unused_run_ids) {
+        let unused_run_ids = first_unused_run(state, &active_specs)..;
+        for (merge, new_run) in granted_merges.zip(unused_run_ids) {
             planner.start(merge);
             let sources = merge.sources.iter().map(|source| source.id).collect();
             let run = merge.replaced_run.unwrap_or(new_run);
             proposed.push(CompactionSpec::for_segment(merge.prefix.to_bytes(), sources, run));
         }
         // Drains come last, because SlateDB ignores the proposals beyond its limit.
-        proposed.extend(empty.iter().filter_map(drain_spec));
+        proposed.extend(drainable_prefixes.iter().filter_map(drain_spec));
         proposed
     }
 

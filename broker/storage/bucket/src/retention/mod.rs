@@ -67,8 +67,10 @@ impl ShardRetention {
 
         let mut live = HashMap::new();
         for partition in partitions {
-            // Repairing a damaged partition may need all of its records.
-            partition.check_undamaged().ok()?;
+            // Nothing is dropped while a partition is damaged, because its repair may need all of its records.
+            if partition.check_undamaged().is_err() {
+                return None;
+            }
             let log_start = partition.durable_log_start();
             let log = partition.log.lock();
 

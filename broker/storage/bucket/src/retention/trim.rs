@@ -33,8 +33,9 @@ impl BucketPartitionHandle {
             log.tail.remove_below(log_start);
 
             let removed = log.closed_below(log_start);
-            // A concurrent trim may have gone further, and its records may be dropped.
-            let mut ops = vec![self.partition.put_op(&log, false)];
+            // The row stores `log.log_start`, and not the argument: a concurrent trim may have gone further, and must not be undone.
+            let aside = false;
+            let mut ops = vec![self.partition.put_op(&log, aside)];
             ops.extend(removed.iter().map(|start| WriteOp::Delete(keys::segment(self.partition.number, *start))));
             (removed, self.shard.write_durably(ops, log.next_route())?)
         };

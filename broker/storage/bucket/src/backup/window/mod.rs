@@ -1,4 +1,5 @@
-//! Limits the bytes that are in transfer: by the memory, and on a slow link by what arrives well within a request's timeout.
+//! Limits the bytes that are in transfer. The limit, the *window*, adapts to the link: it grows up to the available memory while
+//! transfers are fast, and shrinks when they are slow, so that requests end well within their timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,9 @@ pub(super) struct Window {
 }
 
 struct State {
+    /// The window's current size (bytes).
     size: usize,
+    /// The total size of all transfers that have ended.
     done_bytes: u64,
     /// When each running transfer began, the oldest first.
     running: Vec<Instant>,
@@ -35,6 +38,7 @@ pub(super) struct Reservation {
     window: Arc<Window>,
     bytes: usize,
     began: Instant,
+    /// [`State::done_bytes`] at the start of this transfer.
     done_before: u64,
 }
 
@@ -49,8 +53,9 @@ impl Window {
         let bytes = (bytes as usize).min(MIN_BYTES);
         let permit = self.free_bytes.acquire_many(bytes as u32).await.expect("the semaphore is never closed");
 
-        // Connections share a link evenly, so a stream of small objects would starve a large one.
+        // No transfer starts while another is overdue: connections share a link evenly, so many small objects would starve a large one.
         _ = self.state.subscribe().wait_for(|state| !state.has_late_transfer()).await;
+        // Dropping the reservation adds the permits again.
         permit.forget();
 
         let began = Instant::now();
@@ -68,14 +73,14 @@ impl Drop for Reservation {
             state.done_bytes += self.bytes as u64;
 
             // The link is fast if, at the rate seen during this transfer, a whole window arrives within `TARGET_TIME`.
-            let turnover = (state.done_bytes - self.done_before) as f64 / state.size as f64;
-            let is_fast = self.began.elapsed() < TARGET_TIME.mul_f64(turnover.min(1.0));
+            let transferred_windows = (state.done_bytes - self.done_before) as f64 / state.size as f64;
+            let is_fast = self.began.elapsed() < TARGET_TIME.mul_f64(transferred_windows.min(1.0));
 
             // The window grows or shrinks by the size of this transfer.
-            let others = state.size - self.bytes;
-            let wanted = if is_fast { state.size + self.bytes } else { others };
-            state.size = wanted.clamp(MIN_BYTES, self.window.max_bytes);
-            self.window.free_bytes.add_permits(state.size - others);
+            let size_without_this = state.size - self.bytes;
+            let wanted_size = if is_fast { state.size + self.bytes } else { size_without_this };
+            state.size = wanted_size.clamp(MIN_BYTES, self.window.max_bytes);
+            self.window.free_bytes.add_permits(state.size - size_without_this);
         });
     }
 }

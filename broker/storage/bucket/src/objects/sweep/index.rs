@@ -2,6 +2,8 @@
 //!
 //! A *run* is an object's batches of one partition. Keeping all runs would need too much memory, so objects with adjacent names
 //! form a *block*, which keeps one summary for each partition. The summary tells without a request whether a run may have died.
+//!
+//! A run is *live* until all its batches are deleted, or *replaced* by log compaction. An object without a live run is *dead*.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,8 +25,8 @@ pub(super) struct OffsetRanges(BTreeMap<PartitionNumber, RangeInclusive<Offset>>
 
 impl OffsetRanges {
     pub(super) fn add(&mut self, partition: PartitionNumber, offsets: RangeInclusive<Offset>) {
-        let known = self.0.entry(partition).or_insert_with(|| offsets.clone());
-        *known = *known.start().min(offsets.start())..=*known.end().max(offsets.end());
+        let range = self.0.entry(partition).or_insert_with(|| offsets.clone());
+        *range = covering_range(range, &offsets);
     }
 
     pub(super) fn extend(&mut self, other: Self) {
@@ -42,12 +44,22 @@ impl OffsetRanges {
     }
 
     fn overlaps(&self, partition: PartitionNumber, offsets: &RangeInclusive<Offset>) -> bool {
-        self.0.get(&partition).is_some_and(|known| known.start().max(offsets.start()) <= known.end().min(offsets.end()))
+        let Some(range) = self.0.get(&partition) else { return false };
+        let overlap_start = range.start().max(offsets.start());
+        let overlap_end = range.end().min(offsets.end());
+        overlap_start <= overlap_end
     }
 
     pub(super) fn into_ranges(self) -> impl Iterator<Item = (PartitionNumber, RangeInclusive<Offset>)> {
         self.0.into_iter()
     }
+}
+
+/// The smallest range that includes both.
+fn covering_range(one: &RangeInclusive<Offset>, other: &RangeInclusive<Offset>) -> RangeInclusive<Offset> {
+    let start = *one.start().min(other.start());
+    let end = *one.end().max(other.end());
+    start..=end
 }
 
 /// The live runs of one partition in a block.
@@ -67,9 +79,11 @@ struct IndexedObject {
 struct Block {
     /// The objects, sorted by their counters.
     objects: Vec<IndexedObject>,
-    /// Whether the block has objects whose rows were not read yet.
+    /// Whether the block has objects that the summaries do not cover yet.
     has_new_objects: bool,
+    /// The summary of each partition.
     live: Vec<(PartitionNumber, LiveRuns)>,
+    /// The bytes of these objects that belong to no live run.
     dead_bytes: u64,
 }
 
@@ -96,9 +110,9 @@ impl Block {
 
             for run in runs {
                 let only_this_run = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
-                let live = by_partition.entry(run.partition).or_insert(only_this_run);
-                live.offsets = run.first_offset.min(*live.offsets.start())..=run.last_offset.max(*live.offsets.end());
-                live.first_end = live.first_end.min(run.last_offset);
+                let summary = by_partition.entry(run.partition).or_insert(only_this_run);
+                summary.offsets = covering_range(&summary.offsets, &run.offsets());
+                summary.first_end = summary.first_end.min(run.last_offset);
             }
         }
         self.live = by_partition.into_iter().collect();

@@ -100,7 +100,9 @@ trait SweptShard {
 /// What went wrong in a round. The next one tries again.
 #[derive(Debug, Default)]
 struct RoundErrors {
+    /// The first error of step 1.
     deleting: Option<StoreError>,
+    /// The first error of steps 2 to 5.
     searching: Option<StoreError>,
 }
 
@@ -114,12 +116,14 @@ struct Sweeper {
     /// The shard may have data objects, so a listing may find some.
     may_have_objects: bool,
     round: u64,
+    /// The round in which the bucket is listed next.
     next_listing: u64,
     /// Uploaded objects that are not in the index yet, because they come after the last durable object.
     uploaded: Vec<SizedObject>,
     /// Offsets that Kafka's compaction has replaced. They are kept until a round has checked all blocks against them.
     replaced: OffsetRanges,
     index: ObjectIndex,
+    /// The dead objects that are not deleted yet.
     dead: BTreeMap<ObjectName, DeadObject>,
 }
 
@@ -164,17 +168,17 @@ impl Sweeper {
         let mut deletions = deletions.buffered(CONCURRENT_DELETIONS);
 
         let mut outcome = Ok(());
-        let mut failures = 0;
-        while failures < MAX_FAILED_DELETIONS
-            && let Some((name, deleted)) = deletions.next().await
+        let mut failures_in_a_row = 0;
+        while failures_in_a_row < MAX_FAILED_DELETIONS
+            && let Some((name, result)) = deletions.next().await
         {
-            if deleted.is_ok() {
+            if result.is_ok() {
                 self.dead.remove(&name);
-                failures = 0;
+                failures_in_a_row = 0;
             } else {
-                failures += 1;
+                failures_in_a_row += 1;
             }
-            outcome = outcome.and(deleted);
+            outcome = outcome.and(result);
         }
         outcome
     }
@@ -192,26 +196,26 @@ impl Sweeper {
 
         let mut outcome = self.list_if_due(shard).await;
         if !self.replaced.is_empty() {
-            // An empty write waits until the bucket has the replacements.
-            shard.write_rows(Vec::new()).await?;
+            // The pointers that are read below have to reflect the replacements.
+            wait_for_earlier_writes(shard).await?;
         }
 
-        // The bound is read before any row is: a row that is missing then will never be written.
-        let bound = shard.last_durable();
-        for (name, bytes) in self.uploaded.extract_if(.., |(name, _)| name.id <= bound) {
+        // This id is read before any row is. So if an object up to it turns out to have no row, it will never get one.
+        let last_durable_id = shard.last_durable();
+        for (name, bytes) in self.uploaded.extract_if(.., |(name, _)| name.id <= last_durable_id) {
             if !self.dead.contains_key(&name) {
                 self.index.insert(name, bytes);
             }
         }
 
-        // Repairing a damaged partition may need any object.
+        // Nothing is declared dead while a partition is damaged, because its repair may need any object.
         if shard.has_damaged_partition() {
             return outcome;
         }
         for names in self.index.changed(&self.replaced, |partition, offset| shard.is_deleted(partition, offset)) {
             // Go on after an error: a damaged row must not prevent the deletion of objects in other blocks.
-            let examined = self.examine(shard, names).await;
-            outcome = outcome.and(examined);
+            let result = self.examine(shard, names).await;
+            outcome = outcome.and(result);
         }
         if outcome.is_ok() {
             self.replaced = OffsetRanges::default();
@@ -224,9 +228,9 @@ impl Sweeper {
             return Ok(());
         }
 
-        let bound = shard.last_durable();
+        let last_durable_id = shard.last_durable();
         let listing = shard.list(|(name, bytes)| {
-            if name.id <= bound && !self.dead.contains_key(&name) {
+            if name.id <= last_durable_id && !self.dead.contains_key(&name) {
                 self.index.insert(name, bytes);
             }
         });
@@ -239,16 +243,16 @@ impl Sweeper {
     async fn examine(&mut self, shard: &impl SweptShard, names: RangeInclusive<ObjectName>) -> Result<(), StoreError> {
         let mut stored_rows = shard.rows(names.clone()).await?;
         let mut rows = Vec::new();
-        let mut dead = Vec::new();
+        let mut dead_objects = Vec::new();
         for name in self.index.names(&names) {
             match stored_rows.remove(&name) {
                 Some(row) => rows.push((name, row)),
-                None => dead.push(name),
+                None => dead_objects.push(name),
             }
         }
 
         let pointers = self.remaining_pointers(shard, names.start().prefix, &rows).await?;
-        let mut live = Vec::new();
+        let mut live_objects = Vec::new();
         let mut writes = Vec::new();
         for (name, stored_row) in rows {
             let mut row = stored_row.clone();
@@ -258,30 +262,31 @@ impl Sweeper {
                 }
             }
 
-            let runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
-            if runs.is_empty() {
-                writes.push((name, None));
-                dead.push(name);
+            let live_runs: Vec<_> = row.runs.iter().copied().filter(|run| is_live(shard, run)).collect();
+            if live_runs.is_empty() {
+                let removal = (name, None);
+                writes.push(removal);
+                dead_objects.push(name);
             } else {
                 if row != stored_row {
                     writes.push((name, Some(row)));
                 }
-                live.push((name, runs));
+                live_objects.push((name, live_runs));
             }
         }
 
-        if !writes.is_empty() || !dead.is_empty() {
+        if !writes.is_empty() || !dead_objects.is_empty() {
             // Even without rows to write, wait for durability: the reads above may have seen replacements that a crash would undo.
             shard.write_rows(writes).await?;
         }
 
         let since = shard.now();
-        for name in dead {
+        for name in dead_objects {
             if let Some(bytes) = self.index.remove(name) {
                 self.dead.insert(name, DeadObject { since, bytes });
             }
         }
-        self.index.set_live_runs(&names, live);
+        self.index.set_live_runs(&names, live_objects);
         Ok(())
     }
 
@@ -306,6 +311,11 @@ impl Sweeper {
         }
         Ok(pointers)
     }
+}
+
+/// Waits until all earlier writes are durable, by means of an empty write.
+async fn wait_for_earlier_writes(shard: &impl SweptShard) -> Result<(), StoreError> {
+    shard.write_rows(Vec::new()).await
 }
 
 fn is_live(shard: &impl SweptShard, run: &ObjectRun) -> bool {

@@ -1,4 +1,5 @@
-//! The task of a shard that sweeps its data objects, and what the sweep reads and writes there.
+//! The task of a shard that finds and deletes its unused data objects. [`Sweeper`] has the algorithm, and [`OpenShard`] gives it access
+//! to the real shard. A *row* is an entry in SlateDB: each data object has one, and so has the *pointer* to each of its batches.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -35,7 +36,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// What a shard and its sweep tell each other.
 #[derive(Default)]
 pub(crate) struct SweepState {
+    /// The objects whose upload has begun since the last round.
     uploaded: Mutex<Vec<SizedObject>>,
+    /// The offsets that log compaction may have replaced since the last round.
     replaced: Mutex<OffsetRanges>,
     usage: Mutex<DataObjectUsage>,
 }
@@ -62,13 +65,13 @@ impl Shard {
 pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken) {
     let mut sweeper =
         Sweeper::new(shard.settings.garbage_age, shard.registry.read().formats.contains(&Feature::DataObjects));
-    let swept = OpenShard::new(shard.clone());
+    let open_shard = OpenShard::new(shard.clone());
     let mut last_warning = None::<Instant>;
 
     let sweeping = async {
         loop {
             tokio::time::sleep(shard.settings.garbage_interval).await;
-            let errors = sweeper.sweep(&swept).await;
+            let errors = sweeper.sweep(&open_shard).await;
             *shard.objects.sweep.usage.lock() = sweeper.usage();
 
             if shard.is_ending() || last_warning.is_some_and(|last| last.elapsed() < WARNING_INTERVAL) {
@@ -88,6 +91,9 @@ pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken)
     stop.run_until_cancelled(sweeping).await;
 }
 
+/// A row cannot be decoded, or has an unexpected kind of key.
+struct DamagedRow;
+
 pub(super) struct OpenShard {
     shard: Arc<ShardContext>,
     opened: Instant,
@@ -99,18 +105,18 @@ impl OpenShard {
         Self { shard, opened: Instant::now(), pinned: Default::default() }
     }
 
-    /// Passes the rows of a range to `take`, which returns `None` for a damaged row.
+    /// Passes the rows of a range to `visit`.
     async fn scan(
         &self,
         range: RangeInclusive<Bytes>,
-        mut take: impl FnMut(ShardKey, &[u8]) -> Option<()>,
+        mut visit: impl FnMut(ShardKey, &[u8]) -> Result<(), DamagedRow>,
     ) -> Result<(), StoreError> {
         let failed = |error: slatedb::Error| rejected(format_args!("reading rows failed: {error}"));
         let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
         let mut rows = catch_damage(self.shard.db.scan_with_options(range, &options)).await.map_err(failed)?;
         while let Some(row) = catch_damage(rows.next()).await.map_err(failed)? {
-            let taken = ShardKey::parse(&row.key).and_then(|key| take(key, &row.value));
-            taken.ok_or_else(|| corrupt(format_args!("the row {:02x?} is damaged", &row.key[..])))?;
+            let result = ShardKey::parse(&row.key).ok_or(DamagedRow).and_then(|key| visit(key, &row.value));
+            result.map_err(|DamagedRow| corrupt(format_args!("the row {:02x?} is damaged", &row.key[..])))?;
         }
         self.shard.check_usable()
     }
@@ -158,9 +164,9 @@ impl SweptShard for OpenShard {
         let mut rows = BTreeMap::new();
         let range = keys::object(*names.start())..=keys::object(*names.end());
         self.scan(range, |key, value| {
-            let ShardKey::Object(name) = key else { return None };
-            rows.insert(name, ObjectRow::decode(value)?);
-            Some(())
+            let ShardKey::Object(name) = key else { return Err(DamagedRow) };
+            rows.insert(name, ObjectRow::decode(value).ok_or(DamagedRow)?);
+            Ok(())
         })
         .await?;
         Ok(rows)
@@ -175,11 +181,11 @@ impl SweptShard for OpenShard {
         let mut pointers = BTreeMap::new();
         let range = keys::batch(prefix, partition, *offsets.start())..=keys::batch(prefix, partition, *offsets.end());
         self.scan(range, |key, value| {
-            let ShardKey::Batch(_, _, last_offset) = key else { return None };
+            let ShardKey::Batch(_, _, last_offset) = key else { return Err(DamagedRow) };
             if BatchPointer::is_pointer(value) {
-                pointers.insert(last_offset, BatchPointer::decode(value)?.object);
+                pointers.insert(last_offset, BatchPointer::decode(value).ok_or(DamagedRow)?.object);
             }
-            Some(())
+            Ok(())
         })
         .await?;
         Ok(pointers)
