@@ -1,5 +1,7 @@
 //! Stops compacted topics that were not mirrored for longer than `delete.retention.ms`. The source may have removed tombstones
 //! meanwhile, and the keys that they deleted would stay here forever.
+//!
+//! To measure that time, the catalog stores each mirror's last *contact*: a time at which its source answered.
 
 use std::collections::HashMap;
 
@@ -17,10 +19,12 @@ const INTERVAL_MS: i64 = limits::CONTACT_INTERVAL.as_millis() as i64;
 /// By how much the stored time may be behind while the source answers.
 const TOLERANCE_MS: i64 = 2 * INTERVAL_MS;
 
+/// The time since the last stored contact, or since the mirror's creation if there was none.
 fn silent_ms(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> i64 {
     now_ms.saturating_sub(image.mirror_contacts.get(&mirror.id).copied().unwrap_or(mirror.created_ms))
 }
 
+/// Whether it is time to store a new contact.
 pub(super) fn is_due(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> bool {
     silent_ms(image, mirror, now_ms) >= INTERVAL_MS
 }
@@ -39,6 +43,7 @@ pub(super) fn stop_overdue(
     progress: &[PartitionProgress],
     now_ms: i64,
 ) -> Vec<CatalogRecord> {
+    // A pause stores its exact start as the last contact, so it needs no tolerance.
     let (tolerance_ms, cause) = match mirror.state {
         MirrorState::Paused => (0, "the mirror was paused"),
         _ => (TOLERANCE_MS, "the topic could not be fetched"),

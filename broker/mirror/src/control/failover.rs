@@ -1,4 +1,7 @@
 //! The controller's task for what needs no source: failovers, and the topics of deleted mirrors.
+//!
+//! A failover first *seals* a topic, so that nothing more is copied into it. It then asks the leaders for the final end offsets of
+//! the partitions, and stores these in the catalog, which makes the topic writable.
 
 use std::sync::Arc;
 
@@ -14,16 +17,19 @@ pub(super) async fn run(services: &Services) {
     let mut versions = catalog.watch();
     loop {
         versions.mark_unchanged();
-        let is_done = if catalog.image().has_format(Feature::Mirrors) && catalog.leads() {
-            step(services).await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "state of mirrored topics not stored, retrying");
-                false
-            })
-        } else {
-            true
-        };
+        let mut needs_retry = false;
+        if catalog.image().has_format(Feature::Mirrors) && catalog.leads() {
+            needs_retry = match step(services).await {
+                Ok(StepOutcome::Done) => false,
+                Ok(StepOutcome::TopicsStillSealed) => true,
+                Err(error) => {
+                    tracing::warn!(%error, "state of mirrored topics not stored, retrying");
+                    true
+                }
+            };
+        }
 
-        if !is_done {
+        if needs_retry {
             tokio::time::sleep(limits::FAILOVER_RETRY).await;
         } else if versions.changed().await.is_err() {
             return;
@@ -31,26 +37,35 @@ pub(super) async fn run(services: &Services) {
     }
 }
 
-/// Seals the topics that fail over, and makes those writable whose leaders have all reported their ends.
-/// Returns false if sealed topics are left and none of them could be ended.
-async fn step(services: &Services) -> Result<bool, CatalogError> {
+enum StepOutcome {
+    /// Either no topic is sealed, or the step has changed the catalog, and the new version starts the next step.
+    Done,
+    /// There are sealed topics, and none of them could be made writable.
+    TopicsStillSealed,
+}
+
+/// Seals the topics that fail over, and makes those writable whose leaders have all reported their end offsets.
+async fn step(services: &Services) -> Result<StepOutcome, CatalogError> {
     if !follow_mirrors(&services.cluster.catalog.image()).is_empty() {
         store(services, follow_mirrors).await?;
     }
 
     let image = services.cluster.catalog.image();
-    let sealed: Vec<Arc<Topic>> = image
+    let sealed_topics: Vec<Arc<Topic>> = image
         .topics_with_origin()
         .filter(|(_, origin)| origin.state == FAILOVER_SEALED)
         .map(|(topic, _)| topic.clone())
         .collect();
-    if sealed.is_empty() {
-        return Ok(true);
+    if sealed_topics.is_empty() {
+        return Ok(StepOutcome::Done);
     }
 
     let only_sealed = true;
-    let ends = local_ends(&services.cluster, &sealed, only_sealed).await;
+    let ends = local_ends(&services.cluster, &sealed_topics, only_sealed).await;
     let now_ms = services.clock.now_ms();
-    // If this stores something, the new version starts the next step at once.
-    store(services, |image| sealed.iter().filter_map(|topic| end_topic(image, topic, &ends, now_ms)).collect()).await
+    let has_changed = store(services, |image| {
+        sealed_topics.iter().filter_map(|topic| end_topic(image, topic, &ends, now_ms)).collect()
+    })
+    .await?;
+    Ok(if has_changed { StepOutcome::Done } else { StepOutcome::TopicsStillSealed })
 }

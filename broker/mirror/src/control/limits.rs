@@ -9,11 +9,11 @@ pub(super) const NAME_BYTES: usize = 64;
 /// The largest JSON of a mirror's settings and secrets, because the catalog is in memory. A bundle of public authorities fits.
 pub(super) const SPEC_BYTES: usize = 512 << 10;
 
-/// How long a request checks a source. Clients wait for 30 s.
+/// How long a request may take to check a source. It is less than the 30 s for which clients wait.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the deletion of a mirror waits for its topics to become writable. They also become writable after that time.
+/// How long the deletion of a mirror waits for its topics to become writable. After that, the controller finishes in the background.
 pub(super) const DELETE_WAIT: Duration = Duration::from_secs(10);
-/// How long a leader waits for the bucket before it answers without an end. Other brokers wait for 5 s.
+/// How long a leader waits for the bucket before it answers without an end offset. It is less than the 5 s for which the asking broker waits.
 pub(super) const SEALED_END_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause between two looks at the source's topics and groups.

@@ -6,6 +6,9 @@
 //! Mirroring ──promote──▶ Promoting ◀──▶ Sealed ──▶ Ended (promoted)       `promote`, with the source
 //!     any ──failover, delete──────────▶ Sealed ──▶ Ended (failed over)    `failover`, without it
 //! ```
+//!
+//! A *sealed* topic takes no records from anyone, so that its final end offsets can be recorded. An *ended* topic is writable.
+//! A topic's *origin* is its entry in the catalog that names its mirror and holds this state.
 
 mod contact;
 mod failover;
@@ -52,6 +55,7 @@ pub struct Mirrors {
     control: OnceLock<Weak<Control>>,
 }
 
+/// What the requests and the background tasks of this broker's mirrors share.
 struct Control {
     services: Arc<Services>,
     fetchers: Arc<Fetchers>,
@@ -132,8 +136,8 @@ async fn store(
     services: &Services,
     decide: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync,
 ) -> Result<bool, CatalogError> {
-    let stored = try_store(services, |image| Ok::<_, Infallible>(decide(image))).await;
-    stored.map_err(|ChangeError::Catalog(error)| error)
+    let result = try_store(services, |image| Ok::<_, Infallible>(decide(image))).await;
+    result.map_err(|ChangeError::Catalog(error)| error)
 }
 
 /// Works like [`store`], but `decide` may refuse the change.
@@ -141,11 +145,18 @@ async fn try_store<E: Send>(
     services: &Services,
     decide: impl Fn(&CatalogImage) -> Result<Vec<CatalogRecord>, E> + Send + Sync,
 ) -> Result<bool, ChangeError<E>> {
-    let stored = services.change_topics(|image| decide(image).map(|records| (records.clone(), records))).await?;
-    for record in &stored {
+    let stored_records = services
+        .change_topics(|image| {
+            let records = decide(image)?;
+            // The first list is stored, and the second is returned here for the log.
+            Ok((records.clone(), records))
+        })
+        .await?;
+
+    for record in &stored_records {
         log_record(record);
     }
-    Ok(!stored.is_empty())
+    Ok(!stored_records.is_empty())
 }
 
 /// Logs the states that need attention, and the final ones.

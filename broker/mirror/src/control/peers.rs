@@ -1,4 +1,8 @@
-//! Queries between brokers: only the leader of a partition knows its progress and its end.
+//! Queries between brokers. Only the leader of a partition knows its progress and its *end* (end offset), and only the coordinator
+//! of a group has its offsets.
+//!
+//! Most queries go to all other brokers, and a function with `own` in its name computes this broker's part of the answer.
+//! A *sealed* topic takes no more records, so its ends are final.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -26,9 +30,13 @@ use super::transitions::partitions;
 use crate::fetch::PartitionProgress;
 use crate::follow::{StoreOffsetsRequest, StoreOffsetsResponse, answer_store_offsets};
 
+/// With this epoch, `check_epoch` checks only that the partition is open.
+const ANY_LEADER_EPOCH: i32 = -1;
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Query {
+    /// Asks for the [`MirrorProgress`] of the mirror with this id and name.
     Progress {
         id: Uuid,
         name: String,
@@ -37,10 +45,12 @@ enum Query {
     /// older catalog may have sealed the topics for another purpose.
     Ends {
         topics: Vec<Uuid>,
+        /// Whether only the final ends of sealed partitions are wanted, instead of the high watermarks.
         sealed: bool,
         version: u64,
     },
     StoreOffsets(StoreOffsetsRequest),
+    /// Asks which groups have offsets that a mirror has copied.
     CopiedGroups,
     RemoveCopiedOffsets {
         mirror_created_ms: i64,
@@ -59,6 +69,7 @@ type GroupTopics = (String, BTreeSet<Uuid>);
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct MirrorProgress {
     pub(super) partitions: Vec<PartitionProgress>,
+    /// Only the controller has a report.
     pub(super) report: Option<MirrorReport>,
 }
 
@@ -93,8 +104,8 @@ async fn ask<T: DeserializeOwned>(cluster: &ClusterServices, to: Address, query:
 async fn ask_others<T: DeserializeOwned>(cluster: &ClusterServices, query: Query) -> Vec<T> {
     let membership = &cluster.membership;
     let others = membership.ids().into_iter().filter(|id| *id != membership.id());
-    let asked: Vec<_> = others.filter_map(|id| membership.address(id)).map(|to| ask(cluster, to, &query)).collect();
-    join_all(asked).await.into_iter().flatten().collect()
+    let requests: Vec<_> = others.filter_map(|id| membership.address(id)).map(|to| ask(cluster, to, &query)).collect();
+    join_all(requests).await.into_iter().filter_map(Result::ok).collect()
 }
 
 pub(crate) async fn store_offsets(
@@ -154,44 +165,48 @@ async fn own_progress(control: &Control, id: Uuid, name: &str) -> MirrorProgress
     MirrorProgress { partitions: control.fetchers.progress(name, &leases), report }
 }
 
-/// The high watermarks of all partitions whose leader answers. With `sealed`, it returns only ends that are final and stored.
+/// The high watermarks of the topics' partitions in this cluster. Partitions whose leader does not answer are missing.
+/// With `only_sealed`, so are those whose end is not yet final and durable.
 pub(crate) async fn local_ends(
     cluster: &ClusterServices,
     topics: &[Arc<Topic>],
-    sealed: bool,
+    only_sealed: bool,
 ) -> HashMap<PartitionId, i64> {
-    let topics: Vec<_> = topics.iter().map(|topic| topic.id).collect();
+    let topic_ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
     let version = cluster.catalog.image().version;
-    let others = ask_others::<Vec<PartitionEnd>>(cluster, Query::Ends { topics: topics.clone(), sealed, version });
-    let (own, others) = tokio::join!(own_ends(cluster, &topics, sealed, version), others);
+    let query = Query::Ends { topics: topic_ids.clone(), sealed: only_sealed, version };
+    let (ends_here, ends_by_peer) = tokio::join!(
+        own_ends(cluster, &topic_ids, only_sealed, version),
+        ask_others::<Vec<PartitionEnd>>(cluster, query)
+    );
 
-    let ends = own.into_iter().chain(others.into_iter().flatten());
+    let ends = ends_here.into_iter().chain(ends_by_peer.into_iter().flatten());
     ends.map(|(topic, index, end)| (PartitionId { topic, index }, end)).collect()
 }
 
-async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], sealed: bool, version: u64) -> Vec<PartitionEnd> {
+async fn own_ends(cluster: &ClusterServices, topics: &[Uuid], only_sealed: bool, version: u64) -> Vec<PartitionEnd> {
     let image = cluster.catalog.image();
     if image.version < version {
         return Vec::new();
     }
 
-    let mut ends = Vec::new();
+    let mut lookups = Vec::new();
     for topic in topics.iter().filter_map(|id| image.topic_by_id(*id)) {
-        ends.extend(partitions(topic).map(|id| own_end(cluster, topic, id.index, sealed)));
+        lookups.extend(partitions(topic).map(|id| own_end(cluster, topic, id.index, only_sealed)));
     }
-    join_all(ends).await.into_iter().flatten().collect()
+    join_all(lookups).await.into_iter().flatten().collect()
 }
 
-async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, sealed: bool) -> Option<PartitionEnd> {
+/// Returns `None` unless this broker leads the partition, has its lease, and knows the end.
+async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, only_sealed: bool) -> Option<PartitionEnd> {
     let partition = cluster.partition(topic, index).ok()?;
-    let end = if sealed {
-        match tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await {
-            Ok(Ok(Some(end))) => end,
-            _ => return None,
-        }
+    let end = if only_sealed {
+        let result = tokio::time::timeout(limits::SEALED_END_TIMEOUT, partition.sealed_end()).await.ok()?;
+        let end_if_sealed = result.ok()?;
+        end_if_sealed?
     } else {
         // A partition that is not open has no bounds.
-        partition.check_epoch(-1).ok()?;
+        partition.check_epoch(ANY_LEADER_EPOCH).ok()?;
         partition.bounds().high_watermark
     };
 

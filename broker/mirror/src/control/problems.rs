@@ -38,6 +38,7 @@ fn is_about_partitions_of_writable_topic(image: &CatalogImage, problem: &MirrorP
     problem.reason == MirrorProblem::MISSING_PARTITIONS && topic.is_none_or(|topic| topic.active_mirror().is_none())
 }
 
+/// The problems that are stored with one copy.
 fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProblem> {
     let name = topic.name.as_str();
     let history = &origin.history;
@@ -45,7 +46,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
     let mut add = |reason, message| problems.push(MirrorProblem::new(reason, Some(name), message));
 
     let is_writable = topic.active_mirror().is_none();
-    let recopy = if is_writable {
+    let recopy_advice = if is_writable {
         String::new()
     } else {
         format!("; `lockgate mirror recopy {} --topic {name}` copies it again", origin.mirror_name)
@@ -57,9 +58,10 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
         add(MirrorProblem::STOPPED_TOPIC, format!("{name} was stopped before its failover: {reason}"));
     }
 
-    if let Some(old) = &origin.diverged {
-        let advice = if old.only_here.is_empty() { recopy.as_str() } else { "" };
-        add(MirrorProblem::DIVERGED_TOPIC, diverged_message(&old.name, name) + advice);
+    if let Some(old_topic) = &origin.diverged {
+        // Copying again deletes the old topic, so it is advised only if that has no records which the source lacks.
+        let advice = if old_topic.only_here.is_empty() { recopy_advice.as_str() } else { "" };
+        add(MirrorProblem::DIVERGED_TOPIC, diverged_message(&old_topic.name, name) + advice);
     }
 
     if let Some((range, lost_at_ms)) = history.lost
@@ -78,7 +80,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProbl
     if history.may_miss_tombstones {
         let message = format!(
             "{name} may have missed tombstones, and keep keys that the source has deleted: it was behind for longer than \
-             `delete.retention.ms`{recopy}"
+             `delete.retention.ms`{recopy_advice}"
         );
         add(MirrorProblem::MISSED_TOMBSTONES, message);
     }
@@ -98,27 +100,29 @@ pub(crate) fn diverged_message(old: &str, copy: &str) -> String {
     format!("{old} has diverged: clients that use this name get the old records, and the source's are in {copy}")
 }
 
-/// Adds the problems of the topics themselves to those of the source and the groups.
-/// `only` has the topics that are promoted, unless the whole mirror is.
+/// Inspects the source for a promotion. Returns the new findings, which include `group_findings`, and all problems that stand in
+/// the way: those among the findings, and those stored with the topics.
+///
+/// `only_topics` has the topics that are promoted, or is `None` if the whole mirror is.
 pub(super) async fn of_promotion(
     services: &Services,
     mirror: &Mirror,
     source: &Source,
-    only: Option<&[Uuid]>,
-    groups: Findings,
+    only_topics: Option<&[Uuid]>,
+    group_findings: Findings,
 ) -> Result<(Findings, Vec<MirrorProblem>), FollowError> {
     let mut findings = follow::inspect_topics(services, mirror, source).await?;
-    findings.extend(groups);
-    if only.is_none() {
+    findings.extend(group_findings);
+    if only_topics.is_none() {
         let applies_changes = false;
         findings.extend(follow::AccessFollower::default().follow(services, mirror, source, applies_changes).await?);
     }
 
     let image = services.cluster.catalog.image();
-    let current = Mirror { findings: findings.clone(), ..mirror.clone() };
+    let updated_mirror = Mirror { findings: findings.clone(), ..mirror.clone() };
     let with_writable = false;
-    let mut problems = stored(&image, &current, with_writable, services.clock.now_ms());
-    if let Some(ids) = only {
+    let mut problems = stored(&image, &updated_mirror, with_writable, services.clock.now_ms());
+    if let Some(ids) = only_topics {
         let names = BTreeSet::from_iter(ids.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.as_str())));
         problems.retain(|problem| problem.topic.as_deref().is_none_or(|topic| names.contains(topic)));
     }

@@ -1,4 +1,7 @@
 //! Carries out a [`MirrorRequest`], and writes its audit entry.
+//!
+//! A request is first checked, against the source if necessary. It then stores records in the catalog, and the controller's tasks
+//! do the rest. The catalog may change during the checks, so the records are computed in a closure that gets the newest image.
 
 use std::sync::Arc;
 
@@ -7,7 +10,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
-use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
+use lockgate_catalog::mirrors::{Mirror, TopicMirror, TopicMirrorState};
 use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
 use lockgate_common::features::Feature;
 use lockgate_services::control::ControlError;
@@ -86,25 +89,28 @@ fn find<'a>(image: &'a CatalogImage, name: &str) -> Result<&'a Arc<Mirror>, Cont
         .ok_or_else(|| refusal(ResponseError::ResourceNotFound, format!("mirror '{}' does not exist", printable(name))))
 }
 
+/// Refuses a promotion if there are any problems, and names the first ones.
 fn refuse_problems(mirror: &str, problems: &[MirrorProblem]) -> Result<(), ControlError> {
     if problems.is_empty() {
         return Ok(());
     }
 
-    let named =
+    let messages =
         Vec::from_iter(problems.iter().take(NAMED_PROBLEMS).map(|problem| problem.message.trim_end_matches('.')));
     let reason = format!(
         "cannot promote mirror '{mirror}', which has {} problems: {}. --dry-run lists them, and --force accepts them",
         problems.len(),
-        named.join(". ")
+        messages.join(". ")
     );
     Err(refusal(ResponseError::PolicyViolation, reason))
 }
 
+/// The part of an audit entry that names the topics of a request.
 fn topics_detail(topics: &[String]) -> String {
     if topics.is_empty() { String::new() } else { format!(" topics {}", topics.join(",")) }
 }
 
+/// The part of an audit entry that names a mirror's source.
 fn source_detail(spec: &MirrorSpec) -> String {
     match &spec.source.credential {
         Some(credential) => format!(" from credential {credential}"),
@@ -112,6 +118,7 @@ fn source_detail(spec: &MirrorSpec) -> String {
     }
 }
 
+/// Runs a check that contacts the source, and fails it after [`limits::CHECK_TIMEOUT`].
 async fn in_time<T>(check: impl Future<Output = Result<T, ControlError>>) -> Result<T, ControlError> {
     timeout(limits::CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {
         let seconds = limits::CHECK_TIMEOUT.as_secs();
@@ -175,7 +182,8 @@ impl Caller<'_> {
         } else {
             peers::progress(self.control, mirror).await
         };
-        status::visible(status::of_mirror(image, mirror, progress, self.control.services.clock.now_ms()), self.access)
+        let full_status = status::of_mirror(image, mirror, progress, self.control.services.clock.now_ms());
+        status::visible(full_status, self.access)
     }
 
     /// The statuses of all mirrors, without their partitions.
@@ -204,6 +212,7 @@ impl Caller<'_> {
         Ok(())
     }
 
+    /// Works like [`Self::store`] for the existing mirror `name`. In the audit entry, `detail` follows the mirror's name.
     async fn change(
         &self,
         operation: &str,
@@ -228,7 +237,10 @@ impl Caller<'_> {
         self.change("resume mirror", name, "", |image, mirror| {
             let mut records = transitions::resume(mirror)?;
             if mirror.state == MirrorState::Paused {
-                records.extend(contact::stop_overdue(image, &services.topic_defaults(image), mirror, &[], now_ms));
+                // A paused mirror fetches nothing, so only the length of the pause counts.
+                let no_progress = &[];
+                let defaults = services.topic_defaults(image);
+                records.extend(contact::stop_overdue(image, &defaults, mirror, no_progress, now_ms));
             }
             Ok(records)
         })
@@ -247,38 +259,44 @@ impl Caller<'_> {
         let services = &self.control.services;
         let image = self.image();
         let mirror = find(&image, name)?;
-        let allowed = transitions::promote(&image, mirror, topics);
+        let refusal_by_state = transitions::promote(&image, mirror, topics).err();
         if !mirror.is_running() {
             let status = self.status(&image, mirror).await;
-            allowed?;
-            return Ok(status);
+            return match refusal_by_state {
+                Some(error) => Err(error),
+                None => Ok(status),
+            };
         }
 
         let ids = Vec::from_iter(topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
-        let only = if topics.is_empty() { None } else { Some(ids.as_slice()) };
+        let only_topics = if topics.is_empty() { None } else { Some(ids.as_slice()) };
         let source = validate::source(&services.config, mirror)?;
         let (findings, problems) = in_time(async {
-            let groups = follow::compare_offsets(services, mirror, &source, only).await.map_err(invalid)?;
-            problems::of_promotion(services, mirror, &source, only, groups).await.map_err(invalid)
+            let group_findings =
+                follow::compare_offsets(services, mirror, &source, only_topics).await.map_err(invalid)?;
+            problems::of_promotion(services, mirror, &source, only_topics, group_findings).await.map_err(invalid)
         })
         .await?;
         // If there are problems, the caller gets their list instead of a refusal.
-        if problems.is_empty() {
-            allowed?;
+        if problems.is_empty()
+            && let Some(error) = refusal_by_state
+        {
+            return Err(error);
         }
 
-        let current = Mirror { findings, ..Mirror::clone(mirror) };
-        let status = MirrorStatus { problems, ..self.status(&image, &current).await };
+        let updated_mirror = Mirror { findings, ..Mirror::clone(mirror) };
+        let status = MirrorStatus { problems, ..self.status(&image, &updated_mirror).await };
         Ok(status::visible(status, self.access))
     }
 
-    /// If the source does not answer, the promotion waits for it. The controller checks again before the topics become writable.
+    /// Starts a promotion. Unless it is forced, it is refused if there are problems.
     async fn promote(&self, name: &str, topics: &[String], force: bool) -> Result<(), ControlError> {
         let image = self.image();
         let mirror = find(&image, name)?;
         // This call only refuses a wrong state early. The records are computed again when they are stored.
         transitions::promote(&image, mirror, topics)?;
         if !force && mirror.is_running() {
+            // A failed check is no reason to refuse: the controller waits for the source, and checks again before it promotes.
             let problems = self.check_promotion(name, topics).await.map(|status| status.problems).unwrap_or_default();
             refuse_problems(name, &problems)?;
         }
@@ -288,10 +306,10 @@ impl Caller<'_> {
             detail.push_str(" forced");
         }
         self.change("promote mirror", name, &detail, |image, mirror| {
-            let changed = Mirror { is_forced: force, ..mirror.clone() };
-            let mut records = transitions::promote(image, &changed, topics)?;
-            if changed != *mirror && mirror.is_running() {
-                records.insert(0, changed.into_record());
+            let updated_mirror = Mirror { is_forced: force, ..mirror.clone() };
+            let mut records = transitions::promote(image, &updated_mirror, topics)?;
+            if updated_mirror != *mirror && mirror.is_running() {
+                records.insert(0, updated_mirror.into_record());
             }
             Ok(records)
         })
@@ -303,7 +321,7 @@ impl Caller<'_> {
     async fn recopy(&self, name: &str, topic: &str) -> Result<(), ControlError> {
         let image = self.image();
         let mirror = find(&image, name)?;
-        let found = if mirror.state == MirrorState::Mirroring {
+        let copy_and_origin = if mirror.state == MirrorState::Mirroring {
             active_topics(&image, mirror).find(|(copy, origin)| {
                 copy.name.as_str() == topic
                     && matches!(origin.state, TopicMirrorState::Mirroring | TopicMirrorState::Stopped { .. })
@@ -311,41 +329,18 @@ impl Caller<'_> {
         } else {
             None
         };
-        let Some((before, origin)) = found else {
+        let Some((copy, origin)) = copy_and_origin else {
             return Err(invalid(format!(
                 "mirror '{name}' is not copying a topic '{}' at present; see its status",
                 printable(topic)
             )));
         };
 
-        let mut names = vec![topic];
-        if let Some(old) = &origin.diverged {
-            names.push(old.name.as_str());
-        }
-        if names.contains(&SCHEMAS_TOPIC) || origin.diverged.as_ref().is_some_and(|old| !old.only_here.is_empty()) {
-            return Err(invalid(format!(
-                "cannot copy '{topic}' again: that would delete schemas, or records that exist only here"
-            )));
-        }
-        if let Some(name) = names.iter().find(|name| !self.access.allows(Operation::Delete, ResourceType::Topic, name))
-        {
-            return Err(refusal(
-                ResponseError::TopicAuthorizationFailed,
-                format!("this needs Delete on topic '{name}'"),
-            ));
-        }
-
-        let source = validate::source(&self.control.services.config, mirror)?;
-        let asked = std::slice::from_ref(&origin.source_name);
-        let metadata = in_time(async { source.metadata(Some(asked)).await.map_err(invalid) }).await?;
-        if metadata.topics.get(&origin.source_name).is_none_or(|found| found.error.is_some()) {
-            return Err(invalid(format!(
-                "cannot copy '{topic}' again: the source does not have it, so this copy may be the only one"
-            )));
-        }
+        self.check_may_delete_copy(topic, origin)?;
+        self.check_source_has_topic(mirror, topic, origin).await?;
 
         self.change("recopy mirror", name, &format!(" topics {topic}"), |image, _| {
-            if let Some(current) = image.topic_by_id(before.id)
+            if let Some(current) = image.topic_by_id(copy.id)
                 && let Some(origin) = current.active_mirror()
                 && origin.state == TopicMirrorState::Mirroring
             {
@@ -356,6 +351,46 @@ impl Caller<'_> {
             }
         })
         .await
+    }
+
+    /// Checks that the caller may delete a copy, and also the diverged topic that the copy replaces, if there is one.
+    fn check_may_delete_copy(&self, topic: &str, origin: &TopicMirror) -> Result<(), ControlError> {
+        let mut names = vec![topic];
+        if let Some(old) = &origin.diverged {
+            names.push(old.name.as_str());
+        }
+
+        if names.contains(&SCHEMAS_TOPIC) || origin.diverged.as_ref().is_some_and(|old| !old.only_here.is_empty()) {
+            return Err(invalid(format!(
+                "cannot copy '{topic}' again: that would delete schemas, or records that exist only here"
+            )));
+        }
+
+        if let Some(name) = names.iter().find(|name| !self.access.allows(Operation::Delete, ResourceType::Topic, name))
+        {
+            return Err(refusal(
+                ResponseError::TopicAuthorizationFailed,
+                format!("this needs Delete on topic '{name}'"),
+            ));
+        }
+        Ok(())
+    }
+
+    async fn check_source_has_topic(
+        &self,
+        mirror: &Mirror,
+        topic: &str,
+        origin: &TopicMirror,
+    ) -> Result<(), ControlError> {
+        let source = validate::source(&self.control.services.config, mirror)?;
+        let source_names = std::slice::from_ref(&origin.source_name);
+        let metadata = in_time(async { source.metadata(Some(source_names)).await.map_err(invalid) }).await?;
+        if metadata.topics.get(&origin.source_name).is_none_or(|source_topic| source_topic.error.is_some()) {
+            return Err(invalid(format!(
+                "cannot copy '{topic}' again: the source does not have it, so this copy may be the only one"
+            )));
+        }
+        Ok(())
     }
 
     /// Checks the settings that copy ACLs, quotas or users against the caller's rights and the source. Returns warnings.
@@ -398,7 +433,7 @@ impl Caller<'_> {
 
         let source = validate::source(&services.config, &mirror)?;
         let topics = in_time(async {
-            mirror.source_cluster_id = source.metadata(Some(&[])).await.map_err(invalid)?.cluster_id;
+            mirror.source_cluster_id = source.cluster_metadata().await.map_err(invalid)?.cluster_id;
             follow::plan(services, &mirror, &source).await.map_err(invalid)
         })
         .await?;
@@ -409,7 +444,7 @@ impl Caller<'_> {
         status.warnings.extend(self.check_access(&mirror).await?);
 
         let mut findings = follow::topic_findings(&status.topics);
-        // The mirror's own rounds report a source that fails here.
+        // This only adds details to the status, so errors are ignored. The running mirror will report a source that fails.
         let _ = in_time(async {
             findings.warnings.extend(follow::unmatched_groups(&mirror, &source).await.unwrap_or_default());
             fetch::preview(&mirror, &source, &mut status).await.map_err(invalid)
@@ -429,33 +464,36 @@ impl Caller<'_> {
         Ok(status::visible(status, self.access))
     }
 
-    /// A new address or login has to work, and to lead to the same cluster. Other changes need no source.
+    /// Changes a mirror's settings. A new address or login has to work, and to lead to the same cluster.
     async fn update(&self, name: &str, spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), ControlError> {
         let services = &self.control.services;
         let image = self.image();
         let now_ms = services.clock.now_ms();
         validate::spec(spec, secrets)?;
-        let before = find(&image, name)?;
-        let checked = validate::updated(&image, before, spec, secrets, now_ms)?;
+        let old_mirror = find(&image, name)?;
+        let new_mirror = validate::updated(&image, old_mirror, spec, secrets, now_ms)?;
 
-        let has_new_login = checked.spec.source != before.spec.source || checked.secrets != before.secrets;
-        if !is_ending(before.state) && has_new_login {
-            let source = validate::source(&services.config, &checked)?;
-            in_time(async { source.metadata(Some(&[])).await.map_err(invalid) }).await?;
-        }
+        // A mirror that is ending never reads its source again.
+        if !is_ending(old_mirror.state) {
+            let has_new_source = spec.source != old_mirror.spec.source;
+            if has_new_source || new_mirror.secrets != old_mirror.secrets {
+                let source = validate::source(&services.config, &new_mirror)?;
+                in_time(async { source.cluster_metadata().await.map_err(invalid) }).await?;
+            }
 
-        let follows_more = follows_more_access(&before.spec, spec);
-        if !is_ending(before.state) && spec.follows_access() && (follows_more || spec.source != before.spec.source) {
-            self.check_access(&checked).await?;
+            let reads_new_access = has_new_source || follows_more_access(&old_mirror.spec, spec);
+            if spec.follows_access() && reads_new_access {
+                self.check_access(&new_mirror).await?;
+            }
         }
 
         self.require_features(spec).await?;
         self.change("update mirror", name, &source_detail(spec), |image, mirror| {
-            if mirror.id != before.id {
+            if mirror.id != old_mirror.id {
                 return Err(invalid(format!("mirror '{name}' was recreated during the change; try again")));
             }
-            let updated = validate::updated(image, mirror, spec, secrets, now_ms)?;
-            if updated == *mirror { Ok(Vec::new()) } else { Ok(vec![updated.into_record()]) }
+            let updated_mirror = validate::updated(image, mirror, spec, secrets, now_ms)?;
+            if updated_mirror == *mirror { Ok(Vec::new()) } else { Ok(vec![updated_mirror.into_record()]) }
         })
         .await
     }
@@ -466,8 +504,8 @@ impl Caller<'_> {
         self.change("delete mirror", name, "", |_, mirror| transitions::delete(mirror)).await?;
 
         let mut versions = self.control.services.cluster.catalog.watch();
-        let writable = versions.wait_for(|_| active_topics(&self.image(), &mirror).next().is_none());
-        let _ = timeout(limits::DELETE_WAIT, writable).await;
+        let wait_until_writable = versions.wait_for(|_| active_topics(&self.image(), &mirror).next().is_none());
+        let _ = timeout(limits::DELETE_WAIT, wait_until_writable).await;
         Ok(())
     }
 }

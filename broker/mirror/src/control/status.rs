@@ -17,12 +17,16 @@ use crate::fetch::PartitionProgress;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MirrorReport {
+    /// Why the last round has failed.
     pub(super) error: Option<String>,
     pub(super) source_warnings: Vec<String>,
     pub(super) topic_warnings: Vec<String>,
     pub(super) group_warnings: Vec<String>,
+    /// The selected topics of the source that are not mirrored, with the reasons.
     pub(super) skipped: Vec<MirrorTopicStatus>,
+    /// The number of groups whose offsets are copied.
     pub(super) groups: u64,
+    /// What the promotion waits for, if there is one.
     pub(super) waiting: Waiting,
 }
 
@@ -43,6 +47,7 @@ pub(super) fn without_topics(mirror: &Mirror) -> MirrorStatus {
     }
 }
 
+/// The full status of a mirror. [`visible`] then removes what the caller may not see.
 pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorProgress, now_ms: i64) -> MirrorStatus {
     let report = progress.report.unwrap_or_default();
     let partitions: HashMap<_, _> = progress.partitions.iter().map(|it| ((it.topic, it.partition), it)).collect();
@@ -66,10 +71,10 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
                 status.reason.get_or_insert_with(|| "partitions of the source cannot be created".to_owned());
             }
 
-            let lost = progress.iter().flatten().fold(0, |sum: u64, it| sum.saturating_add(it.lost_offsets));
-            if lost > 0 {
+            let lost_offsets = progress.iter().flatten().map(|it| it.lost_offsets).fold(0, u64::saturating_add);
+            if lost_offsets > 0 {
                 warnings.push(format!(
-                    "the source deleted {lost} offsets of topic '{}' before they were copied",
+                    "the source deleted {lost_offsets} offsets of topic '{}' before they were copied",
                     topic.name
                 ));
             }
@@ -92,16 +97,16 @@ pub(super) fn with_problems(
     warnings: &[String],
 ) -> MirrorStatus {
     let shown_by_state = [MirrorProblem::SKIPPED_TOPIC, MirrorProblem::STOPPED_TOPIC, MirrorProblem::DIVERGED_TOPIC];
-    let mut added: Vec<&String> = warnings.iter().collect();
+    let mut new_warnings: Vec<&String> = warnings.iter().collect();
     for problem in &problems {
         if status.state.is_final() || !shown_by_state.contains(&problem.reason.as_str()) {
-            added.push(&problem.message);
+            new_warnings.push(&problem.message);
         }
     }
 
-    let mut known = HashSet::<_>::from_iter(status.warnings.clone());
-    for text in added {
-        let is_new = known.insert(text.clone());
+    let mut shown_warnings = HashSet::<_>::from_iter(status.warnings.clone());
+    for text in new_warnings {
+        let is_new = shown_warnings.insert(text.clone());
         if is_new {
             status.warnings.push(text.clone());
         }
@@ -109,11 +114,12 @@ pub(super) fn with_problems(
     MirrorStatus { problems, ..status }
 }
 
-/// What the catalog has of a topic. `mirror` is the state of its mirror, if that exists.
-fn of_topic(topic: &Topic, origin: &TopicMirror, mirror: Option<MirrorState>) -> MirrorTopicStatus {
+/// The part of a topic's status that comes from the catalog. `mirror_state` is `None` if the mirror was deleted,
+/// which fails its topics over.
+fn of_topic(topic: &Topic, origin: &TopicMirror, mirror_state: Option<MirrorState>) -> MirrorTopicStatus {
     let mut reason = None;
     let mut partitions = Vec::new();
-    let state = match (&origin.state, mirror) {
+    let state = match (&origin.state, mirror_state) {
         (TopicMirrorState::Ended { outcome, ends, .. }, _) => {
             for (partition, end) in (0..).zip(ends) {
                 partitions.push(MirrorPartitionStatus { partition, end: Some(*end), ..Default::default() });
@@ -125,8 +131,8 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, mirror: Option<MirrorState>) ->
             reason = Some("waits for the leaders of its partitions to store their ends".to_owned());
             MirrorState::FailingOver
         }
-        (TopicMirrorState::Stopped { reason: stored }, _) => {
-            reason = Some(stored.clone());
+        (TopicMirrorState::Stopped { reason: stop_reason }, _) => {
+            reason = Some(stop_reason.clone());
             MirrorState::Stopped
         }
         (TopicMirrorState::Promoting | TopicMirrorState::Sealed { .. }, _) => MirrorState::Promoting,
@@ -150,6 +156,7 @@ fn of_topic(topic: &Topic, origin: &TopicMirror, mirror: Option<MirrorState>) ->
     }
 }
 
+/// Adds the lag and the partitions to a topic's status. `partitions` has `None` for each one whose leader has not answered.
 fn add_progress(status: &mut MirrorTopicStatus, partitions: &[Option<&PartitionProgress>]) {
     status.lag_records = total_lag_records(partitions);
     status.lag_seconds = partitions.iter().flatten().map(|it| it.lag_seconds).max();

@@ -1,4 +1,10 @@
 //! The controller's task for each mirror that has not ended: it follows the source's topics and groups, and promotes.
+//!
+//! The task works in *rounds*. Every round copies the groups' offsets. Some rounds also compare the topics with the source, and a
+//! *slow round* also copies ACLs, quotas and users. Between rounds, the task advances the mirror's promotion, if there is one.
+//!
+//! A round has two outputs: *findings* (problems and warnings), which are stored in the catalog, and a *report* for the mirror's
+//! status, which is only in memory.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -36,11 +42,11 @@ pub(super) async fn run(control: &Arc<Control>) {
             }
         }
 
-        let ended = tokio::select! {
+        let task_result = tokio::select! {
             changed = versions.changed() => if changed.is_ok() { continue } else { return },
-            Some(ended) = tasks.join_next_with_id() => ended,
+            Some(task_result) = tasks.join_next_with_id() => task_result,
         };
-        let task = match ended {
+        let task = match task_result {
             Ok((task, ())) => task,
             Err(error) => {
                 tracing::error!(%error, "mirror's task failed, restarting");
@@ -54,6 +60,7 @@ pub(super) async fn run(control: &Arc<Control>) {
     }
 }
 
+/// Runs the rounds and the promotion of one mirror, until it ends or is deleted, or this broker is no longer the controller.
 async fn supervise(control: Arc<Control>, id: Uuid) {
     let catalog = &control.services.cluster.catalog;
     let mut versions = catalog.watch();
@@ -76,6 +83,7 @@ async fn supervise(control: Arc<Control>, id: Uuid) {
         if is_promotion_waiting {
             sleep(limits::PROMOTE_INTERVAL).await;
         } else {
+            // Sleep until the next round, or until the catalog changes.
             let _ = timeout_at(task.next_round, versions.changed()).await;
         }
     }
@@ -131,30 +139,35 @@ impl<'a> MirrorTask<'a> {
         }
     }
 
+    /// Changes this mirror's report, under its lock.
     fn report<T>(&self, change: impl FnOnce(&mut MirrorReport) -> T) -> T {
         change(self.control.reports.lock().entry(self.mirror.id).or_default())
     }
 
+    /// Runs one round and schedules the next. Logs when rounds begin to fail, and when they succeed again.
     async fn round(&mut self) {
         let error = self.follow().await.err().map(|error| error.to_string());
         self.next_round = Instant::now() + limits::ROUND_INTERVAL;
 
-        let previous = self.report(|report| std::mem::replace(&mut report.error, error.clone()));
+        let previous_error = self.report(|report| std::mem::replace(&mut report.error, error.clone()));
         let mirror = self.mirror.name.as_str();
-        match (previous, error) {
+        match (previous_error, error) {
             (None, Some(error)) => tracing::warn!(mirror, %error, "mirror cannot follow its source, retrying"),
             (Some(_), None) if self.mirror.is_running() => tracing::info!(mirror, "mirror follows its source again"),
             _ => {}
         }
     }
 
+    /// Does the work of one round.
     async fn follow(&mut self) -> Result<(), FollowError> {
         let services = &self.control.services;
         let mirror = self.mirror.clone();
 
         let are_topics_due = self.topics_due <= Instant::now();
         if are_topics_due {
-            self.stop_overdue(&[]).await?;
+            // Here only the time since the source last answered counts, and not the progress of single partitions.
+            let no_progress = &[];
+            self.stop_overdue(no_progress).await?;
         }
         if mirror.state == MirrorState::Paused {
             return Ok(());
@@ -197,7 +210,7 @@ impl<'a> MirrorTask<'a> {
             return Ok(());
         }
 
-        source.metadata(Some(&[])).await?;
+        source.cluster_metadata().await?;
         let progress = peers::progress(self.control, &self.mirror).await;
         self.stop_overdue(&progress.partitions).await?;
 
@@ -211,11 +224,11 @@ impl<'a> MirrorTask<'a> {
     }
 
     /// Stores the findings in the catalog. A failover needs them when the source is gone, and it may run on another controller.
-    async fn store_findings(&self, groups: Findings) -> Result<(), FollowError> {
+    async fn store_findings(&self, group_findings: Findings) -> Result<(), FollowError> {
         let mut findings = self.topic_findings.clone();
-        findings.extend(groups);
+        findings.extend(group_findings);
         findings.extend(self.access_findings.clone());
-        // Rounds during a promotion do not look for new topics.
+        // Rounds during a promotion do not look for new topics, so their findings are incomplete and are not stored.
         if self.mirror.state != MirrorState::Mirroring || findings == self.mirror.findings {
             return Ok(());
         }
@@ -241,7 +254,7 @@ impl<'a> MirrorTask<'a> {
         self.report(|report| {
             report.source_warnings = source.warnings();
             report.topic_warnings = topics.warnings;
-            // Rounds during a promotion do not look for new topics.
+            // Rounds during a promotion do not look for new topics, so the earlier list of skipped topics stays.
             if self.mirror.state == MirrorState::Mirroring {
                 report.skipped = topics.skipped;
             }
@@ -249,6 +262,7 @@ impl<'a> MirrorTask<'a> {
         Ok(())
     }
 
+    /// Stops the compacted topics that have not been fetched for so long that they may have missed tombstones.
     async fn stop_overdue(&self, progress: &[PartitionProgress]) -> Result<(), FollowError> {
         let services = &self.control.services;
         let now_ms = services.clock.now_ms();

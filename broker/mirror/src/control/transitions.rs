@@ -2,6 +2,8 @@
 //!
 //! A promotion or failover first *seals* a topic, so that nothing more is copied into it. When its *ends* (the end offsets of its
 //! partitions) are known, its mirroring *ends*, and it becomes writable. Until then the topic is *active*.
+//!
+//! When single topics become writable while their mirror goes on, the mirror lists them as *released*, and does not copy them again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use lockgate_services::control::ControlError;
 use super::refusal;
 use crate::source::printable;
 
+/// The records that carry out a request, or its refusal. There are no records if nothing has to change.
 pub(super) type Decision = Result<Vec<CatalogRecord>, ControlError>;
 
 pub(crate) const PROMOTION_SEALED: TopicMirrorState = TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted };
@@ -25,12 +28,13 @@ pub(super) fn topic_record(topic: &Topic, state: TopicMirrorState) -> CatalogRec
     CatalogRecord::Topic(topic.with_mirror_state(state))
 }
 
-/// A mirror that will never read its source again forgets its secrets.
+/// Returns the mirror with a new state. If it will never read its source again, its secrets are removed.
 pub(super) fn with_state(mirror: &Mirror, state: MirrorState) -> Mirror {
     let secrets = if is_ending(state) { MirrorSecrets::default() } else { mirror.secrets.clone() };
     Mirror { state, secrets, ..mirror.clone() }
 }
 
+/// Whether a mirror is failing over or has ended. In both cases, it never reads its source again.
 pub(super) fn is_ending(state: MirrorState) -> bool {
     state == MirrorState::FailingOver || state.is_final()
 }
@@ -122,8 +126,8 @@ pub(super) fn promote(image: &CatalogImage, mirror: &Mirror, names: &[String]) -
     if names.is_empty() {
         return Ok(state_record(mirror, MirrorState::Promoting));
     }
-    let mirroring = topics.into_iter().filter(|(_, origin)| origin.state == TopicMirrorState::Mirroring);
-    Ok(mirroring.map(|(topic, _)| topic_record(topic, TopicMirrorState::Promoting)).collect())
+    let mirroring_topics = topics.into_iter().filter(|(_, origin)| origin.state == TopicMirrorState::Mirroring);
+    Ok(mirroring_topics.map(|(topic, _)| topic_record(topic, TopicMirrorState::Promoting)).collect())
 }
 
 /// Fails the named topics over. Without names it fails the whole mirror over, and [`follow_mirrors`] then changes its topics.
@@ -139,10 +143,10 @@ pub(super) fn fail_over(image: &CatalogImage, mirror: &Mirror, names: &[String])
     topics.retain(|(_, origin)| origin.state != FAILOVER_SEALED);
     let mut records: Vec<_> = topics.iter().map(|(topic, _)| topic_record(topic, FAILOVER_SEALED)).collect();
 
-    let mut changed = mirror.clone();
-    changed.released.extend(topics.iter().map(|(_, origin)| origin.source_name.clone()));
-    if changed != *mirror {
-        records.push(changed.into_record());
+    let mut updated_mirror = mirror.clone();
+    updated_mirror.released.extend(topics.iter().map(|(_, origin)| origin.source_name.clone()));
+    if updated_mirror != *mirror {
+        records.push(updated_mirror.into_record());
     }
     Ok(records)
 }
@@ -173,19 +177,28 @@ pub(super) fn follow_mirrors(image: &CatalogImage) -> Vec<CatalogRecord> {
     records
 }
 
-/// The change that a topic needs to follow its mirror. `state` is the mirror's, or `None` if the mirror was deleted.
-fn follow_mirror(topic: &Topic, origin: &TopicMirror, state: Option<MirrorState>) -> Option<CatalogRecord> {
+/// The change that a topic needs to follow its mirror, if any. `mirror_state` is `None` if the mirror was deleted.
+fn follow_mirror(topic: &Topic, origin: &TopicMirror, mirror_state: Option<MirrorState>) -> Option<CatalogRecord> {
+    if mirror_state.is_none_or(is_ending) {
+        return failover_record(topic, origin);
+    }
+
+    let joins_promotion = mirror_state == Some(MirrorState::Promoting) && origin.state == TopicMirrorState::Mirroring;
+    joins_promotion.then(|| topic_record(topic, TopicMirrorState::Promoting))
+}
+
+/// The change for a topic whose mirror is ending or deleted. `None` if the topic is writable or failing over already.
+fn failover_record(topic: &Topic, origin: &TopicMirror) -> Option<CatalogRecord> {
     match &origin.state {
         TopicMirrorState::Ended { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver } => None,
-        TopicMirrorState::Mirroring if state == Some(MirrorState::Promoting) => {
-            Some(topic_record(topic, TopicMirrorState::Promoting))
-        }
-        _ if state.is_some_and(|state| !is_ending(state)) => None,
-        // In the remaining cases, the mirror is ending or deleted.
+        // The mirror was only checking whether it can continue in this existing topic, so the topic becomes what it was before.
         TopicMirrorState::Adopting { previous } => {
             Some(CatalogRecord::Topic(Topic { mirror: previous.clone(), ..Topic::clone(topic) }))
         }
-        _ => Some(topic_record(topic, FAILOVER_SEALED)),
+        TopicMirrorState::Mirroring
+        | TopicMirrorState::Promoting
+        | TopicMirrorState::Stopped { .. }
+        | TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted } => Some(topic_record(topic, FAILOVER_SEALED)),
     }
 }
 
@@ -213,6 +226,7 @@ pub(super) fn end_topic(
 }
 
 /// Makes all of these sealed topics writable or none, and completes the promotion of the mirror if they are its last ones.
+/// Returns `None` if the mirror is no longer running, or if [`end_topic`] refuses one of the topics.
 pub(super) fn end_promotion(
     image: &CatalogImage,
     mirror: &Mirror,
@@ -223,14 +237,15 @@ pub(super) fn end_promotion(
     let mirror = image.mirror_by_id(mirror.id).filter(|mirror| mirror.is_running())?;
     let mut records: Vec<_> = topics.iter().map(|topic| end_topic(image, topic, ends, at_ms)).collect::<Option<_>>()?;
 
-    let mut changed = Mirror::clone(mirror);
+    let mut updated_mirror = Mirror::clone(mirror);
     if mirror.state == MirrorState::Promoting && active_topics(image, mirror).count() == topics.len() {
-        changed = with_state(mirror, MirrorState::Promoted);
+        updated_mirror = with_state(mirror, MirrorState::Promoted);
     } else {
-        changed.released.extend(topics.iter().filter_map(|topic| Some(topic.mirror.as_ref()?.source_name.clone())));
+        let source_names = topics.iter().filter_map(|topic| Some(topic.mirror.as_ref()?.source_name.clone()));
+        updated_mirror.released.extend(source_names);
     }
-    if changed != **mirror {
-        records.push(changed.into_record());
+    if updated_mirror != **mirror {
+        records.push(updated_mirror.into_record());
     }
     Some(records)
 }

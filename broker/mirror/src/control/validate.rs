@@ -16,7 +16,7 @@ pub(super) fn invalid(reason: impl ToString) -> ControlError {
     refusal(ResponseError::InvalidRequest, reason.to_string())
 }
 
-/// Whether the catalog can take a new mirror of this name.
+/// Checks that the name is valid and free, and that the cluster may have another mirror.
 pub(super) fn new_name(image: &CatalogImage, name: &str) -> Result<(), ControlError> {
     let has_valid_characters = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if !(1..=limits::NAME_BYTES).contains(&name.len()) || !has_valid_characters {
@@ -37,6 +37,7 @@ pub(super) fn new_name(image: &CatalogImage, name: &str) -> Result<(), ControlEr
     Ok(())
 }
 
+/// Checks the size and the values of a mirror's settings.
 pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), ControlError> {
     let bytes = serde_json::to_vec(&(spec, secrets)).map_or(usize::MAX, |json| json.len());
     if bytes > limits::SPEC_BYTES {
@@ -66,31 +67,35 @@ pub(super) fn updated(
     image: &CatalogImage,
     mirror: &Mirror,
     spec: &MirrorSpec,
-    given: &MirrorSecrets,
+    given_secrets: &MirrorSecrets,
     now_ms: i64,
 ) -> Result<Mirror, ControlError> {
-    let mut updated = Mirror { spec: spec.clone(), ..mirror.clone() };
+    let mut new_mirror = Mirror { spec: spec.clone(), ..mirror.clone() };
     if is_ending(mirror.state) {
-        return Ok(updated);
+        return Ok(new_mirror);
     }
 
-    updated.secrets = updated_secrets(mirror, spec, given)?;
+    new_mirror.secrets = updated_secrets(mirror, spec, given_secrets)?;
     check_stop_change(image, mirror, spec, now_ms)?;
     check_no_topic_dropped(image, mirror, spec)?;
 
-    // Excluding a promoted topic and including it again copies it again.
-    updated.released.retain(|name| follow::selects(spec, name));
-    Ok(updated)
+    // `released` lists the topics that were promoted or failed over, and are not copied again. A topic that the spec no longer
+    // selects is taken off that list, so that selecting it later does copy it again.
+    new_mirror.released.retain(|name| follow::selects(spec, name));
+    Ok(new_mirror)
 }
 
 /// Fills in the secrets that were not given again. A stored secret is only ever sent to the source for which it was given.
-fn updated_secrets(mirror: &Mirror, spec: &MirrorSpec, given: &MirrorSecrets) -> Result<MirrorSecrets, ControlError> {
-    let stored = &mirror.secrets;
+fn updated_secrets(
+    mirror: &Mirror,
+    spec: &MirrorSpec,
+    given_secrets: &MirrorSecrets,
+) -> Result<MirrorSecrets, ControlError> {
     let source = &spec.source;
-    let mut secrets = given.clone();
+    let mut secrets = given_secrets.clone();
     if *source == mirror.spec.source {
-        secrets.password = given.password.clone().or_else(|| stored.password.clone());
-        secrets.client_key = given.client_key.clone().or_else(|| stored.client_key.clone());
+        secrets.password = given_secrets.password.clone().or_else(|| mirror.secrets.password.clone());
+        secrets.client_key = given_secrets.client_key.clone().or_else(|| mirror.secrets.client_key.clone());
     }
 
     let has_certificate = source.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_some());
@@ -102,6 +107,7 @@ fn updated_secrets(mirror: &Mirror, spec: &MirrorSpec, given: &MirrorSecrets) ->
     Ok(secrets)
 }
 
+/// Refuses a change of the mirror's stop (the point up to which it copies) that may contradict what is copied already.
 fn check_stop_change(
     image: &CatalogImage,
     mirror: &Mirror,
@@ -117,9 +123,10 @@ fn check_stop_change(
         ));
     }
 
-    let has_omitted = active_topics(image, mirror).any(|(_, origin)| origin.history.omits_transactions);
+    // Transactions that were left out because they commit after the old stop cannot be added later.
+    let has_omitted_transactions = active_topics(image, mirror).any(|(_, origin)| origin.history.omits_transactions);
     let has_other_time = spec.stop_at_ms != mirror.spec.stop_at_ms;
-    if spec.stop_at_offsets != mirror.spec.stop_at_offsets || (has_omitted && has_other_time) {
+    if spec.stop_at_offsets != mirror.spec.stop_at_offsets || (has_omitted_transactions && has_other_time) {
         return Err(invalid(
             "the stop cannot change: the copies may have gaps or records that another one would not; create a new mirror",
         ));
@@ -127,6 +134,7 @@ fn check_stop_change(
     Ok(())
 }
 
+/// Refuses a spec that no longer selects a topic which the mirror is still copying or promoting.
 fn check_no_topic_dropped(image: &CatalogImage, mirror: &Mirror, spec: &MirrorSpec) -> Result<(), ControlError> {
     for (topic, origin) in active_topics(image, mirror) {
         let is_adopting = matches!(origin.state, TopicMirrorState::Adopting { .. });

@@ -1,4 +1,8 @@
 //! The partitions of one mirror that this broker leads, and the tasks that fetch them.
+//!
+//! A partition is handed to the mirror's [`Router`] as a [`Replica`], which shares its [`PartitionStatus`] with the assignment. To
+//! take the partition back, the assignment *releases* it: it sets a flag in the status, and the task that has the replica drops it.
+//! To *resume* a released partition, it hands out a new replica with a new status. New partitions begin as released.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,31 +28,53 @@ pub(super) struct Assignment {
     /// The partitions that this broker leads. Those that are not being fetched stay here until their topics are writable.
     pub(super) partitions: HashMap<PartitionId, LedPartition>,
     /// `None` while there is nothing to fetch.
-    router: Option<(Arc<MirrorContext>, AbortOnDropHandle<()>)>,
+    router: Option<RunningRouter>,
+}
+
+/// Dropping this ends the router and all its fetchers.
+struct RunningRouter {
+    context: Arc<MirrorContext>,
+    task: AbortOnDropHandle<()>,
+}
+
+/// The shard that holds a partition. When its id or view changes, the partition's fetch starts over.
+#[derive(Clone, Copy, PartialEq)]
+struct OwnShard {
+    id: ShardId,
+    view: ShardView,
+}
+
+/// The partitions of a mirror that are to be fetched.
+#[derive(Default)]
+struct FetchedPartitions {
+    count_here: usize,
+    count_in_cluster: usize,
+    /// The partitions on this broker that no task is fetching yet.
+    replicas_to_start: Vec<Replica>,
 }
 
 pub(super) struct LedPartition {
     /// `None` on a single broker.
-    shard: Option<(ShardId, ShardView)>,
+    shard: Option<OwnShard>,
     pub(super) status: Arc<Mutex<PartitionStatus>>,
 }
 
 /// Why a partition is no longer fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReleaseReason {
-    /// Nothing is appended to a sealed topic, so its comparison with the source stays valid.
+    /// The topic is sealed for a promotion or failover. It takes no more records, so its comparison with the source stays valid.
     Sealed,
     Other,
 }
 
 impl LedPartition {
-    fn new(shard: Option<(ShardId, ShardView)>) -> Self {
+    fn new(shard: Option<OwnShard>) -> Self {
         Self { shard, status: Arc::new(Mutex::new(PartitionStatus::new(Instant::now()))) }
     }
 
     /// Prepares a released partition for being fetched. Returns false if it was not released.
     fn resume(&mut self) -> bool {
-        let resumed = {
+        let new_status = {
             let status = self.status.lock();
             if !status.released {
                 return false;
@@ -56,7 +82,7 @@ impl LedPartition {
             status.resumed()
         };
         // The partition gets a new status, because the task that has the old one may not have noticed its release.
-        self.status = Arc::new(Mutex::new(resumed));
+        self.status = Arc::new(Mutex::new(new_status));
         true
     }
 
@@ -84,8 +110,9 @@ impl Assignment {
         Self { mirror, usage: Arc::new(MirrorUsage::new()), partitions: HashMap::new(), router: None }
     }
 
+    /// Whether a fetch task has panicked. The router ends by itself for no other reason.
     pub(super) fn has_panicked(&self) -> bool {
-        self.router.as_ref().is_some_and(|(_, task)| task.is_finished())
+        self.router.as_ref().is_some_and(|router| router.task.is_finished())
     }
 
     /// Starts and ends the fetching of partitions, so that it matches the catalog and the shards of this broker.
@@ -104,52 +131,56 @@ impl Assignment {
         }
         self.mirror = Arc::clone(mirror);
 
-        let mut before = std::mem::take(&mut self.partitions);
+        let FetchedPartitions { count_here, count_in_cluster, replicas_to_start } =
+            self.update_partitions(image, mirror, shards);
+        if count_here == 0 {
+            self.router = None;
+            return;
+        }
+
         // This broker's share of the mirror's partitions sets its share of the bandwidth limit.
-        let mut partitions_here = 0;
-        let mut partitions_in_cluster = 0;
-        let mut starting = Vec::new();
+        self.usage.budget.set_limit(mirror.spec.max_bytes_per_second, count_here, count_in_cluster, Instant::now());
+        let router = self.router.get_or_insert_with(|| start_router(broker, mirror, &self.usage));
+        for replica in replicas_to_start {
+            router.context.retry(replica);
+        }
+    }
+
+    /// Rebuilds `self.partitions`, and releases or resumes each partition as its topic's state and its shard require.
+    fn update_partitions(&mut self, image: &CatalogImage, mirror: &Mirror, shards: &OwnShards) -> FetchedPartitions {
+        let mut old_partitions = std::mem::take(&mut self.partitions);
+        let mut to_fetch = FetchedPartitions::default();
+
         for (topic, origin) in image.topics_of_mirror(mirror.id).filter(|(topic, _)| topic.active_mirror().is_some()) {
             let is_fetched = image.fetching_mirror(topic).is_some();
             if is_fetched {
-                partitions_in_cluster += topic.partitions as usize;
+                to_fetch.count_in_cluster += topic.partitions as usize;
             }
 
             for (index, shard) in own_partitions(topic, shards) {
                 let id = topic.partition_id(index);
-                let mut partition = before.remove(&id).unwrap_or_else(|| LedPartition::new(shard));
+                let mut partition = old_partitions.remove(&id).unwrap_or_else(|| LedPartition::new(shard));
                 if !is_fetched || partition.shard != shard {
                     let is_sealed = matches!(origin.state, TopicMirrorState::Sealed { .. });
                     partition.release(if is_sealed { ReleaseReason::Sealed } else { ReleaseReason::Other });
                     partition.shard = shard;
                 }
+
                 if is_fetched {
-                    partitions_here += 1;
-                    let was_released = partition.resume();
-                    if was_released {
-                        starting.push(Replica::new(Arc::clone(topic), origin, index, Arc::clone(&partition.status)));
+                    to_fetch.count_here += 1;
+                    let has_resumed = partition.resume();
+                    if has_resumed {
+                        let replica = Replica::new(Arc::clone(topic), origin, index, Arc::clone(&partition.status));
+                        to_fetch.replicas_to_start.push(replica);
                     }
                 }
                 self.partitions.insert(id, partition);
             }
         }
-        // This releases the partitions that are no longer led here, or no longer mirrored.
-        drop(before);
 
-        if partitions_here == 0 {
-            self.router = None;
-            return;
-        }
-        self.usage.budget.set_limit(
-            mirror.spec.max_bytes_per_second,
-            partitions_here,
-            partitions_in_cluster,
-            Instant::now(),
-        );
-        let (context, _) = self.router.get_or_insert_with(|| start_router(broker, mirror, &self.usage));
-        for replica in starting {
-            context.retry(replica);
-        }
+        // This releases the partitions that are no longer led here, or no longer mirrored.
+        drop(old_partitions);
+        to_fetch
     }
 }
 
@@ -163,21 +194,18 @@ fn fetches_alike(before: &Mirror, after: &Mirror) -> bool {
 }
 
 /// The indexes of the partitions that this broker leads, with their shards.
-fn own_partitions(topic: &Topic, shards: &OwnShards) -> impl Iterator<Item = (i32, Option<(ShardId, ShardView)>)> {
+fn own_partitions(topic: &Topic, shards: &OwnShards) -> impl Iterator<Item = (i32, Option<OwnShard>)> {
     (0..topic.partitions).filter_map(move |index| match shards {
         OwnShards::SingleBroker => Some((index, None)),
         OwnShards::Cluster(shards) => {
-            let shard = topic.shard(index)?;
-            Some((index, Some((shard, *shards.get(&shard)?))))
+            let id = topic.shard(index)?;
+            let view = *shards.get(&id)?;
+            Some((index, Some(OwnShard { id, view })))
         }
     })
 }
 
-fn start_router(
-    broker: &Arc<BrokerContext>,
-    mirror: &Arc<Mirror>,
-    usage: &Arc<MirrorUsage>,
-) -> (Arc<MirrorContext>, AbortOnDropHandle<()>) {
+fn start_router(broker: &Arc<BrokerContext>, mirror: &Arc<Mirror>, usage: &Arc<MirrorUsage>) -> RunningRouter {
     let (waiting, inbox) = unbounded_channel();
     let context = Arc::new(MirrorContext {
         broker: Arc::clone(broker),
@@ -186,5 +214,6 @@ fn start_router(
         waiting,
     });
     let router = Router::new(Arc::clone(&context));
-    (context, AbortOnDropHandle::new(tokio::spawn(router.run(inbox))))
+    let task = AbortOnDropHandle::new(tokio::spawn(router.run(inbox)));
+    RunningRouter { context, task }
 }

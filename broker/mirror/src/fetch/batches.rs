@@ -1,9 +1,13 @@
 //! Splits the records of a fetch response into batches, and finds those that a consumer with `read_committed` sees.
+//!
+//! A response lists the producer and the first offset of each aborted transaction. From that offset up to the producer's abort
+//! marker, the producer's transactional batches are aborted.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ops::Range;
 
+use kafka_protocol::messages::fetch_response::PartitionData;
 use lockgate_log::header::{BatchHeader, BatchHeaderError, HEADER_LEN, RecordBatches, crc_of};
 use lockgate_log::records;
 use lockgate_log::store::Offset;
@@ -11,7 +15,7 @@ use thiserror::Error;
 
 use super::old_format::{convert, is_old_format, split_message};
 
-/// The key of a marker that aborts a transaction, after its version.
+/// The type in the key of a marker that aborts a transaction.
 const ABORT: [u8; 2] = [0, 0];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -36,7 +40,9 @@ pub enum BatchKind {
     Records,
     /// Compaction has removed all of its records.
     Empty,
+    /// Records of an aborted transaction.
     Aborted,
+    /// A control batch, such as a transaction marker.
     Control,
 }
 
@@ -56,39 +62,48 @@ impl SourceBatch<'_> {
 /// The whole batches of one partition in a response, in ascending order. The first ones may end before the
 /// fetch offset. An error is the last item.
 pub struct SourceBatches<'a> {
+    /// The bytes that are not parsed yet.
     rest: &'a [u8],
     /// The offsets from the fetch offset to the last stable offset.
     wanted: Range<Offset>,
+    /// The offset after the last batch that was returned.
     previous_end: Offset,
-    /// First offset and producer of the aborted transactions that have not begun yet, the next one last.
-    upcoming: Vec<(Offset, i64)>,
+    /// The aborted transactions that have not begun yet, in descending order, so that the next one can be popped.
+    upcoming: Vec<AbortedTransaction>,
     /// The producers whose current transaction ends in an abort.
     aborting: HashSet<i64>,
+}
+
+/// Transactions are ordered by their first offsets.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct AbortedTransaction {
+    first_offset: Offset,
+    producer_id: i64,
 }
 
 impl<'a> SourceBatches<'a> {
     /// `aborted` has the producer and the first offset of each aborted transaction that the response lists.
     pub fn new(records: &'a [u8], aborted: impl IntoIterator<Item = (i64, Offset)>, wanted: Range<Offset>) -> Self {
-        let mut upcoming: Vec<_> = aborted.into_iter().map(|(producer, first)| (first, producer)).collect();
+        let mut upcoming: Vec<_> = aborted
+            .into_iter()
+            .map(|(producer_id, first_offset)| AbortedTransaction { first_offset, producer_id })
+            .collect();
         upcoming.sort_unstable_by(|a, b| b.cmp(a));
         Self { rest: records, wanted, previous_end: 0, upcoming, aborting: HashSet::new() }
     }
 
+    /// The batches of one partition in a fetch response.
+    pub(super) fn of_response(data: &'a PartitionData, wanted: Range<Offset>) -> Self {
+        let records = data.records.as_deref().unwrap_or_default();
+        let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
+        Self::new(records, aborted, wanted)
+    }
+
+    /// Parses and checks the next batch. Returns `None` if no whole batch below the last stable offset is left.
     fn take(&mut self) -> Result<Option<SourceBatch<'a>>, BatchError> {
         // `self.rest` stays empty on each early return, which ends the iteration.
-        let rest = std::mem::take(&mut self.rest);
-        // Kafka cuts a response at the size limit, also within a batch.
-        let (header, bytes, rest) = if is_old_format(rest) {
-            let Some((message, rest)) = split_message(rest) else { return Ok(None) };
-            let (header, batch) = convert(message).ok_or(BatchError::OldFormat)?;
-            (header, Cow::Owned(batch), rest)
-        } else {
-            let (header, batch) = match RecordBatches::new(rest).next() {
-                None | Some(Err(BatchHeaderError::Short(_))) => return Ok(None),
-                Some(batch) => batch.map_err(BatchError::Header)?,
-            };
-            (header, Cow::Borrowed(batch), &rest[batch.len()..])
-        };
+        let unparsed_bytes = std::mem::take(&mut self.rest);
+        let Some(FirstBatch { header, bytes, rest }) = split_first_batch(unparsed_bytes)? else { return Ok(None) };
 
         if header.base_offset < self.previous_end || header.last_offset_delta < 0 {
             return Err(BatchError::Offsets);
@@ -112,9 +127,10 @@ impl<'a> SourceBatches<'a> {
         Ok(Some(SourceBatch { kind, header, bytes }))
     }
 
+    /// Returns the kind of the next batch, and tracks the aborted transactions that begin or end with it.
     fn classify(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<BatchKind, BatchError> {
-        while let Some((_, producer)) = self.upcoming.pop_if(|(first, _)| *first <= header.last_offset()) {
-            self.aborting.insert(producer);
+        while let Some(transaction) = self.upcoming.pop_if(|next| next.first_offset <= header.last_offset()) {
+            self.aborting.insert(transaction.producer_id);
         }
 
         let is_aborting = header.attributes.transactional() && self.aborting.contains(&header.producer_id);
@@ -138,6 +154,32 @@ impl<'a> Iterator for SourceBatches<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.take().transpose()
+    }
+}
+
+struct FirstBatch<'a> {
+    header: BatchHeader,
+    bytes: Cow<'a, [u8]>,
+    /// The bytes after the batch.
+    rest: &'a [u8],
+}
+
+/// Splits off the first batch, and converts it if it has an old format. Returns `None` if it is incomplete, which is normal:
+/// Kafka cuts a response at the size limit, even within a batch.
+fn split_first_batch(bytes: &[u8]) -> Result<Option<FirstBatch<'_>>, BatchError> {
+    if is_old_format(bytes) {
+        let Some((message, rest)) = split_message(bytes) else { return Ok(None) };
+        let (header, batch) = convert(message).ok_or(BatchError::OldFormat)?;
+        return Ok(Some(FirstBatch { header, bytes: Cow::Owned(batch), rest }));
+    }
+
+    let Some(parse_result) = RecordBatches::new(bytes).next() else { return Ok(None) };
+    match parse_result {
+        Ok((header, batch)) => {
+            Ok(Some(FirstBatch { header, bytes: Cow::Borrowed(batch), rest: &bytes[batch.len()..] }))
+        }
+        Err(BatchHeaderError::Short(_)) => Ok(None),
+        Err(error) => Err(BatchError::Header(error)),
     }
 }
 

@@ -1,4 +1,6 @@
 //! How much the fetches of one mirror on this broker may ask for, and when.
+//!
+//! The bandwidth limit is applied after each fetch: a response of `n` bytes delays the next fetch by `n / rate` seconds.
 
 use std::time::Duration;
 
@@ -13,10 +15,11 @@ const BURST: Duration = Duration::from_secs(1);
 pub(super) struct FetchBudget(Mutex<BudgetState>);
 
 struct BudgetState {
-    /// This broker's share of the mirror's limit.
+    /// This broker's share of the mirror's limit. `None` if there is no limit.
     bytes_per_second: Option<f64>,
+    /// The number of source brokers that are fetched from. Their fetches share the budget equally.
     source_brokers: usize,
-    /// When the rate has covered all bytes so far.
+    /// When all bytes fetched so far would have arrived at the allowed rate. The next fetch waits until then.
     covered_at: Instant,
 }
 
@@ -35,6 +38,7 @@ impl FetchBudget {
             // The remaining wait stands for a number of bytes, so it is scaled to the new rate.
             let scale = match (state.bytes_per_second, rate) {
                 (Some(old), Some(new)) => old / new,
+                // The limit was just set or removed, so there is nothing to wait for.
                 _ => 0.0,
             };
             let remaining_wait = state.covered_at.saturating_duration_since(now);
@@ -50,19 +54,21 @@ impl FetchBudget {
     /// The size of the next fetch. A source sends at least one batch, also a larger one.
     pub(super) fn fetch_bytes(&self) -> usize {
         let state = self.0.lock();
-        let total = match state.bytes_per_second {
+        // Together, the fetches ask for at most what the rate allows in one second.
+        let total_bytes = match state.bytes_per_second {
             Some(rate) => (rate as usize).min(MIRROR_TOTAL_FETCH_BYTES),
             None => MIRROR_TOTAL_FETCH_BYTES,
         };
-        (total / state.source_brokers).clamp(1, MIRROR_FETCH_BYTES)
+        (total_bytes / state.source_brokers).clamp(1, MIRROR_FETCH_BYTES)
     }
 
     /// Counts fetched bytes against the limit, which delays later fetches.
     pub(super) fn charge(&self, bytes: usize, now: Instant) {
         let mut state = self.0.lock();
         if let Some(rate) = state.bytes_per_second {
-            let from = state.covered_at.max(now.checked_sub(BURST).unwrap_or(now));
-            state.covered_at = from + Duration::from_secs_f64(bytes as f64 / rate);
+            let burst_start = now.checked_sub(BURST).unwrap_or(now);
+            let transfer_time = Duration::from_secs_f64(bytes as f64 / rate);
+            state.covered_at = state.covered_at.max(burst_start) + transfer_time;
         }
     }
 

@@ -1,5 +1,7 @@
-//! What the tasks of a mirror share.
+//! What the fetch tasks of a mirror share: the broker's services, the mirror's settings and counters, and the queue through which
+//! failed partitions return to the router for another attempt.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,7 +30,7 @@ const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A mirror logs each kind of warning for at most this many topics in this time.
 const WARNED_TOPICS: usize = 10;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Least time between two losses of a topic that the catalog stores.
+/// The catalog stores a topic's loss of records at most this often.
 const LOSS_INTERVAL_MS: i64 = 3_600_000;
 
 /// Stores in the catalog that a topic cannot be mirrored any further, and why.
@@ -39,9 +41,9 @@ pub(super) struct FetchTiming {
     pub(super) fetch_wait: Duration,
     /// How often a fetcher visits all its partitions.
     pub(super) check_interval: Duration,
-    /// How often all leaders are looked up. A leader that is cut off from its cluster reports no error.
+    /// How often all leaders are looked up. Fetch errors are not enough, because a leader that is cut off from its cluster reports none.
     pub(super) metadata_interval: Duration,
-    /// How long a source has to end below the local log to count as truncated. A replaced leader may still answer.
+    /// How long a source has to end below the local log to count as truncated. Until then, the answers may be from a replaced leader.
     pub(super) truncation_delay: Duration,
 }
 
@@ -122,6 +124,7 @@ impl MirrorContext {
         self.retry(replica);
     }
 
+    /// Remembers when the partition began to fail, and logs a warning if that was at least [`WARNING_DELAY`] ago.
     fn warn_if_lasting(&self, replica: &mut Replica, error: &str, now: Instant) {
         let failing_since = *replica.failing_since.get_or_insert(now);
         if now - failing_since >= WARNING_DELAY
@@ -133,32 +136,30 @@ impl MirrorContext {
         }
     }
 
+    /// Hands a partition to the router, which starts fetching it after a back-off.
     pub(super) fn retry(&self, replica: Replica) {
         // Without a receiver, the mirror's tasks are ending.
         let _ = self.waiting.send(replica);
     }
 
+    /// Returns the point up to which the partition is copied, or `None` if the mirror copies without end.
     pub(super) fn stop(&self, replica: &Replica) -> Option<Stop> {
         let at_ms = self.mirror.stop_at_ms()?;
         Some(Stop { at_ms, offset: self.mirror.spec.stop_offset(&replica.key.topic, replica.key.index) })
     }
 
-    /// Changes a topic's history in the catalog. Returns whether that was necessary.
+    /// Applies `change` to a topic's history in the catalog. Returns false if there was nothing to change.
     pub(super) async fn record(&self, topic: Uuid, change: impl Fn(&mut CopyHistory) + Sync) -> Result<bool, Failure> {
-        let changed = |image: &CatalogImage| {
-            let before = image.topic_by_id(topic)?;
-            let mut origin = before.active_mirror()?.clone();
-            change(&mut origin.history);
-            let mirror = Some(Box::new(origin));
-            (mirror != before.mirror).then(|| CatalogRecord::Topic(Topic { mirror, ..Topic::clone(before) }))
-        };
-
         let catalog = &self.broker.cluster.catalog;
-        if changed(&catalog.image()).is_none() {
+        if history_record(&catalog.image(), topic, &change).is_none() {
             return Ok(false);
         }
-        let stored = catalog.change(|image| Ok::<_, std::convert::Infallible>((Vec::from_iter(changed(image)), ())));
-        Box::pin(stored).await.map_err(|ChangeError::Catalog(error)| Failure::Catalog(error))?;
+
+        let catalog_change = catalog.change(|image| {
+            let records = Vec::from_iter(history_record(image, topic, &change));
+            Ok::<_, Infallible>((records, ()))
+        });
+        Box::pin(catalog_change).await.map_err(|ChangeError::Catalog(error)| Failure::Catalog(error))?;
         Ok(true)
     }
 
@@ -174,9 +175,9 @@ impl MirrorContext {
         })
         .await?;
 
-        let lost = until.abs_diff(from);
-        replica.status.lock().lost_offsets += lost;
-        self.usage.lost_offsets.fetch_add(lost, Ordering::Relaxed);
+        let lost_offsets = until.abs_diff(from);
+        replica.status.lock().lost_offsets += lost_offsets;
+        self.usage.lost_offsets.fetch_add(lost_offsets, Ordering::Relaxed);
         if let Some(omitted) = self.usage.loss_warnings.admit(replica.topic.id, Instant::now().into_std()) {
             tracing::warn!(
                 mirror = self.mirror.name, topic = %replica.topic.name, partition = replica.key.index, from, until, omitted,
@@ -196,13 +197,28 @@ impl MirrorContext {
         self.log_config(topic).is_some_and(|config| config.cleanup.compact)
     }
 
+    /// Whether local records are deleted when the source's log start offset passes them.
     pub(super) fn follows_log_start(&self, replica: &Replica) -> bool {
         self.mirror.spec.follow_retention || self.is_repartition_topic(replica)
     }
 
-    /// Kafka Streams keeps its repartition topics for ever, and deletes the records that it has processed.
+    /// Whether this is a repartition topic of Kafka Streams. Such a topic has unlimited retention, and Streams itself deletes the
+    /// records that it has processed. So the copy has to follow those deletions, and they do not count as a loss.
     pub(super) fn is_repartition_topic(&self, replica: &Replica) -> bool {
         replica.key.topic.ends_with("-repartition")
             && self.log_config(replica.topic.id).is_some_and(|config| config.retention_ms < 0)
     }
+}
+
+/// The catalog record that applies `change` to a topic's history. `None` if it has no effect, or the topic is writable or deleted.
+fn history_record(image: &CatalogImage, topic_id: Uuid, change: &impl Fn(&mut CopyHistory)) -> Option<CatalogRecord> {
+    let topic = image.topic_by_id(topic_id)?;
+    let mut origin = topic.active_mirror()?.clone();
+    change(&mut origin.history);
+
+    let new_origin = Some(Box::new(origin));
+    if new_origin == topic.mirror {
+        return None;
+    }
+    Some(CatalogRecord::Topic(Topic { mirror: new_origin, ..Topic::clone(topic) }))
 }

@@ -1,8 +1,19 @@
-//! Where a partition is in its source's log, and how the records of a response get into the local log.
+//! A cursor tracks how far one partition has read its source's log, and copies fetched batches into the local log.
+//! Records have the same offsets in both logs.
 //!
-//! A cursor starts at the last local record, and compares it with the source's. Once it has reached the local end offset, the
-//! partition is *verified*, and copying begins. A *hole* is a range of offsets without records at the source. If the mirror has a
-//! [`Stop`], a transaction is *in time* if its commit marker is not later than the stop.
+//! A cursor goes through these phases:
+//!
+//! 1. **Verifying.** It starts at the offset of the last local record, and compares the source's batches with that record.
+//!    The partition is *verified* once the cursor has reached the local log end offset.
+//! 2. **Copying.** It appends committed records. All other offsets, such as those of aborted records and transaction markers,
+//!    become a *gap* in the local log: offsets without records.
+//! 3. **Finished.** This happens only if the mirror has a [`Stop`], a point in time up to which it copies.
+//!
+//! With a stop, a transaction is copied only if it is *in time*: its commit marker is not later than the stop. The marker comes
+//! after the records, so the cursor may have to *look ahead*. It then keeps its position, fetches on until it has seen the marker,
+//! and fetches from its position again.
+//!
+//! A *hole* is a range of offsets whose records the source no longer has, usually because of compaction.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,34 +27,40 @@ use lockgate_log::{LogAppendInfo, LogError, Partition};
 use super::batches::{BatchError, BatchKind, SourceBatch, SourceBatches};
 use super::context::MirrorContext;
 use super::last_record::LastRecord;
-use super::replica::{Failure, Replica};
+use super::replica::{Failure, MirroredEpoch, Replica};
 use super::session::FetchPosition;
-use super::stop::{Markers, Stop};
+use super::stop::{InTime, Markers, Stop, TransactionalBatch};
 
 /// Appends are synchronous, so the tasks of clients get a turn after this time.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// Allows for clock skew. While the stop is further away than this, every committed transaction counts as in time.
+/// How far the source's clock may be ahead of this broker's. While the stop is further in the future than this,
+/// no transaction can have committed after it.
 const CLOCK_MARGIN_MS: i64 = 60_000;
 
-/// A partition that is being fetched from one leader of the source. Any failure ends it.
+/// A partition that is being fetched from one leader of the source. After any failure, a new cursor replaces this one.
 pub(super) struct Cursor {
     pub(super) replica: Replica,
+    /// The local log.
     pub(super) log: Arc<Partition>,
+    /// The epoch of the source's leader, if the source reports one.
     pub(super) leader_epoch: Option<i32>,
-    /// The next offset to fetch. It is below `end` until the partition is verified.
+    /// The next offset to compare or copy. It is below `end` until the partition is verified.
     pub(super) position: Offset,
     /// The local log end offset. Each append passes it as the expected end, so a log that has lost records fails the append.
     pub(super) end: Offset,
     /// The local log end when this cursor began.
     pub(super) first_end: Offset,
+    /// The last local record when this cursor began, which verification compares. `None` if the log had no records.
     pub(super) last_record: Option<LastRecord>,
     /// The timestamp of the last local record.
     pub(super) newest_ms: Option<i64>,
     /// The transaction markers that were fetched so far. They are collected only if the mirror has a stop.
     pub(super) markers: Markers,
+    /// The offsets of the source's log, as last reported.
     pub(super) source: SourceBounds,
+    /// Whether a fetch response has reported on this partition since the cursor began.
     pub(super) has_response: bool,
-    /// The offset of the first record after `stop_at_ms`, or the end of a source without one.
+    /// The offset before which the copy ends because of the stop. `None` until the cursor has reached the stop.
     pub(super) stop_offset: Option<Offset>,
     /// The position at the last periodic check.
     pub(super) checked_position: Offset,
@@ -51,31 +68,12 @@ pub(super) struct Cursor {
     pub(super) stalled_checks: u32,
 }
 
+/// The log start offset, last stable offset and high watermark of a partition at the source.
 #[derive(Clone, Copy)]
 pub(super) struct SourceBounds {
     pub(super) log_start: Offset,
     pub(super) last_stable: Offset,
     pub(super) high_watermark: Offset,
-}
-
-/// The appends of one response.
-pub(super) struct Appends {
-    /// An append requests its flush only when it is awaited or dropped. Collecting the appends lets them share one flush.
-    pub(super) unflushed: Vec<LogAppendInfo>,
-    running_since: Instant,
-}
-
-impl Appends {
-    pub(super) fn new() -> Self {
-        Self { unflushed: Vec::new(), running_since: Instant::now() }
-    }
-
-    async fn share_thread(&mut self) {
-        if self.running_since.elapsed() >= TIME_SLICE {
-            tokio::task::yield_now().await;
-            self.running_since = Instant::now();
-        }
-    }
 }
 
 impl SourceBounds {
@@ -90,12 +88,42 @@ impl SourceBounds {
     }
 }
 
+/// What became of a batch of the source.
+enum BatchOutcome {
+    /// The batch was compared, copied or left out. The cursor continues at `next_position`.
+    Done { next_position: Offset },
+    /// The cursor has to look ahead for the marker of the batch's transaction, and then fetch the batch again.
+    AwaitsMarker,
+}
+
+/// The appends of one response.
+pub(super) struct Appends {
+    /// An append requests its flush only when it is awaited or dropped. Collecting the appends lets them share one flush.
+    pub(super) unflushed: Vec<LogAppendInfo>,
+    /// When the current time slice began.
+    running_since: Instant,
+}
+
+impl Appends {
+    pub(super) fn new() -> Self {
+        Self { unflushed: Vec::new(), running_since: Instant::now() }
+    }
+
+    /// Yields to other tasks if the time slice is used up.
+    async fn share_thread(&mut self) {
+        if self.running_since.elapsed() >= TIME_SLICE {
+            tokio::task::yield_now().await;
+            self.running_since = Instant::now();
+        }
+    }
+}
+
 impl Cursor {
     pub(super) fn fetch_position(&self) -> FetchPosition {
         FetchPosition { topic_id: self.replica.source_id, leader_epoch: self.leader_epoch, offset: self.fetch_offset() }
     }
 
-    /// The offset of the next fetch. It is ahead of the position while a marker is looked for.
+    /// The offset of the next fetch. While the cursor looks ahead, that is where the search for the marker continues.
     pub(super) fn fetch_offset(&self) -> Offset {
         if self.markers.awaited.is_some() { self.markers.known_until } else { self.position }
     }
@@ -109,8 +137,33 @@ impl Cursor {
         &mut self,
         mirror: &MirrorContext,
         data: &PartitionData,
-        appended: &mut Appends,
+        appends: &mut Appends,
     ) -> Result<(), Failure> {
+        self.update_source_bounds(data)?;
+
+        let wanted_offsets = self.fetch_offset()..self.source.last_stable;
+        let stop = mirror.stop(&self.replica);
+        if let Some(stop) = stop {
+            for batch in SourceBatches::of_response(data, wanted_offsets.clone()) {
+                let batch = batch.map_err(|error| Failure::Batch(wanted_offsets.start, error))?;
+                self.markers.add(&batch, stop);
+            }
+
+            // A response that was fetched to look ahead does not begin at the position, so nothing is copied from it.
+            if let Some(waiting_batch) = self.markers.awaited {
+                self.end_look_ahead_if_decided(waiting_batch);
+                return Ok(());
+            }
+        }
+
+        let batches = SourceBatches::of_response(data, wanted_offsets);
+        self.process_batches(mirror, batches, stop, appends).await?;
+        // If the last batches were left out, the local log still ends before their offsets.
+        self.write_gap_up_to_position(appends)
+    }
+
+    /// Takes the source's bounds from a response. Fails if the response has an error, or the cursor is outside of those bounds.
+    fn update_source_bounds(&mut self, data: &PartitionData) -> Result<(), Failure> {
         if let Some(error) = ResponseError::try_from_code(data.error_code) {
             return Err(self.replica.refused(error));
         }
@@ -123,119 +176,151 @@ impl Cursor {
         if self.source.log_start > self.position {
             return Err(Failure::Deleted(self.source.log_start));
         }
+        Ok(())
+    }
 
-        let records = data.records.as_deref().unwrap_or_default();
-        let wanted = self.fetch_offset()..self.source.last_stable;
-        let stop = mirror.stop(&self.replica);
-        let batches = || {
-            let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
-            SourceBatches::new(records, aborted, wanted.clone())
-        };
-
-        if let Some(stop) = stop {
-            for batch in batches() {
-                self.markers.add(&batch.map_err(|error| Failure::Batch(wanted.start, error))?, stop);
-            }
-            // This response only looks ahead for a marker. Its records are fetched again once the marker is known.
-            if let Some(awaited) = self.markers.awaited {
-                let is_decided = self.markers.is_in_time(awaited, self.source.high_watermark).is_some();
-                if is_decided {
-                    self.markers.awaited = None;
-                }
-                return Ok(());
-            }
+    /// Makes the next fetch return to the position, if the markers now show whether the waiting batch is in time.
+    fn end_look_ahead_if_decided(&mut self, waiting_batch: TransactionalBatch) {
+        match self.markers.is_in_time(waiting_batch, self.source.high_watermark) {
+            InTime::Yes | InTime::No => self.markers.awaited = None,
+            InTime::MarkerNotFetched => {}
         }
+    }
 
-        for batch in batches() {
+    /// Compares or copies each batch from the position on. Ends early at the stop, or if the cursor has to look ahead.
+    async fn process_batches(
+        &mut self,
+        mirror: &MirrorContext,
+        batches: SourceBatches<'_>,
+        stop: Option<Stop>,
+        appends: &mut Appends,
+    ) -> Result<(), Failure> {
+        for batch in batches {
             let batch = batch.map_err(|error| Failure::Batch(self.position, error))?;
-            appended.share_thread().await;
-            let batch_end = batch.offsets().end;
-            if batch_end <= self.position {
+            appends.share_thread().await;
+            if batch.offsets().end <= self.position {
                 continue;
             }
 
             self.compare(mirror, &batch)?;
-            let next_position = if batch_end > self.end {
-                let Some(copied_until) = self.copy_batch(mirror, &batch, stop, appended).await? else { break };
-                copied_until
-            } else {
-                batch_end
-            };
-
-            self.position = next_position;
-            if self.is_verified() {
-                let epoch = batch.header.leader_epoch;
-                self.replica.last_epoch = if epoch >= 0 { Some((epoch, next_position)) } else { None };
+            match self.copy_batch(mirror, &batch, stop, appends).await? {
+                BatchOutcome::Done { next_position } => self.advance(next_position, batch.header.leader_epoch),
+                BatchOutcome::AwaitsMarker => break,
             }
             if self.stop_offset.is_some() {
                 break;
             }
         }
-        self.skip_to(self.position, appended)
+        Ok(())
     }
 
-    /// Appends the committed records of a batch that reaches beyond the local end, as far as the stop allows.
-    /// Returns the next position, or `None` if the marker of the batch's transaction has to be fetched first.
+    /// Moves the position after a batch. A verified partition also remembers the batch's leader epoch, with which a later
+    /// cursor checks whether a new leader has truncated the log.
+    fn advance(&mut self, next_position: Offset, batch_epoch: i32) {
+        self.position = next_position;
+        if self.is_verified() {
+            let has_epoch = batch_epoch >= 0;
+            self.replica.last_epoch =
+                has_epoch.then_some(MirroredEpoch { epoch: batch_epoch, fetched_until: next_position });
+        }
+    }
+
+    /// Appends the committed records of a batch that the local log does not have yet, as far as the stop allows.
     async fn copy_batch(
         &mut self,
         mirror: &MirrorContext,
         batch: &SourceBatch<'_>,
         stop: Option<Stop>,
-        appended: &mut Appends,
-    ) -> Result<Option<Offset>, Failure> {
+        appends: &mut Appends,
+    ) -> Result<BatchOutcome, Failure> {
         let offsets = batch.offsets();
-        let follows_hole = offsets.start > self.position.max(self.end);
+        let is_already_copied = offsets.end <= self.end;
+        if is_already_copied {
+            return Ok(BatchOutcome::Done { next_position: offsets.end });
+        }
+
+        let follows_hole = offsets.start > self.next_offset_to_copy();
         let contains_hole = i64::from(batch.header.count) < offsets.end - offsets.start;
         if follows_hole || contains_hole {
             self.pass_hole(mirror).await?;
         }
 
-        let mut until = offsets.end;
-        let mut is_copied = batch.kind == BatchKind::Records;
-        if let Some(stop) = stop {
-            let Some(is_in_time) = self.is_in_time(mirror, batch, stop).await? else { return Ok(None) };
-            let found = stop.in_batch(batch, self.position.max(self.end));
-            self.stop_offset = found.map_err(|error| Failure::Records(self.position, error))?;
-            until = self.stop_offset.unwrap_or(until);
-            let has_records_before_stop = until > offsets.start.max(self.end);
-            if !is_in_time || !has_records_before_stop {
-                is_copied = false;
+        match stop {
+            Some(stop) => self.copy_batch_up_to_stop(mirror, batch, stop, appends).await,
+            None => {
+                self.append_committed_records(batch, offsets.end, appends)?;
+                Ok(BatchOutcome::Done { next_position: offsets.end })
             }
         }
-
-        if is_copied {
-            self.write(self.log.append_mirrored(self.end, &batch.bytes, until), appended)?;
-            self.newest_ms = Some(batch.header.max_timestamp);
-        }
-        Ok(Some(until))
     }
 
-    /// Returns false for a batch of a transaction that commits after the stop, and `None` if its marker has to be fetched first.
-    async fn is_in_time(
+    /// Copies the part of a batch that lies before the stop. Sets `stop_offset` if the batch reaches the stop.
+    async fn copy_batch_up_to_stop(
         &mut self,
         mirror: &MirrorContext,
         batch: &SourceBatch<'_>,
         stop: Stop,
-    ) -> Result<Option<bool>, Failure> {
-        let is_transactional = batch.kind == BatchKind::Records && batch.header.attributes.transactional();
-        if !is_transactional || mirror.broker.clock.now_ms().saturating_add(CLOCK_MARGIN_MS) < stop.at_ms {
-            return Ok(Some(true));
-        }
-
-        let awaited = (batch.header.producer_id, batch.header.base_offset);
-        let is_in_time = self.markers.is_in_time(awaited, self.source.high_watermark);
-        match is_in_time {
-            None => self.markers.awaited = Some(awaited),
-            Some(false) => {
+        appends: &mut Appends,
+    ) -> Result<BatchOutcome, Failure> {
+        let in_time = self.is_in_time(mirror, batch, stop);
+        match in_time {
+            InTime::Yes => {}
+            InTime::No => {
                 mirror.record(self.replica.topic.id, |history| history.omits_transactions = true).await?;
             }
-            Some(true) => {}
+            InTime::MarkerNotFetched => {
+                self.markers.awaited = Some(TransactionalBatch::of(batch));
+                return Ok(BatchOutcome::AwaitsMarker);
+            }
         }
-        Ok(is_in_time)
+
+        self.stop_offset =
+            stop.in_batch(batch, self.next_offset_to_copy()).map_err(|error| Failure::Records(self.position, error))?;
+
+        let offsets = batch.offsets();
+        let copy_from = offsets.start.max(self.end);
+        let copy_until = self.stop_offset.unwrap_or(offsets.end);
+        if in_time == InTime::Yes && copy_from < copy_until {
+            self.append_committed_records(batch, copy_until, appends)?;
+        }
+        Ok(BatchOutcome::Done { next_position: copy_until })
     }
 
-    /// Called before the cursor passes offsets that the source has compacted away. If the copy's last record is older than
-    /// `delete.retention.ms`, they may have had a tombstone that the copy needs, and the topic's history notes that.
+    /// The first offset that is neither in the local log nor left out.
+    fn next_offset_to_copy(&self) -> Offset {
+        self.position.max(self.end)
+    }
+
+    /// Appends the batch's records from the local log end up to the offset `until`. Does nothing for an aborted, empty or control batch.
+    fn append_committed_records(
+        &mut self,
+        batch: &SourceBatch<'_>,
+        until: Offset,
+        appends: &mut Appends,
+    ) -> Result<(), Failure> {
+        if batch.kind == BatchKind::Records {
+            self.write(appends, |log, expected_end| log.append_mirrored(expected_end, &batch.bytes, until))?;
+            self.newest_ms = Some(batch.header.max_timestamp);
+        }
+        Ok(())
+    }
+
+    /// Whether the batch's transaction is in time. A batch without committed transactional records counts as in time.
+    fn is_in_time(&self, mirror: &MirrorContext, batch: &SourceBatch<'_>, stop: Stop) -> InTime {
+        let is_transactional = batch.kind == BatchKind::Records && batch.header.attributes.transactional();
+        if !is_transactional {
+            return InTime::Yes;
+        }
+
+        let latest_source_time_ms = mirror.broker.clock.now_ms().saturating_add(CLOCK_MARGIN_MS);
+        if latest_source_time_ms < stop.at_ms {
+            return InTime::Yes;
+        }
+        self.markers.is_in_time(TransactionalBatch::of(batch), self.source.high_watermark)
+    }
+
+    /// Notes in the topic's history if the hole that the cursor is about to pass may have contained a tombstone.
+    /// The source keeps tombstones for `delete.retention.ms`, so only a copy that is further behind than that can miss one.
     pub(super) async fn pass_hole(&self, mirror: &MirrorContext) -> Result<(), Failure> {
         let topic = &self.replica.topic;
         let Some(newest_ms) = self.newest_ms else { return Ok(()) };
@@ -263,25 +348,37 @@ impl Cursor {
 
         // A missed tombstone is newer than the last local record. It also matters only if it still existed when copying began,
         // so the age counts from the later of these two times.
-        let began_ms = match &self.replica.topic.mirror {
+        let copying_began_ms = match &self.replica.topic.mirror {
             Some(origin) if origin.adopted_ends.is_empty() => origin.history.began_ms.max(mirror.mirror.created_ms),
+            // The mirror has adopted an existing topic, whose records are older than the mirror. Only the last record counts.
             _ => 0,
         };
-        mirror.broker.clock.now_ms().saturating_sub(newest_ms.max(began_ms))
+        mirror.broker.clock.now_ms().saturating_sub(newest_ms.max(copying_began_ms))
     }
 
     /// Moves on to an offset below which the source has no further committed record.
-    pub(super) fn skip_to(&mut self, offset: Offset, appended: &mut Appends) -> Result<(), Failure> {
+    pub(super) fn skip_to(&mut self, offset: Offset, appends: &mut Appends) -> Result<(), Failure> {
         self.position = offset;
-        if offset > self.end { self.write(self.log.advance_to(self.end, offset), appended) } else { Ok(()) }
+        self.write_gap_up_to_position(appends)
     }
 
-    /// Ends the partition at its stop offset, or if the source had nothing more at a time after `stop_at_ms`.
+    /// Extends the local log with a gap, if it ends before the position.
+    fn write_gap_up_to_position(&mut self, appends: &mut Appends) -> Result<(), Failure> {
+        let position = self.position;
+        if position > self.end {
+            self.write(appends, |log, expected_end| log.advance_to(expected_end, position))?;
+        }
+        Ok(())
+    }
+
+    /// Sets `stop_offset` if nothing is left to copy before the stop, even if no batch has shown that.
+    /// `requested_ms` is when the last fetch was sent.
     pub(super) fn stop_if_complete(&mut self, mirror: &MirrorContext, requested_ms: i64) {
         let Some(stop) = mirror.stop(&self.replica) else { return };
-        let is_at_offset = stop.offset.is_some_and(|offset| self.position >= offset.max(self.end));
-        let has_all_until_stop = stop.at_ms < requested_ms && self.position >= self.source.high_watermark;
-        if is_at_offset || has_all_until_stop {
+        let has_reached_configured_offset =
+            self.is_verified() && stop.offset.is_some_and(|offset| self.position >= offset);
+        let has_caught_up_after_stop = stop.at_ms < requested_ms && self.position >= self.source.high_watermark;
+        if has_reached_configured_offset || has_caught_up_after_stop {
             self.stop_offset.get_or_insert(self.end);
         }
     }
@@ -291,12 +388,13 @@ impl Cursor {
         if self.is_verified() {
             return Ok(());
         }
-        let Some(last) = self.last_record else { return Ok(()) };
-        // With a stop, the copy may have left this transaction's batch out, so it is not compared.
-        if mirror.mirror.stop_at_ms().is_some()
+        let Some(last_record) = self.last_record else { return Ok(()) };
+
+        // A stop leaves out transactions that are not in time, so it is no contradiction if the local log lacks such a batch.
+        let may_be_left_out = mirror.mirror.stop_at_ms().is_some()
             && batch.header.attributes.transactional()
-            && batch.header.base_offset > last.offset
-        {
+            && batch.header.base_offset > last_record.offset;
+        if may_be_left_out {
             return Ok(());
         }
 
@@ -305,26 +403,29 @@ impl Cursor {
             return Err(Failure::Batch(self.position, BatchError::Crc));
         }
 
-        match last.difference(batch, self.position..self.end, || mirror.is_compacted(self.replica.topic.id)) {
-            Ok(None) => Ok(()),
-            Ok(Some(offset)) => Err(self.replica.truncated(&format!("offset {offset} differs from the mirrored one"))),
-            Err(error) => Err(Failure::Records(self.position, error)),
+        let differing_offset = last_record
+            .difference(batch, self.position..self.end, || mirror.is_compacted(self.replica.topic.id))
+            .map_err(|error| Failure::Records(self.position, error))?;
+        match differing_offset {
+            Some(offset) => Err(self.replica.truncated(&format!("offset {offset} differs from the mirrored one"))),
+            None => Ok(()),
         }
     }
 
-    /// Takes the result of a write to the local log: moves `end`, and keeps the append for its flush.
+    /// Runs `write_to_log` with the local log and its expected end offset. If that appends something, moves `end` and keeps the
+    /// append for its flush.
     fn write(
         &mut self,
-        written: Result<Option<LogAppendInfo>, LogError>,
-        appended: &mut Appends,
+        appends: &mut Appends,
+        write_to_log: impl FnOnce(&Partition, Offset) -> Result<Option<LogAppendInfo>, LogError>,
     ) -> Result<(), Failure> {
-        let written = written.map_err(|error| match error {
+        let append = write_to_log(&self.log, self.end).map_err(|error| match error {
             LogError::Refused { message, .. } => Failure::Refused(message),
             error => Failure::Log(error),
         })?;
-        if let Some(written) = written {
-            self.end = written.last_offset + 1;
-            appended.unflushed.push(written);
+        if let Some(append) = append {
+            self.end = append.last_offset + 1;
+            appends.unflushed.push(append);
         }
         Ok(())
     }

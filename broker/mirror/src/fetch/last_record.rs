@@ -27,38 +27,40 @@ impl LastRecord {
     /// Finds the last record in a range of offsets. The log may end in a gap of any size, so the search steps back exponentially
     /// until it finds a record, and then bisects the offsets after that record.
     pub(super) async fn find(log: &Partition, offsets: Range<Offset>) -> Result<Option<Self>, LogError> {
-        let mut unknown = offsets;
+        let mut search_range = offsets;
         let mut step = 1_i64;
-        let mut last = None;
-        while !unknown.is_empty() {
-            let from = match last {
-                None => unknown.end.saturating_sub(step).max(unknown.start),
-                Some(_) => unknown.start + (unknown.end - unknown.start) / 2,
+        let mut last_batch = None;
+        while !search_range.is_empty() {
+            let read_from = match last_batch {
+                None => search_range.end.saturating_sub(step).max(search_range.start),
+                Some(_) => search_range.start + (search_range.end - search_range.start) / 2,
             };
             step = step.saturating_mul(2);
-            match read_until_records(log, from..unknown.end).await? {
+
+            match read_until_records(log, read_from..search_range.end).await? {
                 Some((header, batch)) => {
-                    unknown.start = header.last_offset().max(from) + 1;
-                    last = Some((header, batch));
+                    search_range.start = header.last_offset().max(read_from) + 1;
+                    last_batch = Some((header, batch));
                 }
-                None => unknown.end = from,
+                None => search_range.end = read_from,
             }
         }
 
-        let Some((header, batch)) = last else { return Ok(None) };
-        let mut found = None;
-        hash_records(&header, &batch, |record| found = Some(record))?;
-        Ok(found)
+        let Some((header, batch)) = last_batch else { return Ok(None) };
+        let mut last_record = None;
+        hash_records(&header, &batch, |record| last_record = Some(record))?;
+        Ok(last_record)
     }
 
-    /// The first offset in `mirrored` at which a batch of the source contradicts the local log. Records that only the
-    /// source lacks are no contradiction: it may have compacted them.
+    /// The first of the `mirrored_offsets` at which a batch of the source contradicts the local log, or `None` if there is none.
     ///
-    /// `is_compacted`: the local log may lack records after this one, because compaction removes tombstones.
+    /// The batch contradicts the log if it has something else at this record's offset, or a later record that the log lacks.
+    /// The latter is allowed if the topic `is_compacted`, because local compaction may have removed a tombstone there.
+    /// Records that only the source lacks are no contradiction: it may have compacted them.
     pub(super) fn difference(
         &self,
         batch: &SourceBatch<'_>,
-        mirrored: Range<Offset>,
+        mirrored_offsets: Range<Offset>,
         is_compacted: impl FnOnce() -> bool,
     ) -> Result<Option<Offset>, RecordError> {
         match batch.kind {
@@ -71,7 +73,7 @@ impl LastRecord {
                 let mut first_missing_here = None;
                 hash_records(&batch.header, &batch.bytes, |record| {
                     differs |= record.offset == self.offset && record != *self;
-                    if record.offset > self.offset && mirrored.contains(&record.offset) {
+                    if record.offset > self.offset && mirrored_offsets.contains(&record.offset) {
                         first_missing_here.get_or_insert(record.offset);
                     }
                 })?;
@@ -95,6 +97,7 @@ async fn read_until_records(
 ) -> Result<Option<(BatchHeader, Bytes)>, LogError> {
     while !offsets.is_empty() {
         let slice = log.read_to_log_end(offsets.start, SEARCH_BYTES).await?;
+        // A read that makes no progress is the last one.
         offsets.start = if slice.next_offset > offsets.start { slice.next_offset } else { offsets.end };
         let bytes = read_slice(slice).await?;
 
@@ -112,14 +115,15 @@ async fn read_until_records(
     Ok(None)
 }
 
+/// Calls `visit` with the offset, timestamp and hash of each record of a batch.
 fn hash_records(header: &BatchHeader, batch: &[u8], mut visit: impl FnMut(LastRecord)) -> Result<(), RecordError> {
     let mut buffer = Vec::new();
     for record in records::views(records::plain(header, batch, &mut buffer)?, header.count) {
         let record = record?;
         let mut hasher = DefaultHasher::new();
         (record.key, record.value).hash(&mut hasher);
-        for header in record.each_header() {
-            header.hash(&mut hasher);
+        for record_header in record.each_header() {
+            record_header.hash(&mut hasher);
         }
 
         visit(LastRecord {

@@ -16,7 +16,7 @@ pub(super) const MIRROR_SOURCE_BROKERS: usize = 256;
 pub(super) const MIRROR_FETCH_WAIT: Duration = Duration::from_secs(2);
 /// Longest pause that a source can ask for with its throttle time.
 pub(super) const MIRROR_SOURCE_THROTTLE: Duration = Duration::from_secs(30);
-/// Offsets that the preview of a stop reads before the cut of a partition, and behind it.
+/// Offsets that the preview of a stop reads on each side of the offset at which a partition's copy will end.
 pub(super) const PREVIEW_OFFSETS: i64 = 10_000;
 /// Time for the preview of all partitions, within the client's timeout.
 pub(super) const PREVIEW_TIME: Duration = Duration::from_secs(8);

@@ -8,10 +8,12 @@
 //!                   └────────── any failure ─────────┘
 //! ```
 //!
-//! No record is skipped: a partition's end moves only past batches that the source has sent, up to its log start, or over
-//! the empty end of a compacted log, and each append names the end that it expects. None is invented: after every start
-//! or failure, the topic's id, the leader epoch and the last record are compared with the source before anything is
-//! appended.
+//! Two rules keep a copy equal to its source:
+//!
+//! - No record is skipped. The local log end offset moves only past batches that the source has sent, offsets that the source has
+//!   deleted, or offsets without records at the end of a compacted log. Each append names the log end offset that it expects.
+//! - Two histories are never mixed. After every start or failure, the topic's id, the leader epoch and the last record are compared
+//!   with the source before anything is appended.
 
 mod assignment;
 mod batches;
@@ -53,7 +55,7 @@ pub(crate) use self::preview::preview;
 pub use self::report::PartitionProgress;
 use crate::control::stop_topic;
 
-/// How often the owners of the shards are looked at while there is a mirror. They have no watch.
+/// How often the owners of the shards are polled while there is a mirror. No notification tells of their changes.
 const OWNER_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The fetches of all mirrors on this broker.
@@ -63,6 +65,22 @@ pub struct Fetchers {
     assignments: Mutex<BTreeMap<String, Assignment>>,
 }
 
+/// What the assignments were last computed from.
+struct AssignmentInputs {
+    image: Arc<CatalogImage>,
+    shards: OwnShards,
+}
+
+impl AssignmentInputs {
+    /// Whether the topics, the mirrors and this broker's shards are still the same.
+    fn matches(&self, image: &CatalogImage, shards: &OwnShards) -> bool {
+        Arc::ptr_eq(&self.image.topics, &image.topics)
+            && Arc::ptr_eq(&self.image.mirrors, &image.mirrors)
+            && self.shards == *shards
+    }
+}
+
+/// The shards that this broker owns. A single broker has no shards, and leads all partitions.
 #[derive(PartialEq)]
 enum OwnShards {
     SingleBroker,
@@ -108,38 +126,35 @@ impl Fetchers {
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
         let cluster = &self.broker.cluster;
         let mut versions = cluster.catalog.watch();
-        let mut assigned: Option<(Arc<CatalogImage>, OwnShards)> = None;
+        let mut last_inputs: Option<AssignmentInputs> = None;
 
         loop {
             let image = cluster.catalog.image();
             let shards = OwnShards::of(&cluster.membership);
-            let is_current = assigned.as_ref().is_some_and(|(before, own)| {
-                Arc::ptr_eq(&before.topics, &image.topics)
-                    && Arc::ptr_eq(&before.mirrors, &image.mirrors)
-                    && *own == shards
-            });
+            let is_current = last_inputs.as_ref().is_some_and(|inputs| inputs.matches(&image, &shards));
             if !is_current || self.assignments.lock().values().any(Assignment::has_panicked) {
                 self.assign(&image, &shards);
             }
             let has_mirrors = !self.assignments.lock().is_empty();
-            assigned = has_mirrors.then_some((image, shards));
+            last_inputs = has_mirrors.then_some(AssignmentInputs { image, shards });
 
             tokio::select! {
                 () = stopping.cancelled() => break,
                 Ok(()) = versions.changed() => {}
-                () = tokio::time::sleep(OWNER_INTERVAL), if assigned.is_some() => {}
+                () = tokio::time::sleep(OWNER_INTERVAL), if has_mirrors => {}
             }
         }
 
         self.assignments.lock().clear();
     }
 
+    /// Updates the assignment of each mirror. Those of ended, deleted or recreated mirrors are dropped, which ends their tasks.
     fn assign(&self, image: &CatalogImage, shards: &OwnShards) {
         let mut assignments = self.assignments.lock();
-        let mut before = std::mem::take(&mut *assignments);
+        let mut old_assignments = std::mem::take(&mut *assignments);
         for (name, mirror) in image.mirrors.iter().filter(|(_, mirror)| !mirror.state.is_final()) {
-            let known = before.remove(name).filter(|known| known.mirror.id == mirror.id);
-            let mut assignment = known.unwrap_or_else(|| Assignment::new(Arc::clone(mirror)));
+            let old_assignment = old_assignments.remove(name).filter(|old| old.mirror.id == mirror.id);
+            let mut assignment = old_assignment.unwrap_or_else(|| Assignment::new(Arc::clone(mirror)));
             assignment.update(&self.broker, image, mirror, shards);
             assignments.insert(name.clone(), assignment);
         }

@@ -1,5 +1,11 @@
 //! Turns a message of Kafka before 0.11 (formats 0 and 1) into a batch. Kafka keeps such messages as they were written,
 //! so old compacted topics still have them.
+//!
+//! ```text
+//! offset: i64 | length: i32 | crc: u32 | format: u8 | attributes: u8 | timestamp: i64 (format 1 only) | key | value
+//! ```
+//!
+//! A compressed message is a wrapper: the value of this *outer* message is a compressed sequence of *inner* messages.
 
 use std::borrow::Cow;
 
@@ -18,8 +24,11 @@ const PREFIX_BYTES: usize = 12;
 const BODY_BYTES: usize = 1 << 30;
 /// Position of the format's version, in messages and in batches.
 const MAGIC_AT: usize = 16;
-/// Position of the checksum of an lz4 frame's header, after the magic number and two bytes of flags.
+/// Position of the two bytes of flags in an lz4 frame's header, after the magic number.
+const LZ4_FLAGS_AT: usize = 4;
+/// Position of the checksum of an lz4 frame's header, after the flags.
 const LZ4_CHECKSUM_AT: usize = 6;
+/// The encoded headers of a record that has none: a count of 0.
 const NO_HEADERS: &[u8] = &[0];
 
 /// A message. The value of a compressed one has further messages, and its offset is that of the last of them.
@@ -46,10 +55,24 @@ pub(super) fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
     let outer = Message::parse(message)?;
     let codec = outer.attributes.codec().filter(|codec| *codec != Codec::Zstd)?;
-    let inner = if codec == Codec::None { Cow::Borrowed(message) } else { Cow::Owned(outer.decompress(codec)?) };
+    // An uncompressed message is treated as its own single inner message.
+    let inner_messages =
+        if codec == Codec::None { Cow::Borrowed(message) } else { Cow::Owned(outer.decompress(codec)?) };
+    let (mut header, encoded_records) = encode_records(&outer, &inner_messages)?;
 
-    let mut rest = &*inner;
-    let mut plain = Vec::new();
+    // The outer offset is that of the last inner message. Format 1 has relative inner offsets, so only this gives the real base.
+    header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into())?;
+    header.attributes = Attributes::new(codec, outer.attributes.log_append_time());
+    let body = codec::compress(codec, &encoded_records).ok().filter(|body| body.len() < BODY_BYTES)?;
+    header.seal(&body);
+    Some((header, [&header.encode()[..], &body].concat()))
+}
+
+/// Encodes the inner messages as uncompressed records, with a header that has their count, offsets and timestamps.
+/// Returns `None` if there is no message, if one is damaged or compressed, or if their offsets do not ascend.
+fn encode_records(outer: &Message<'_>, inner_messages: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
+    let mut rest = inner_messages;
+    let mut encoded_records = Vec::new();
     // The header starts as that of an empty batch, and is updated with each record.
     let (mut header, _) = records::build_batch(&[]);
     while !rest.is_empty() {
@@ -68,23 +91,21 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
         }
         let timestamp_delta = timestamp.checked_sub(header.base_timestamp)?;
         let Message { key, value, .. } = message;
-        records::encode(&mut plain, &RecordView { timestamp_delta, offset_delta, key, value, headers: NO_HEADERS });
+        records::encode(
+            &mut encoded_records,
+            &RecordView { timestamp_delta, offset_delta, key, value, headers: NO_HEADERS },
+        );
 
         header.last_offset_delta = offset_delta;
         header.max_timestamp = header.max_timestamp.max(timestamp);
         header.count += 1;
         rest = after;
     }
+
     if header.count <= 0 {
         return None;
     }
-
-    // The outer offset is that of the last inner message. Format 1 has relative inner offsets, so only this gives the real base.
-    header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into())?;
-    header.attributes = Attributes::new(codec, outer.attributes.log_append_time());
-    let body = codec::compress(codec, &plain).ok().filter(|body| body.len() < BODY_BYTES)?;
-    header.seal(&body);
-    Some((header, [&header.encode()[..], &body].concat()))
+    Some((header, encoded_records))
 }
 
 impl<'a> Message<'a> {
@@ -92,9 +113,9 @@ impl<'a> Message<'a> {
         let offset = bytes.try_get_i64().ok()?;
         let _length = bytes.try_get_i32().ok()?;
         let crc = bytes.try_get_u32().ok()?;
-        let mut actual = flate2::Crc::new();
-        actual.update(bytes);
-        if actual.sum() != crc {
+        let mut actual_crc = flate2::Crc::new();
+        actual_crc.update(bytes);
+        if actual_crc.sum() != crc {
             return None;
         }
 
@@ -102,17 +123,18 @@ impl<'a> Message<'a> {
         // Codec and timestamp type have the same bits as in a batch.
         let attributes = Attributes(bytes.try_get_u8().ok()?.into());
         let timestamp = if format == 0 { NO_TIMESTAMP } else { bytes.try_get_i64().ok()? };
-        let key = take_nullable(&mut bytes)?;
-        let value = take_nullable(&mut bytes)?;
+        let key = take_nullable(&mut bytes).ok()?;
+        let value = take_nullable(&mut bytes).ok()?;
         bytes.is_empty().then_some(Self { offset, format, attributes, timestamp, key, value })
     }
 
     fn decompress(&self, codec: Codec) -> Option<Vec<u8>> {
         let mut value = Cow::Borrowed(self.value?);
-        // With format 0, Kafka computes this checksum wrongly (KIP-57). The message's CRC covers the same bytes.
+        // With format 0, Kafka computes the lz4 header's checksum wrongly (KIP-57), so it is replaced.
+        // That hides no damage, because the message's CRC covers the same bytes.
         if codec == Codec::Lz4 && self.format == 0 && value.len() > LZ4_CHECKSUM_AT {
             // The correct checksum is the second byte of the hash of the two bytes of flags.
-            let checksum = XxHash32::oneshot(0, &value[LZ4_CHECKSUM_AT - 2..LZ4_CHECKSUM_AT]) >> 8;
+            let checksum = XxHash32::oneshot(0, &value[LZ4_FLAGS_AT..LZ4_CHECKSUM_AT]) >> 8;
             value.to_mut()[LZ4_CHECKSUM_AT] = checksum as u8;
         }
 
@@ -122,8 +144,13 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Takes a length and that many bytes. Returns `Some(None)` for null (a negative length), and `None` if bytes are missing.
-fn take_nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
-    let Ok(length) = usize::try_from(bytes.try_get_i32().ok()?) else { return Some(None) };
-    bytes.split_off(..length).map(Some)
+/// A message ends in the middle of a field.
+struct TruncatedField;
+
+/// Takes a length and that many bytes. Returns `None` for null, which has a negative length.
+fn take_nullable<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, TruncatedField> {
+    let length = bytes.try_get_i32().map_err(|_| TruncatedField)?;
+    let Ok(length) = usize::try_from(length) else { return Ok(None) };
+    let field = bytes.split_off(..length).ok_or(TruncatedField)?;
+    Ok(Some(field))
 }

@@ -1,7 +1,7 @@
 //! Previews a mirror's stop, the point in time up to which it copies.
 //!
 //! A partition's *cut* is the offset at which its copy will end. Timestamps need not ascend, so records from before the stop can
-//! lie behind the cut, and the preview warns of them. It reads only the batches near the cut.
+//! have offsets after the cut. They are not copied, and the preview warns of them. It reads only the batches near the cut.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -29,13 +29,15 @@ const FETCH_WAIT_MS: i32 = 1_000;
 /// Where the stop ends one partition, and what that leaves out.
 #[derive(Default)]
 struct Cut {
+    /// The offset before which the copy ends.
     end: Offset,
+    /// The source's high watermark.
     source_end: Offset,
-    /// Records behind the end that are not later than the stop.
+    /// The number of records from `end` on whose timestamps are not later than the stop.
     earlier_records: u64,
     /// The offset after the last of those records.
     earlier_until: Offset,
-    /// Transactions with records before the end that commit after the stop.
+    /// The number of transactions that have records before `end`, but commit after the stop.
     transactions: u64,
 }
 
@@ -60,13 +62,14 @@ impl Cut {
 #[derive(Default)]
 struct CutSearch {
     cut: Cut,
-    /// The end, once a batch has shown it.
+    /// The offset of the cut, once a batch has reached the stop.
     end: Option<Offset>,
     /// The producers with an open transaction that has records before the end.
     open: HashSet<i64>,
 }
 
 impl CutSearch {
+    /// Looks for the cut in the next batch, and counts what the stop leaves out. `from` is the offset of the fetch.
     fn visit(&mut self, batch: &SourceBatch<'_>, from: Offset, stop: Stop) -> Result<(), RecordError> {
         let end_in_batch = stop.in_batch(batch, from)?;
         self.end = self.end.or(end_in_batch);
@@ -80,9 +83,11 @@ impl CutSearch {
                     self.cut.transactions += 1;
                 }
             }
+            // Before the cut, transactions are tracked until their markers show when they commit.
             (BatchKind::Records, None) if is_transactional => {
                 self.open.insert(producer);
             }
+            // After the cut, records are counted that are left out although they are not later than the stop.
             (BatchKind::Records, Some(end)) if !is_transactional && stop.offset.is_none() => {
                 each_record(batch, |offset, timestamp| {
                     if offset >= end && timestamp <= stop.at_ms {
@@ -110,11 +115,15 @@ pub(crate) async fn preview(mirror: &Mirror, source: &Source, status: &mut Mirro
         for index in 0..topic.partition_count {
             let stop = Stop { at_ms, offset: mirror.spec.stop_offset(name, index) };
             let metadata = &metadata;
-            jobs.push(async move { ((name, index), find_cut(source, metadata, (name.clone(), index), stop).await) });
+            jobs.push(async move {
+                let cut = find_cut(source, metadata, (name.clone(), index), stop).await;
+                let partition = (name, index);
+                (partition, cut)
+            });
         }
     }
 
-    let count = jobs.len();
+    let partition_count = jobs.len();
     let mut cuts = BTreeMap::new();
     let mut jobs = stream::iter(jobs).buffer_unordered(JOBS);
     // The loop ends after the last job or at the deadline. Partitions without a result are counted in a warning below.
@@ -127,28 +136,33 @@ pub(crate) async fn preview(mirror: &Mirror, source: &Source, status: &mut Mirro
     let mut warnings = Vec::new();
     for (name, topic) in names.iter().zip(topics) {
         for partition in 0..topic.partition_count {
-            let mut shown = MirrorPartitionStatus { partition, ..Default::default() };
+            let mut partition_status = MirrorPartitionStatus { partition, ..Default::default() };
             if let Some(cut) = cuts.get(&(name, partition)) {
-                shown.end = Some(cut.end);
-                shown.source_end = Some(cut.source_end);
+                partition_status.end = Some(cut.end);
+                partition_status.source_end = Some(cut.source_end);
                 cut.add_warnings(name, partition, &mut warnings);
             }
-            topic.partitions.push(shown);
+            topic.partitions.push(partition_status);
         }
     }
 
-    let hidden = warnings.len().saturating_sub(SHOWN_WARNINGS);
-    status.warnings.extend(warnings.into_iter().take(SHOWN_WARNINGS));
-    if hidden > 0 {
-        status.warnings.push(format!("{hidden} more warnings about the stop are not shown"));
-    }
-    let unknown = count - cuts.len();
-    if unknown > 0 {
-        status.warnings.push(format!("the ends of {unknown} partitions could not be read in time"));
-    }
+    show_warnings(status, warnings, partition_count - cuts.len());
     Ok(())
 }
 
+/// Adds the first warnings to the status, and says how many warnings and partitions are missing from it.
+fn show_warnings(status: &mut MirrorStatus, warnings: Vec<String>, unread_partitions: usize) {
+    let hidden_warnings = warnings.len().saturating_sub(SHOWN_WARNINGS);
+    status.warnings.extend(warnings.into_iter().take(SHOWN_WARNINGS));
+    if hidden_warnings > 0 {
+        status.warnings.push(format!("{hidden_warnings} more warnings about the stop are not shown"));
+    }
+    if unread_partitions > 0 {
+        status.warnings.push(format!("the ends of {unread_partitions} partitions could not be read in time"));
+    }
+}
+
+/// Estimates a partition's cut with ListOffsets, and then reads the batches around the estimate to find the exact one.
 async fn find_cut(
     source: &Source,
     metadata: &SourceMetadata,
@@ -158,8 +172,8 @@ async fn find_cut(
     let log_start = list_offset(source, metadata, &partition, OffsetQuery::LogStart).await?.unwrap_or(0);
     let source_end = list_offset(source, metadata, &partition, OffsetQuery::HighWatermark).await?.unwrap_or(0);
     let after_stop = OffsetQuery::Timestamp(stop.at_ms.saturating_add(1));
-    let first_late = list_offset(source, metadata, &partition, after_stop).await?;
-    let estimated_cut = stop.offset.or(first_late).unwrap_or(source_end).min(source_end);
+    let first_offset_after_stop = list_offset(source, metadata, &partition, after_stop).await?;
+    let estimated_cut = stop.offset.or(first_offset_after_stop).unwrap_or(source_end).min(source_end);
 
     let (topic, index) = partition;
     let connection = source.connection(metadata.leader(&topic, index).unwrap_or_default());
@@ -167,30 +181,30 @@ async fn find_cut(
 
     let mut search = CutSearch::default();
     let mut position = (estimated_cut - PREVIEW_OFFSETS).max(log_start);
-    let until = estimated_cut.saturating_add(PREVIEW_OFFSETS);
-    while position < until.min(source_end) {
-        let at = FetchPosition { topic_id: None, leader_epoch: None, offset: position };
-        let request = sessionless_request([(&key, &at)], MIRROR_PARTITION_FETCH_BYTES).with_max_wait_ms(FETCH_WAIT_MS);
+    let read_until = estimated_cut.saturating_add(PREVIEW_OFFSETS).min(source_end);
+    while position < read_until {
+        let fetch_position = FetchPosition { topic_id: None, leader_epoch: None, offset: position };
+        let request = sessionless_request([(&key, &fetch_position)], MIRROR_PARTITION_FETCH_BYTES)
+            .with_max_wait_ms(FETCH_WAIT_MS);
         let by_topic_id = false;
         let response = connection.fetch(&request, by_topic_id).await?;
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let data = data.filter(|data| data.error_code == 0).ok_or(Failure::Deleted(position))?;
 
-        let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
-        let records = data.records.as_deref().unwrap_or_default();
-        let from = position;
-        for batch in SourceBatches::new(records, aborted, from..SourceBounds::of(data).last_stable) {
+        let fetch_offset = position;
+        for batch in SourceBatches::of_response(data, fetch_offset..SourceBounds::of(data).last_stable) {
             let batch = batch.map_err(|error| Failure::Batch(position, error))?;
             position = position.max(batch.offsets().end);
-            search.visit(&batch, from, stop).map_err(|error| Failure::Records(from, error))?;
+            search.visit(&batch, fetch_offset, stop).map_err(|error| Failure::Records(fetch_offset, error))?;
         }
-        if position == from {
+        if position == fetch_offset {
             break;
         }
     }
 
     let end = match search.end {
         Some(end) => end,
+        // No batch has reached the stop, but the search has not read to the end of the log.
         None if position < source_end => estimated_cut,
         None => source_end,
     };

@@ -24,20 +24,40 @@ use crate::source::{Backoff, SourceError};
 /// A mirrored partition on this broker.
 /// One task owns it at a time: the mirror's router while it waits, and then the fetcher for its leader at the source.
 pub(super) struct Replica {
+    /// The local topic.
     pub(super) topic: Arc<Topic>,
+    /// The topic name and the partition index at the source.
     pub(super) key: FetchKey,
+    /// The topic's id at the source, if the source has topic ids.
     pub(super) source_id: Option<Uuid>,
     pub(super) status: Arc<Mutex<PartitionStatus>>,
-    /// Caches the search for the last record: the local end offset at the time, and the record if there was one.
-    pub(super) last_record: Option<(Offset, Option<LastRecord>)>,
-    /// The source's leader epoch of the last mirrored batch, and the end of that batch.
-    pub(super) last_epoch: Option<(i32, Offset)>,
-    /// Why the topic has to be stopped.
+    /// `None` until the local log has been searched for its last record.
+    pub(super) last_record: Option<CachedLastRecord>,
+    /// `None` if the leader epoch of the last mirrored batch is not known.
+    pub(super) last_epoch: Option<MirroredEpoch>,
+    /// How the two logs have diverged, if they have. The router then stops the topic with this reason.
     pub(super) divergence: Option<String>,
     pub(super) backoff: Backoff,
+    /// When the current series of failures began.
     pub(super) failing_since: Option<Instant>,
     /// Since when the source's log has been shorter than the local one.
     shorter_since: Option<Instant>,
+}
+
+/// The result of a search for the last local record. It is valid as long as the log ends at `log_end`.
+#[derive(Clone, Copy)]
+pub(super) struct CachedLastRecord {
+    pub(super) log_end: Offset,
+    /// `None` if the log has no records.
+    pub(super) record: Option<LastRecord>,
+}
+
+/// The source's leader epoch of the last mirrored batch.
+#[derive(Clone, Copy)]
+pub(super) struct MirroredEpoch {
+    pub(super) epoch: i32,
+    /// The offset after that batch. The epoch cannot end earlier, unless the source's log is truncated.
+    pub(super) fetched_until: Offset,
 }
 
 #[derive(Debug, Error)]
@@ -89,6 +109,7 @@ impl Replica {
         }
     }
 
+    /// Whether this broker is no longer to fetch the partition with this replica.
     pub(super) fn is_released(&self) -> bool {
         self.status.lock().released
     }
@@ -98,11 +119,13 @@ impl Replica {
         (self.key.topic.to_string(), self.key.index)
     }
 
+    /// The failure for an error code that the source has returned for this partition.
     pub(super) fn refused(&self, error: ResponseError) -> Failure {
         let what = format!("Fetch of partition {} of topic '{}'", self.key.index, self.key.topic);
         SourceError::Refused { what, error }.into()
     }
 
+    /// Fails if the topic id that was `found` at the source is not the one that has been mirrored so far.
     pub(super) fn check_topic_id(&self, found: Option<Uuid>) -> Result<(), Failure> {
         match (self.source_id, found) {
             (Some(known), Some(found)) if known != found => Err(diverged(format!(
@@ -127,6 +150,7 @@ impl Replica {
         Err(Failure::Shorter { source_end, end })
     }
 
+    /// The permanent failure for a source that has lost records which were mirrored already.
     pub(super) fn truncated(&self, evidence: &str) -> Failure {
         let FetchKey { topic, index } = &self.key;
         diverged(format!("partition {index} of topic '{topic}' was truncated or recreated at the source: {evidence}"))

@@ -67,7 +67,7 @@ pub(super) fn progress(
     progress
 }
 
-/// `None` unless the partition is open and this broker has its lease.
+/// The local high watermark. `None` unless the partition is open and this broker has its lease.
 fn durable_end(
     cluster: &ClusterServices,
     image: &CatalogImage,
@@ -80,12 +80,13 @@ fn durable_end(
     Some(end)
 }
 
+/// Collects the metrics of a mirror on this broker.
 pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> ObservedMirror {
     let cluster = &broker.cluster;
     let image = cluster.catalog.image();
     let now = Instant::now();
 
-    let mut states = BTreeMap::from(["mirroring", "failing", "paused", "stopped"].map(|state| (state, 0)));
+    let mut partitions_by_state = BTreeMap::from(["mirroring", "failing", "paused", "stopped"].map(|state| (state, 0)));
     let mut topics = BTreeMap::new();
     for (id, partition) in &assignment.partitions {
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
@@ -96,37 +97,37 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
             _ if status.error.is_some() => "failing",
             _ => "mirroring",
         };
-        *states.entry(state).or_default() += 1;
+        *partitions_by_state.entry(state).or_default() += 1;
 
-        let observed = topics
+        let topic_metrics = topics
             .entry(&topic.name)
             .or_insert_with(|| ObservedMirrorTopic { name: topic.name.to_string(), ..ObservedMirrorTopic::default() });
-        observed.lag_seconds = observed.lag_seconds.max(status.lag(now).as_secs());
+        topic_metrics.lag_seconds = topic_metrics.lag_seconds.max(status.lag(now).as_secs());
         if let Some(end) = durable_end(cluster, &image, *id, &ConfirmedLeases::NONE)
             && let Some(source_end) = status.source_end
         {
             let lag = (source_end - end).max(0);
-            observed.lag_records = Some(observed.lag_records.unwrap_or(0).saturating_add(lag));
+            topic_metrics.lag_records = Some(topic_metrics.lag_records.unwrap_or(0).saturating_add(lag));
         }
     }
 
     // Only the controller reports the problems, so that they are counted once.
-    let mut problems = Vec::new();
+    let mut problem_counts = Vec::new();
     if cluster.catalog.leads() {
         let with_writable = false;
-        let stored = stored_problems(&image, &assignment.mirror, with_writable, broker.clock.now_ms());
+        let problems = stored_problems(&image, &assignment.mirror, with_writable, broker.clock.now_ms());
         for reason in MirrorProblem::REASONS {
-            let count = stored.iter().filter(|problem| problem.reason == reason).count();
-            problems.push((reason, count as u64));
+            let count = problems.iter().filter(|problem| problem.reason == reason).count();
+            problem_counts.push((reason, count as u64));
         }
     }
 
     let usage = &assignment.usage;
     ObservedMirror {
-        problems,
+        problems: problem_counts,
         name: assignment.mirror.name.clone(),
         topics: topics.into_values().collect(),
-        partitions: states.into_iter().collect(),
+        partitions: partitions_by_state.into_iter().collect(),
         fetched_bytes: usage.fetched_bytes.load(Ordering::Relaxed),
         errors: usage.errors.load(Ordering::Relaxed),
         lost_offsets: usage.lost_offsets.load(Ordering::Relaxed),

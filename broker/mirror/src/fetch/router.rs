@@ -1,5 +1,9 @@
 //! The task of one mirror: finds the source's leaders of the partitions that are not being fetched, and hands them to the
 //! fetcher of each leader.
+//!
+//! Partitions arrive in the router's inbox when this broker begins to mirror them, and again after each failure. After a back-off,
+//! the router drops those that are *released* (no longer to be fetched here), stops the topics of those whose logs have *diverged*
+//! from the source's, and routes the others.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -23,9 +27,11 @@ const PARTITIONS_PER_START: usize = 1_000;
 
 pub(super) struct Router {
     context: Arc<MirrorContext>,
+    /// `None` until metadata is first needed.
     source: Option<Source>,
     /// The inbox of each fetcher, by the address of its source broker.
     fetchers: HashMap<String, UnboundedSender<FetcherMessage>>,
+    /// The fetchers, and the tasks that open cursors for them.
     tasks: JoinSet<()>,
 }
 
@@ -36,24 +42,24 @@ impl Router {
 
     /// Runs until it is dropped, with all its tasks, or until one of them panics and its partitions are lost.
     pub(super) async fn run(mut self, mut inbox: UnboundedReceiver<Replica>) {
-        let mut waiting = Vec::new();
+        let mut waiting_replicas = Vec::new();
         let mut refresh_at = Instant::now() + self.context.broker.timing.metadata_interval;
         let mut retry_at = None;
 
         loop {
             tokio::select! {
                 biased;
-                Some(ended) = self.tasks.join_next() => if ended.is_err() { return },
+                Some(task_result) = self.tasks.join_next() => if task_result.is_err() { return },
                 Some(mut replica) = inbox.recv() => {
-                    let due = Instant::now() + replica.backoff.next_delay();
+                    let due_at = Instant::now() + replica.backoff.next_delay();
                     // All waiting partitions are retried with the earliest one, so that they share one metadata request.
-                    retry_at = Some(retry_at.map_or(due, |earliest: Instant| earliest.min(due)));
-                    waiting.push(replica);
+                    retry_at = Some(retry_at.map_or(due_at, |earliest: Instant| earliest.min(due_at)));
+                    waiting_replicas.push(replica);
                 }
                 // `select!` needs a deadline even while this branch is disabled, so `refresh_at` stands in.
                 () = sleep_until(retry_at.unwrap_or(refresh_at)), if retry_at.is_some() => {
                     retry_at = None;
-                    self.route(std::mem::take(&mut waiting)).await;
+                    self.route(std::mem::take(&mut waiting_replicas)).await;
                 }
                 () = sleep_until(refresh_at) => {
                     self.refresh().await;
@@ -132,7 +138,7 @@ impl Router {
         let mirrored = image.topics_of_mirror(self.context.mirror.id).filter(|(_, origin)| origin.state.is_mirrored());
         let topics = mirrored.map(|(_, origin)| origin.source_name.as_str()).collect();
 
-        // The fetchers report a source that cannot be reached.
+        // An error is ignored here, because the fetchers report a source that cannot be reached.
         let Ok((_, metadata)) = self.metadata(topics).await else { return };
         for fetcher in self.fetchers.values() {
             let _ = fetcher.send(FetcherMessage::Metadata(Arc::clone(&metadata)));
@@ -196,9 +202,9 @@ async fn start(
     fetcher: UnboundedSender<FetcherMessage>,
 ) {
     while !replicas.is_empty() {
-        let next = replicas.split_off(replicas.len().saturating_sub(PARTITIONS_PER_START));
-        let cursors = open_cursors(&context, &source, &metadata, next).await;
-        // A fetcher runs as long as it has a sender.
+        let chunk = replicas.split_off(replicas.len().saturating_sub(PARTITIONS_PER_START));
+        let cursors = open_cursors(&context, &source, &metadata, chunk).await;
+        // A fetcher runs as long as it has a sender, so this fails only if the mirror's tasks are ending.
         let _ = fetcher.send(FetcherMessage::Add(cursors));
     }
 }

@@ -17,6 +17,9 @@ const READ_COMMITTED: i8 = 1;
 const FIRST_EPOCH: i32 = 0;
 /// Epoch of a request without a session.
 const NO_SESSION: i32 = -1;
+/// The session id with which a source says that it keeps no session.
+const NO_SESSION_ID: i32 = 0;
+const UNKNOWN_LEADER_EPOCH: i32 = -1;
 
 /// A partition by its names at the source.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -35,22 +38,28 @@ pub(super) struct FetchPosition {
 
 #[derive(Default)]
 pub(super) struct FetchSession {
+    /// The session id that the source has assigned.
     id: i32,
+    /// The epoch of the next request.
     epoch: i32,
+    /// Whether this session names topics by their ids. That is decided with its first request.
     by_topic_id: bool,
     positions: BTreeMap<FetchKey, FetchPosition>,
+    /// Topic names by id, for responses that have only the ids.
     names: HashMap<Uuid, StrBytes>,
     /// The partitions that were added or have advanced since the last request.
     changed: BTreeSet<FetchKey>,
     /// The partitions that were removed since the last request, with their topic ids.
     forgotten: BTreeMap<FetchKey, Option<Uuid>>,
-    /// A request with all partitions begins after this one, so that none starves at a source without sessions.
+    /// The partition that got records last. A request with all partitions begins after it, so that none starves at a source
+    /// without sessions.
     last_served: Option<FetchKey>,
 }
 
 impl FetchSession {
     pub(super) fn add(&mut self, key: FetchKey, position: FetchPosition) {
-        // A source that still has the partition in the session would not repeat its high watermark.
+        // A partition that was just removed is still in the source's session. The source would not report its unchanged
+        // high watermark again, so a new session is needed.
         let was_just_removed = self.forgotten.contains_key(&key);
         let lacks_topic_id = self.by_topic_id && position.topic_id.is_none();
         if was_just_removed || lacks_topic_id {
@@ -116,14 +125,19 @@ impl FetchSession {
         sessionless_request(after.chain(before), max_bytes)
     }
 
-    /// Takes a response without an error. Returns false if it lacks partitions that it has to report.
+    /// Advances the session after a response without an error. Returns whether the response is complete:
+    /// the first response of a session has to report all partitions.
     pub(super) fn accept(&mut self, response: &FetchResponse) -> bool {
-        let reported: usize = response.responses.iter().map(|topic| topic.partitions.len()).sum();
-        let is_complete = self.epoch != FIRST_EPOCH || reported >= self.positions.len();
+        let reported_partitions: usize = response.responses.iter().map(|topic| topic.partitions.len()).sum();
+        let is_complete = self.epoch != FIRST_EPOCH || reported_partitions >= self.positions.len();
 
-        // The id 0 means that the source keeps no session. Epochs wrap around to 1, because 0 would start a new session.
         self.id = response.session_id;
-        self.epoch = if self.id == 0 || !is_complete { FIRST_EPOCH } else { self.epoch.checked_add(1).unwrap_or(1) };
+        self.epoch = if self.id == NO_SESSION_ID || !is_complete {
+            FIRST_EPOCH
+        } else {
+            // Epochs wrap around to 1, because 0 would start a new session.
+            self.epoch.checked_add(1).unwrap_or(1)
+        };
         is_complete
     }
 
@@ -132,8 +146,9 @@ impl FetchSession {
         if self.by_topic_id { self.names.get(&topic.topic_id).cloned() } else { Some(topic.topic.0.clone()) }
     }
 
-    /// A request for one partition beside the session, and whether it names the topic by its id.
+    /// A request for the next batch of one partition, outside of the session, and whether it names the topic by its id.
     pub(super) fn single_request(&self, key: &FetchKey) -> (FetchRequest, bool) {
+        // A source sends the first batch even if it is larger than this.
         let max_bytes = 1;
         (sessionless_request(self.positions.get_key_value(key), max_bytes), self.by_topic_id)
     }
@@ -147,7 +162,7 @@ pub(super) fn sessionless_request<'a>(
     for (key, position) in partitions {
         let partition = FetchPartition::default()
             .with_partition(key.index)
-            .with_current_leader_epoch(position.leader_epoch.unwrap_or(-1))
+            .with_current_leader_epoch(position.leader_epoch.unwrap_or(UNKNOWN_LEADER_EPOCH))
             .with_fetch_offset(position.offset)
             .with_partition_max_bytes(MIRROR_PARTITION_FETCH_BYTES as i32);
         let topic_id = position.topic_id.unwrap_or_default();

@@ -11,14 +11,14 @@ use lockgate_log::{LogError, Partition};
 use super::context::MirrorContext;
 use super::cursor::{Cursor, SourceBounds};
 use super::last_record::LastRecord;
-use super::replica::{Failure, Replica};
+use super::replica::{CachedLastRecord, Failure, MirroredEpoch, Replica};
 use super::stop::Markers;
 use crate::source::{EpochQuery, OffsetQuery, Source, SourceError, SourceMetadata};
 
 /// Maximum number of local partitions that are read or flushed at the same time. Each holds one batch in memory.
 const LOCAL_JOBS: usize = 32;
 
-/// The leader's answers for one partition.
+/// What the source's leader says about its log of one partition. An offset is `None` if the leader has named none.
 struct LeaderLog {
     leader_epoch: Option<i32>,
     log_start: Result<Option<Offset>, SourceError>,
@@ -34,10 +34,13 @@ pub(super) async fn open_cursors(
     metadata: &SourceMetadata,
     replicas: Vec<Replica>,
 ) -> Vec<Cursor> {
-    let logs = ask_leader(source, metadata, &replicas).await;
-    let opening: Vec<_> =
-        replicas.into_iter().zip(logs).map(|(replica, log)| open(Arc::clone(mirror), replica, log)).collect();
-    stream::iter(opening).buffer_unordered(LOCAL_JOBS).filter_map(future::ready).collect().await
+    let leader_logs = ask_leader(source, metadata, &replicas).await;
+    let jobs: Vec<_> = replicas
+        .into_iter()
+        .zip(leader_logs)
+        .map(|(replica, leader_log)| open(Arc::clone(mirror), replica, leader_log))
+        .collect();
+    stream::iter(jobs).buffer_unordered(LOCAL_JOBS).filter_map(future::ready).collect().await
 }
 
 /// The leader epoch of a partition in the metadata.
@@ -45,33 +48,34 @@ pub(super) fn leader_epoch(metadata: &SourceMetadata, replica: &Replica) -> Opti
     metadata.partition(replica.key.topic.as_str(), replica.key.index)?.leader_epoch
 }
 
+/// Returns one answer for each replica, in the same order.
 async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Replica]) -> Vec<LeaderLog> {
     let partitions: Vec<_> = replicas.iter().map(Replica::source_partition).collect();
 
     // Only the partitions that have a new leader epoch are asked where the old one ends.
     let mut asked_indexes = Vec::new();
-    let mut epochs = Vec::new();
+    let mut epoch_queries = Vec::new();
     for (index, replica) in replicas.iter().enumerate() {
-        if let Some((epoch, _)) = replica.last_epoch
-            && let Some(current) = leader_epoch(metadata, replica)
-            && epoch < current
+        if let Some(MirroredEpoch { epoch, .. }) = replica.last_epoch
+            && let Some(current_epoch) = leader_epoch(metadata, replica)
+            && epoch < current_epoch
         {
             let topic = replica.key.topic.to_string();
             asked_indexes.push(index);
-            epochs.push(EpochQuery { topic, partition: replica.key.index, leader_epoch: epoch });
+            epoch_queries.push(EpochQuery { topic, partition: replica.key.index, leader_epoch: epoch });
         }
     }
 
-    let (starts, ends, epoch_ends) = tokio::join!(
+    let (log_starts, high_watermarks, epoch_ends) = tokio::join!(
         source.list_offsets(metadata, &partitions, OffsetQuery::LogStart),
         source.list_offsets(metadata, &partitions, OffsetQuery::HighWatermark),
-        source.epoch_ends(metadata, &epochs),
+        source.epoch_ends(metadata, &epoch_queries),
     );
 
     let mut epoch_end_by_index: HashMap<_, _> = asked_indexes.into_iter().zip(epoch_ends).collect();
-    starts
+    log_starts
         .into_iter()
-        .zip(ends)
+        .zip(high_watermarks)
         .enumerate()
         .map(|(index, (log_start, high_watermark))| LeaderLog {
             leader_epoch: leader_epoch(metadata, &replicas[index]),
@@ -82,6 +86,7 @@ async fn ask_leader(source: &Source, metadata: &SourceMetadata, replicas: &[Repl
         .collect()
 }
 
+/// Opens the cursor of one partition. After a failure, hands the partition back to the mirror and returns `None`.
 async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLog) -> Option<Cursor> {
     let leader_epoch = leader.leader_epoch;
     match align(&mirror, &mut replica, leader).await {
@@ -134,24 +139,22 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
         return Err(Failure::Deleted(log_start));
     }
 
-    // The cached last record is valid as long as the log has the same end offset.
     let last_record = match replica.last_record {
-        Some((cached_end, last_record)) if cached_end == end => last_record,
+        Some(cache) if cache.log_end == end => cache.record,
         _ => LastRecord::find(&log, bounds.log_start..end).await?,
     };
-    replica.last_record = Some((end, last_record));
+    replica.last_record = Some(CachedLastRecord { log_end: end, record: last_record });
 
-    let has_begun = end > 0 || replica.status.lock().source_end.is_some();
-    if log_start > end && has_begun && !mirror.is_repartition_topic(replica) {
+    // Records that the source had deleted before copying began do not count as lost.
+    let has_copying_begun = end > 0 || replica.status.lock().source_end.is_some();
+    if log_start > end && has_copying_begun && !mirror.is_repartition_topic(replica) {
         mirror.note_loss(replica, end, log_start).await?;
     }
 
     // An empty local log takes over the source's log start offset. A log with records gets a gap up to that offset.
     let mut end_before_gap = end;
     if last_record.is_none() && bounds.log_start < log_start {
-        let log = Arc::clone(&log);
-        let begun = mirror.broker.cluster.logs.run_to_completion(async move { log.start_at(log_start).await });
-        end_before_gap = begun.await.ok_or(LogError::NotLeader)??;
+        end_before_gap = start_log_at(mirror, Arc::clone(&log), log_start).await?;
     }
     if log_start > end {
         log.advance_to(end_before_gap, log_start)?;
@@ -160,8 +163,14 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     }
 
     replica.status.lock().source_end = Some(high_watermark);
-    // The first response brings the last stable offset.
+    // The last stable offset is not known before the first response, so the log start offset stands in for it.
     Ok(AlignedLog { log, end, last_record, source: SourceBounds { log_start, last_stable: log_start, high_watermark } })
+}
+
+/// Makes a local log without records begin at `log_start`, and returns its new end offset.
+async fn start_log_at(mirror: &MirrorContext, log: Arc<Partition>, log_start: Offset) -> Result<Offset, LogError> {
+    let logs = &mirror.broker.cluster.logs;
+    logs.run_to_completion(async move { log.start_at(log_start).await }).await.ok_or(LogError::NotLeader)?
 }
 
 /// Detects an election after which the source has lost records (KIP-320), also if compaction hides that from the
@@ -171,15 +180,15 @@ fn check_epoch_end(
     epoch_end: Result<Option<Offset>, SourceError>,
     end: Offset,
 ) -> Result<(), Failure> {
-    let found = match epoch_end {
-        Err(SourceError::Unsupported { .. }) => None,
-        found => found?,
-    };
+    if matches!(epoch_end, Err(SourceError::Unsupported { .. })) {
+        return Ok(());
+    }
+    let Some(end_offset) = epoch_end? else { return Ok(()) };
+    let Some(MirroredEpoch { epoch, fetched_until }) = replica.last_epoch else { return Ok(()) };
 
-    if let Some(end_offset) = found
-        && let Some((epoch, fetched_until)) = replica.last_epoch
-        && (0..fetched_until.min(end)).contains(&end_offset)
-    {
+    // If the epoch ends within the mirrored offsets, the new leader lacks records that were copied from the old one.
+    let mirrored_offsets = 0..fetched_until.min(end);
+    if mirrored_offsets.contains(&end_offset) {
         let evidence = format!("leader epoch {epoch} ends at offset {end_offset}, below the mirrored end {end}");
         return Err(replica.truncated(&evidence));
     }

@@ -1,4 +1,11 @@
 //! What is known about a mirrored partition's source, and the lag that follows from it.
+//!
+//! A partition has *caught up* when it has all that the source had at some time, and its *lag* is how long ago that time is:
+//!
+//! - An idle partition is left out of fetch responses. So each response of its source broker (a *contact*) shows that it is still
+//!   caught up.
+//! - A busy partition may never reach the source's present end offset. So one end offset is remembered with its time, and the lag
+//!   counts from that time once the partition has reached that offset.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +16,7 @@ use tokio::time::Instant;
 
 use super::limits::MIRROR_FETCH_WAIT;
 
-/// A source that had nothing new this recently would have answered the waiting fetch.
+/// A source without new records holds each fetch for [`MIRROR_FETCH_WAIT`], so a silence shorter than this is no lag.
 const CONTACT_TOLERANCE: Duration = MIRROR_FETCH_WAIT.saturating_mul(2);
 
 /// When a source broker last answered a fetch. Its idle partitions share this, so that a fetch does not visit them.
@@ -22,22 +29,32 @@ enum CaughtUp {
     AtLastContact(Contact),
 }
 
+/// An end offset of the source, and when it was reported.
+#[derive(Clone, Copy, Debug)]
+struct SeenEnd {
+    offset: Offset,
+    seen_at: Instant,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct PartitionStatus {
+    /// The source's high watermark when it was last seen, or `stop_offset` once that is known.
     pub(super) source_end: Option<Offset>,
     /// The local end was compared with the present leader's log.
     pub(super) verified: bool,
     /// Where the partition ends because of `stop_at_ms`.
     pub(super) stop_offset: Option<Offset>,
+    /// The number of offsets that the source deleted before they were copied.
     pub(super) lost_offsets: u64,
+    /// Why the last attempt to fetch has failed.
     pub(super) error: Option<String>,
     /// The partition is not to be fetched with this status any more.
     pub(super) released: bool,
     /// Whether the lag counts from a time at which the partition had all records, and not from when this broker began to lead it.
     pub(super) has_caught_up: bool,
     caught_up: CaughtUp,
-    /// An earlier end of the source with its time. A busy partition never reaches the present one.
-    earlier_end: Option<(Offset, Instant)>,
+    /// The end offset that a partition which is behind has to reach next for its lag to shrink.
+    earlier_end: Option<SeenEnd>,
 }
 
 impl PartitionStatus {
@@ -72,14 +89,19 @@ impl PartitionStatus {
         }
 
         self.lose_contact();
-        if let Some((_, at)) = self.earlier_end.take_if(|(end, _)| position >= *end) {
-            self.caught_up = CaughtUp::At(at);
+        if let Some(earlier_end) = self.earlier_end
+            && position >= earlier_end.offset
+        {
+            self.caught_up = CaughtUp::At(earlier_end.seen_at);
+            self.earlier_end = None;
             self.has_caught_up = true;
         }
-        self.earlier_end.get_or_insert((source_end, now));
+        if self.earlier_end.is_none() {
+            self.earlier_end = Some(SeenEnd { offset: source_end, seen_at: now });
+        }
     }
 
-    /// Notes that later responses of the source broker say nothing about this partition.
+    /// Stops counting the source broker's responses as proof that the partition is caught up, so that its lag begins to grow.
     pub(super) fn lose_contact(&mut self) {
         if let CaughtUp::AtLastContact(contact) = &self.caught_up {
             let at = *contact.lock();

@@ -21,7 +21,8 @@ pub(super) struct Stop {
 }
 
 impl Stop {
-    /// The offset before which the partition ends, if this batch shows it. Offsets below `from` are copied already.
+    /// The offset before which the partition's copy ends, or `None` if this batch does not reach the stop.
+    /// Offsets below `from` are copied already.
     pub(super) fn in_batch(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
         let offsets = batch.offsets();
         if let Some(offset) = self.offset {
@@ -31,21 +32,29 @@ impl Stop {
             return Ok(None);
         }
 
-        let mut found = None;
-        if batch.kind == BatchKind::Control {
-            found = Some(offsets.start);
-        } else if batch.kind == BatchKind::Records && !batch.header.attributes.transactional() {
-            each_record(batch, |offset, timestamp| {
-                if found.is_none() && offset >= from && timestamp > self.at_ms {
-                    found = Some(offset);
-                }
-            })?;
-        }
+        let stop_offset = match batch.kind {
+            BatchKind::Control => Some(offsets.start),
+            // The time of a transaction is that of its marker, so its records never end the copy.
+            BatchKind::Records if batch.header.attributes.transactional() => None,
+            BatchKind::Records => self.first_record_after_stop(batch, from)?,
+            BatchKind::Empty | BatchKind::Aborted => None,
+        };
 
-        match found {
-            Some(offset) if !offsets.contains(&offset) => Err(RecordError::Malformed),
-            _ => Ok(found),
+        if stop_offset.is_some_and(|offset| !offsets.contains(&offset)) {
+            return Err(RecordError::Malformed);
         }
+        Ok(stop_offset)
+    }
+
+    /// The offset of the batch's first record, from the offset `from` on, whose timestamp is later than the stop.
+    fn first_record_after_stop(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
+        let mut first_offset = None;
+        each_record(batch, |offset, timestamp| {
+            if first_offset.is_none() && offset >= from && timestamp > self.at_ms {
+                first_offset = Some(offset);
+            }
+        })?;
+        Ok(first_offset)
     }
 }
 
@@ -53,21 +62,42 @@ impl Stop {
 pub(super) fn each_record(batch: &SourceBatch<'_>, mut visit: impl FnMut(Offset, i64)) -> Result<(), RecordError> {
     let header = &batch.header;
     let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
-    let walked = records::walk(codec, &batch.bytes[HEADER_LEN..], header.count, |record| {
+    records::walk(codec, &batch.bytes[HEADER_LEN..], header.count, |record| {
         visit(header.offset(record.offset_delta), header.timestamp(record.timestamp_delta));
         ControlFlow::Continue(())
-    });
-    walked.map(drop)
+    })
 }
 
-/// The markers of a partition, as far as they were fetched.
+/// Whether a transaction's commit marker is at or before the stop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum InTime {
+    Yes,
+    No,
+    MarkerNotFetched,
+}
+
+/// Identifies a batch of a transaction. The producer's next marker after `base_offset` ends that transaction.
+#[derive(Clone, Copy)]
+pub(super) struct TransactionalBatch {
+    producer_id: i64,
+    base_offset: Offset,
+}
+
+impl TransactionalBatch {
+    pub(super) fn of(batch: &SourceBatch<'_>) -> Self {
+        Self { producer_id: batch.header.producer_id, base_offset: batch.header.base_offset }
+    }
+}
+
+/// The transaction markers of a partition, as far as they were fetched.
 #[derive(Default)]
 pub(super) struct Markers {
+    /// The markers by producer id.
     producers: HashMap<i64, ProducerMarkers>,
     /// All markers below this offset are known.
     pub(super) known_until: Offset,
-    /// Producer and offset of the batch whose marker is looked for.
-    pub(super) awaited: Option<(i64, Offset)>,
+    /// The batch whose marker the fetch is looking ahead for, if any.
+    pub(super) awaited: Option<TransactionalBatch>,
 }
 
 #[derive(Default)]
@@ -79,6 +109,7 @@ struct ProducerMarkers {
 }
 
 impl Markers {
+    /// Notes that a batch was fetched, and remembers it if it is a marker.
     pub(super) fn add(&mut self, batch: &SourceBatch<'_>, stop: Stop) {
         self.known_until = self.known_until.max(batch.offsets().end);
         if batch.kind == BatchKind::Control {
@@ -90,14 +121,14 @@ impl Markers {
         }
     }
 
-    /// Whether the transaction of the producer's batch at this offset is in time. `None` until its marker has been fetched.
-    pub(super) fn is_in_time(&self, (producer, offset): (i64, Offset), high_watermark: Offset) -> Option<bool> {
-        match self.producers.get(&producer) {
-            Some(markers) if markers.last_in_time > offset => Some(true),
-            Some(markers) if markers.has_later => Some(false),
+    /// Whether the batch's transaction is in time.
+    pub(super) fn is_in_time(&self, batch: TransactionalBatch, high_watermark: Offset) -> InTime {
+        match self.producers.get(&batch.producer_id) {
+            Some(markers) if markers.last_in_time > batch.base_offset => InTime::Yes,
+            Some(markers) if markers.has_later => InTime::No,
             // Some services do not show their markers. A transaction without one up to the high watermark counts as in time.
-            _ if self.known_until >= high_watermark => Some(true),
-            _ => None,
+            _ if self.known_until >= high_watermark => InTime::Yes,
+            _ => InTime::MarkerNotFetched,
         }
     }
 }

@@ -19,13 +19,14 @@ use crate::source::{Source, SourceError, SourceUsers, printable};
 
 #[derive(Default)]
 pub(crate) struct AccessFollower {
-    /// The source audits each read of its users, so it sends them only when they have changed.
+    /// The users as they were last read. They are kept because the source sends them only when they have changed.
     users: SourceUsers,
 }
 
 /// The source's items. The flags say which kinds of items could be read: only those kinds are changed here.
 #[derive(Default)]
 struct SourceAccess {
+    /// Each item, with the catalog records that create it.
     items: BTreeMap<AccessItem, Vec<CatalogRecord>>,
     has_acls: bool,
     has_quotas: bool,
@@ -50,10 +51,10 @@ struct AccessChange<'a> {
 }
 
 impl AccessChange<'_> {
-    /// Returns false for a new denying ACL, and for the removal of anything else.
+    /// Whether the change may give somebody more rights: it removes a denying ACL, or adds or changes any other item.
     fn may_allow_more(&self) -> bool {
-        let denies = matches!(self.item, AccessItem::Acl(acl) if acl.permission == Permission::Deny);
-        if self.stays { !denies } else { denies }
+        let is_denying_acl = matches!(self.item, AccessItem::Acl(acl) if acl.permission == Permission::Deny);
+        if self.stays { !is_denying_acl } else { is_denying_acl }
     }
 }
 
@@ -71,13 +72,22 @@ impl AccessFollower {
         let mut findings = Findings::default();
 
         if spec.acls || spec.cluster_acls {
-            access.has_acls = was_read("ACLs", access.read_acls(services, mirror, source).await, &mut findings)?;
+            match access.read_acls(services, mirror, source).await {
+                Ok(()) => access.has_acls = true,
+                Err(error) => report_read_error("ACLs", error, &mut findings)?,
+            }
         }
         if spec.quotas {
-            access.has_quotas = was_read("quotas", access.read_quotas(source).await, &mut findings)?;
+            match access.read_quotas(source).await {
+                Ok(()) => access.has_quotas = true,
+                Err(error) => report_read_error("quotas", error, &mut findings)?,
+            }
         }
         if spec.users {
-            access.has_users = was_read("users", self.read_users(services, source, &mut access).await, &mut findings)?;
+            match self.read_users(services, source, &mut access).await {
+                Ok(()) => access.has_users = true,
+                Err(error) => report_read_error("users", error, &mut findings)?,
+            }
         }
 
         if applies_changes {
@@ -88,15 +98,15 @@ impl AccessFollower {
         }
 
         let image = services.cluster.catalog.image();
-        let mut differing = Vec::new();
-        for (item, wanted) in &access.items {
-            let present = item.records(&image);
-            if !present.is_empty() && present != *wanted && !is_own(&image, mirror, item) {
-                differing.push(item.to_string());
+        let mut conflicting_items = Vec::new();
+        for (item, source_records) in &access.items {
+            let local_records = item.records(&image);
+            if !local_records.is_empty() && local_records != *source_records && !is_own(&image, mirror, item) {
+                conflicting_items.push(item.to_string());
             }
         }
         warn_of(&access.invalid, "not copied", &mut findings);
-        warn_of(&differing, "different here, and not from this mirror", &mut findings);
+        warn_of(&conflicting_items, "different here, and not from this mirror", &mut findings);
         Ok(findings)
     }
 
@@ -108,9 +118,9 @@ impl AccessFollower {
     ) -> Result<(), SourceError> {
         // The fingerprint is 0 until the users have been read once.
         let (fingerprint, _) = self.users;
-        let known = if fingerprint == 0 { None } else { Some(fingerprint) };
-        if let Some(changed) = source.users(known).await? {
-            self.users = changed;
+        let last_fingerprint = if fingerprint == 0 { None } else { Some(fingerprint) };
+        if let Some(changed_users) = source.users(last_fingerprint).await? {
+            self.users = changed_users;
         }
 
         let (_, users) = &self.users;
@@ -126,26 +136,25 @@ impl AccessFollower {
     }
 }
 
-/// Returns whether a kind of items could be read. A failed connection ends the round, and other errors become problems.
-fn was_read(kind: &str, read: Result<(), SourceError>, findings: &mut Findings) -> Result<bool, SourceError> {
-    match read {
-        Ok(()) => Ok(true),
-        Err(error @ SourceError::Connection(_)) => Err(error),
-        Err(error) => {
-            let message = format!("{kind} are not copied: {error}");
-            findings.problems.push(MirrorProblem::new(MirrorProblem::ACCESS, None, message));
-            Ok(false)
-        }
+/// Adds the problem that a kind of items could not be read. A failed connection is returned instead, and ends the round.
+fn report_read_error(kind: &str, error: SourceError, findings: &mut Findings) -> Result<(), SourceError> {
+    if matches!(error, SourceError::Connection(_)) {
+        return Err(error);
     }
+
+    let message = format!("{kind} are not copied: {error}");
+    findings.problems.push(MirrorProblem::new(MirrorProblem::ACCESS, None, message));
+    Ok(())
 }
 
+/// Adds one warning that counts the items and names the first ones, unless there are none.
 fn warn_of(items: &[String], text: &str, findings: &mut Findings) {
     if items.is_empty() {
         return;
     }
-    let named = items.iter().take(NAMED_ITEMS).map(|item| printable(item)).collect::<Vec<_>>().join("; ");
+    let names = items.iter().take(NAMED_ITEMS).map(|item| printable(item)).collect::<Vec<_>>().join("; ");
     let count = items.len();
-    findings.warnings.push(format!("{count} ACLs, quotas or users are {text}: {named}"));
+    findings.warnings.push(format!("{count} ACLs, quotas or users are {text}: {names}"));
 }
 
 /// Whether the item was copied from this mirror's source.
@@ -190,6 +199,7 @@ impl SourceAccess {
         Ok(())
     }
 
+    /// Whether items of this kind were read from the source. Only then does the item's absence mean that it was removed there.
     fn is_followed(&self, mirror: &Mirror, item: &AccessItem) -> bool {
         match item {
             AccessItem::Acl(acl) => self.has_acls && selects_acl(mirror, acl.resource_type == ResourceType::Cluster),
@@ -202,9 +212,10 @@ impl SourceAccess {
     /// the old and the new ACLs.
     fn changes(&self, image: &CatalogImage, mirror: &Mirror) -> Vec<AccessItem> {
         let mut changes = Vec::new();
-        for (item, wanted) in &self.items {
-            let present = item.records(image);
-            if present != *wanted && (present.is_empty() || is_own(image, mirror, item)) {
+        for (item, source_records) in &self.items {
+            let local_records = item.records(image);
+            let may_change = local_records.is_empty() || is_own(image, mirror, item);
+            if may_change && local_records != *source_records {
                 changes.push(AccessChange { item, stays: true });
             }
         }
@@ -223,9 +234,9 @@ impl SourceAccess {
         let mut records = Vec::new();
         for item in changes {
             records.extend(item.removal(image));
-            if let Some(wanted) = self.items.get(item) {
+            if let Some(source_records) = self.items.get(item) {
                 let source_cluster_id = mirror.source_cluster_id.clone();
-                records.extend(wanted.iter().cloned());
+                records.extend(source_records.iter().cloned());
                 records.push(CatalogRecord::AccessCopied { item: item.clone(), source_cluster_id });
             }
         }
@@ -236,14 +247,15 @@ impl SourceAccess {
     async fn apply(&self, services: &Services, mirror: &Mirror) -> Result<ApplyOutcome, FollowError> {
         let session = mirror_session(&mirror.name);
         while !self.changes(&services.cluster.catalog.image(), mirror).is_empty() {
-            let changed = services.cluster.catalog.change(|image| {
-                let is_current =
-                    image.mirror_by_id(mirror.id).is_some_and(|now| now.is_running() && now.spec == mirror.spec);
-                let changes = if is_current { self.changes(image, mirror) } else { Vec::new() };
+            let catalog_change = services.cluster.catalog.change(|image| {
+                let is_mirror_unchanged = image
+                    .mirror_by_id(mirror.id)
+                    .is_some_and(|current| current.is_running() && current.spec == mirror.spec);
+                let changes = if is_mirror_unchanged { self.changes(image, mirror) } else { Vec::new() };
                 let records = self.records(image, mirror, &changes);
                 check_limits(image, &records).map(|()| (records, changes))
             });
-            let changes = match changed.await {
+            let changes = match catalog_change.await {
                 Ok(changes) if changes.is_empty() => break,
                 Ok(changes) => changes,
                 Err(ChangeError::Refused(reason)) => return Ok(ApplyOutcome::LimitReached { reason }),

@@ -17,16 +17,17 @@ use super::limits::TOPICS_AT_ONCE;
 use crate::control::local_ends;
 
 /// The ends of each topic, or `None` for a topic with a partition whose end is unknown.
+/// With `only_sealed`, an end counts as known only once it is final and durable.
 pub(super) async fn topic_ends(
     cluster: &ClusterServices,
     topics: &[Arc<Topic>],
-    sealed: bool,
+    only_sealed: bool,
 ) -> Vec<Option<Vec<i64>>> {
     if topics.is_empty() {
         return Vec::new();
     }
 
-    let ends = local_ends(cluster, topics, sealed).await;
+    let ends = local_ends(cluster, topics, only_sealed).await;
     topics
         .iter()
         .map(|topic| {
@@ -36,7 +37,7 @@ pub(super) async fn topic_ends(
         .collect()
 }
 
-/// The topic as it is while it is checked. `origin` has the ends that it must have.
+/// Returns the topic as sealed for an adoption. `origin.adopted_ends` has the ends that it must have to be adopted.
 pub(super) fn sealed(topic: &Topic, origin: TopicMirror) -> Topic {
     let state = TopicMirrorState::Adopting { previous: topic.mirror.clone() };
     Topic { mirror: Some(Box::new(TopicMirror { state, ..origin })), ..topic.clone() }
@@ -57,9 +58,9 @@ pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), C
     let mut changes = Vec::new();
     for (topic, ends) in topics.into_iter().zip(ends) {
         if let Some(ends) = ends
-            && let Some(decided) = decide(mirror, &topic, &ends)
+            && let Some(new_topic) = decide(mirror, &topic, &ends)
         {
-            changes.push((topic, decided));
+            changes.push((topic, new_topic));
         }
     }
 
@@ -73,6 +74,7 @@ pub(super) async fn finish(services: &Services, mirror: &Mirror) -> Result<(), C
 }
 
 /// Returns the topic as a mirrored one if it has the expected ends, and otherwise as it was before the seal.
+/// Returns `None` if it is not sealed for an adoption.
 fn decide(mirror: &Mirror, topic: &Topic, ends: &[i64]) -> Option<Topic> {
     let origin = topic.mirror.as_deref()?;
     let TopicMirrorState::Adopting { previous } = &origin.state else { return None };
@@ -85,15 +87,16 @@ fn decide(mirror: &Mirror, topic: &Topic, ends: &[i64]) -> Option<Topic> {
     Some(adopted)
 }
 
-/// Replaces each topic that is still as it was read, while the mirror runs. Returns the new ones.
+/// Stores changes of topics, each given as the topic before and after. A change is dropped if the catalog's topic is no longer
+/// as before, or if the mirror is no longer running. Returns the topics that were stored.
 pub(super) async fn replace_topics<'a>(
     services: &Services,
     mirror: &Mirror,
     changes: &'a [(Arc<Topic>, Topic)],
 ) -> Result<Vec<&'a Topic>, CatalogError> {
-    let mut replaced = Vec::new();
+    let mut stored_topics = Vec::new();
     for chunk in changes.chunks(TOPICS_AT_ONCE) {
-        let changed = services.change_topics(|image| {
+        let catalog_change = services.change_topics(|image| {
             let is_running = image.mirror_by_id(mirror.id).is_some_and(|mirror| mirror.is_running());
             let mut topics = Vec::new();
             for (before, after) in chunk {
@@ -104,7 +107,7 @@ pub(super) async fn replace_topics<'a>(
             let records = topics.iter().map(|topic| CatalogRecord::Topic(Topic::clone(topic))).collect();
             Ok::<_, Infallible>((records, topics))
         });
-        replaced.extend(changed.await.map_err(|ChangeError::Catalog(error)| error)?);
+        stored_topics.extend(catalog_change.await.map_err(|ChangeError::Catalog(error)| error)?);
     }
-    Ok(replaced)
+    Ok(stored_topics)
 }

@@ -33,20 +33,28 @@ const SET_IF_DIFFERENT: [&str; 8] = [
 const RETENTION: [&str; 5] =
     [CLEANUP_POLICY, "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
+/// What to do with one config of the local topic.
+enum ConfigAction {
+    Set(String),
+    UseDefault,
+    Keep,
+    KeepAndWarn(String),
+}
+
 pub(super) struct ConfigRules<'a> {
     pub(super) spec: &'a MirrorSpec,
     pub(super) defaults: TopicDefaults<'a>,
 }
 
 impl ConfigRules<'_> {
-    /// The configs that the local topic `name` should have, and warnings. `current` is `None` for a new topic.
+    /// The configs that the local topic `name` should have, and warnings. `current_configs` is `None` for a new topic.
     pub(super) fn follow(
         &self,
         name: &str,
-        current: Option<&Configs>,
+        current_configs: Option<&Configs>,
         source: &SourceConfigs,
     ) -> (Configs, Vec<String>) {
-        let mut configs = current.cloned().unwrap_or_default();
+        let mut configs = current_configs.cloned().unwrap_or_default();
         let mut warnings = Vec::new();
         let overrides = overrides(self.spec, name);
 
@@ -55,56 +63,87 @@ impl ConfigRules<'_> {
                 continue;
             }
 
-            let default = self.defaults.value_of(config);
-            let wanted = match source.get(config.name).map(|found| value_to_set(config, found, default)) {
-                Some(Ok(wanted)) => wanted,
-                Some(Err(reason)) => {
-                    warnings.push(format!("topic '{name}': config {} is not copied: {reason}", config.name));
-                    continue;
+            match self.action(name, config, current_configs, source) {
+                ConfigAction::Set(value) => {
+                    configs.insert(config.name.to_owned(), value);
                 }
-                // The source does not report the value, so this cluster's default could delete what the source keeps.
-                None if RETENTION.contains(&config.name) => continue,
-                None => None,
-            };
-
-            if current.is_some() && !self.spec.follow_retention && RETENTION.contains(&config.name) {
-                let here = configs.get(config.name).map_or(default, String::as_str);
-                let there = wanted.as_deref().unwrap_or(default);
-                if here != there {
-                    warnings.push(format!(
-                        "topic '{name}': {} is '{here}' here and '{there}' at the source; to change it, set follow_retention \
-                         or topic_configs",
-                        config.name
-                    ));
+                ConfigAction::UseDefault => {
+                    configs.remove(config.name);
                 }
-                continue;
+                ConfigAction::Keep => {}
+                ConfigAction::KeepAndWarn(warning) => warnings.push(warning),
             }
-
-            match wanted {
-                Some(value) => configs.insert(config.name.to_owned(), value),
-                None => configs.remove(config.name),
-            };
         }
 
         configs.extend(overrides);
         (configs, warnings)
     }
+
+    fn action(
+        &self,
+        name: &str,
+        config: &ConfigDefinition,
+        current_configs: Option<&Configs>,
+        source: &SourceConfigs,
+    ) -> ConfigAction {
+        let default = self.defaults.value_of(config);
+        let affects_retention = RETENTION.contains(&config.name);
+        let Some(source_config) = source.get(config.name) else {
+            // The source does not report the value, so this cluster's default could delete what the source keeps.
+            return if affects_retention { ConfigAction::Keep } else { ConfigAction::UseDefault };
+        };
+
+        let new_value = match value_to_set(config, source_config, default) {
+            Ok(value) => value,
+            Err(reason) => {
+                let warning = format!("topic '{name}': config {} is not copied: {reason}", config.name);
+                return ConfigAction::KeepAndWarn(warning);
+            }
+        };
+
+        // An existing topic keeps its retention, unless the mirror is set to follow it.
+        if let Some(configs) = current_configs
+            && affects_retention
+            && !self.spec.follow_retention
+        {
+            let here = configs.get(config.name).map_or(default, String::as_str);
+            let there = new_value.as_deref().unwrap_or(default);
+            if here == there {
+                return ConfigAction::Keep;
+            }
+            return ConfigAction::KeepAndWarn(format!(
+                "topic '{name}': {} is '{here}' here and '{there}' at the source; to change it, set follow_retention \
+                 or topic_configs",
+                config.name
+            ));
+        }
+
+        match new_value {
+            Some(value) => ConfigAction::Set(value),
+            None => ConfigAction::UseDefault,
+        }
+    }
 }
 
 /// The value to set on the local topic. `None` if this cluster's default will do.
-fn value_to_set(config: &ConfigDefinition, found: &SourceConfig, default: &str) -> Result<Option<String>, String> {
-    let is_needed = found.is_set_on_topic
+fn value_to_set(
+    config: &ConfigDefinition,
+    source_config: &SourceConfig,
+    default: &str,
+) -> Result<Option<String>, String> {
+    let value = &source_config.value;
+    let is_needed = source_config.is_set_on_topic
         || ALWAYS_SET.contains(&config.name)
-        || (SET_IF_DIFFERENT.contains(&config.name) && found.value != default);
+        || (SET_IF_DIFFERENT.contains(&config.name) && value != default);
     if !is_needed {
         return Ok(None);
     }
 
-    if found.value.len() > MAX_CONFIG_VALUE_BYTES {
+    if value.len() > MAX_CONFIG_VALUE_BYTES {
         return Err(format!("its value is longer than {MAX_CONFIG_VALUE_BYTES} bytes"));
     }
-    topic_config::validate(config.name, &found.value).map_err(|error| printable(&error))?;
-    Ok(Some(normalize(config.kind, &found.value)))
+    topic_config::validate(config.name, value).map_err(|error| printable(&error))?;
+    Ok(Some(normalize(config.kind, value)))
 }
 
 /// The configs of the local topic `name` that do not depend on the source.

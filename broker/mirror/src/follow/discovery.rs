@@ -2,6 +2,9 @@
 //!
 //! Usually the local topic is created. If its name is taken, [`way_back`] decides whether the mirror *adopts* the existing topic
 //! and continues it, creates a second topic because the two have *diverged*, or skips it.
+//!
+//! A topic that is skipped for a temporary reason is *postponed*. A *copy at the source* is a topic that the source has itself
+//! mirrored from this cluster. Names are usually taken for that reason: the mirror is the way back after a failover.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -28,6 +31,8 @@ use crate::source::{Source, SourceError, SourceMetadata, SourceTopic, code_name}
 
 /// The reason for skipping a source topic that mirrors a topic of this cluster. It is only a warning, because the records are here.
 const MIRRORED_FROM_HERE: &str = "the source still mirrors this topic from this cluster; promote or fail it over there first, or rename it to a free name";
+/// Asks for the cluster's default replication factor, as in CreateTopics.
+const DEFAULT_REPLICATION_FACTOR: i16 = -1;
 
 /// What a mirror would do with each topic that it does not have yet. Changes nothing.
 pub(crate) async fn plan(
@@ -40,7 +45,7 @@ pub(crate) async fn plan(
     Discovery::new(services, mirror, source, is_dry_run).run(&metadata).await
 }
 
-/// What the source has and the mirror lacks, and the reverse. Changes nothing.
+/// Finds the topics and partitions that the mirror cannot add, and the mirrored topics that the source lacks. Changes nothing.
 pub(crate) async fn inspect_topics(
     services: &Services,
     mirror: &Mirror,
@@ -48,7 +53,8 @@ pub(crate) async fn inspect_topics(
 ) -> Result<Findings, FollowError> {
     let metadata = read_metadata(&services.cluster.catalog, mirror, source).await?;
     let is_dry_run = true;
-    let mut findings = topic_findings(&Discovery::new(services, mirror, source, is_dry_run).run(&metadata).await?);
+    let statuses = Discovery::new(services, mirror, source, is_dry_run).run(&metadata).await?;
+    let mut findings = topic_findings(&statuses);
     findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
     findings.extend(add_partitions(services, mirror, &metadata, is_dry_run).await);
     Ok(findings)
@@ -56,15 +62,15 @@ pub(crate) async fn inspect_topics(
 
 /// The problems and warnings that follow from the statuses of topics that the mirror does not have.
 pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
-    let mut found = Findings::default();
+    let mut findings = Findings::default();
     for MirrorTopicStatus { name, state, reason, diverged, .. } in topics {
         let message = format!("{name} is skipped: {}", reason.as_deref().unwrap_or_default());
         if reason.as_deref() == Some(MIRRORED_FROM_HERE) {
-            found.warnings.push(message);
+            findings.warnings.push(message);
         } else if *state == MirrorState::Skipped {
-            found.problems.push(MirrorProblem::new(MirrorProblem::SKIPPED_TOPIC, Some(name), message));
+            findings.problems.push(MirrorProblem::new(MirrorProblem::SKIPPED_TOPIC, Some(name), message));
         } else if let Some(old) = diverged {
-            found.problems.push(MirrorProblem::new(
+            findings.problems.push(MirrorProblem::new(
                 MirrorProblem::DIVERGED_TOPIC,
                 Some(name),
                 diverged_message(&old.name, name),
@@ -73,11 +79,12 @@ pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
     }
 
     // `extend` limits the number of findings.
-    let mut limited = Findings::default();
-    limited.extend(found);
-    limited
+    let mut limited_findings = Findings::default();
+    limited_findings.extend(findings);
+    limited_findings
 }
 
+/// A problem for each mirrored topic that the source no longer has, or no longer shows to the mirror.
 pub(super) fn missing_topics(catalog: &Catalog, mirror: &Mirror, metadata: &SourceMetadata) -> Findings {
     let image = catalog.image();
     let mut problems = Vec::new();
@@ -114,18 +121,20 @@ pub(super) async fn read_metadata(
 
 /// The selected source topics that the mirror does not have yet.
 struct NewTopics<'m> {
+    /// The topics that can get a local topic, each with its planned status and its metadata at the source.
     found: Vec<(MirrorTopicStatus, &'m SourceTopic)>,
     /// The topics that are skipped because of their metadata or the topic limit.
     refused: Vec<MirrorTopicStatus>,
 }
 
+/// One search for new topics. In a dry run, it reports what it would do and changes nothing.
 pub(super) struct Discovery<'a> {
     services: &'a Services,
     mirror: &'a Mirror,
     source: &'a Source,
     is_dry_run: bool,
     pub(super) warnings: Vec<String>,
-    /// Why a topic is skipped that a later round will probably add. A promotion waits for it.
+    /// Why the first postponed topic was postponed. A promotion waits while there is one.
     pub(super) postponed: Option<String>,
 }
 
@@ -137,37 +146,38 @@ impl<'a> Discovery<'a> {
     /// Returns a status for each new topic, also for those that are skipped.
     pub(super) async fn run(&mut self, metadata: &SourceMetadata) -> Result<Vec<MirrorTopicStatus>, FollowError> {
         let image = self.services.cluster.catalog.image();
-        let NewTopics { found, refused: mut statuses } = self.new_topics(&image, metadata);
-        if found.is_empty() {
+        let NewTopics { found: candidates, refused: mut statuses } = self.new_topics(&image, metadata);
+        if candidates.is_empty() {
             return Ok(statuses);
         }
 
         let copies = self.copies_at_source().await?;
-        let mut ends = self.ends_of_existing(&image, &found, &copies).await;
+        let mut end_offsets = self.ends_of_existing(&image, &candidates, &copies).await;
 
         let mut creations = Vec::new();
         let mut adoptions = Vec::new();
-        for (mut status, topic) in found {
+        for (mut status, topic) in candidates {
             let copy = copies.get(&status.source_name);
-            if let Some(copy) = copy
-                && !copy.state.is_final()
-                && !self.is_renamed(&image, &status, copy)
-            {
+            // The two clusters would mirror each other's copy if the source is still mirroring this topic from here.
+            let would_form_cycle =
+                copy.is_some_and(|copy| !copy.state.is_final() && !self.is_renamed(&image, &status, copy));
+            if would_form_cycle {
                 statuses.push(skipped(status, MIRRORED_FROM_HERE.to_owned()));
                 continue;
             }
-            let Some(local) = image.topic(&status.name) else {
+            let Some(local_topic) = image.topic(&status.name) else {
                 creations.push((status, topic.id));
                 continue;
             };
 
-            let config = local.log_config(&self.services.topic_defaults(&image));
-            let existing = ExistingTopic { topic: local, config, ends: ends.remove(&local.id) };
-            match way_back::place(self.mirror, topic, copy, existing) {
+            let config = local_topic.log_config(&self.services.topic_defaults(&image));
+            let existing_topic =
+                ExistingTopic { topic: local_topic, config, ends: end_offsets.remove(&local_topic.id) };
+            match way_back::place(self.mirror, topic, copy, existing_topic) {
                 Placement::InPlace(adopted_ends) => {
                     let origin = TopicMirror::new(self.mirror, &status.source_name, topic.id);
-                    adoptions
-                        .push((Arc::clone(local), adoption::sealed(local, TopicMirror { adopted_ends, ..origin })));
+                    let sealed_topic = adoption::sealed(local_topic, TopicMirror { adopted_ends, ..origin });
+                    adoptions.push((Arc::clone(local_topic), sealed_topic));
                     statuses.push(status);
                 }
                 Placement::Diverged(diverged) => {
@@ -207,19 +217,21 @@ impl<'a> Discovery<'a> {
         Ok(way_back::copies_of(&self.services.cluster.id, origins))
     }
 
-    /// Whether `rename` gives a free name to the source's copy of one of this cluster's topics. That adds one topic, as for
-    /// a recovery from a standby. A prefix does not count, because it would copy the copies without end.
+    /// Whether `rename` gives a free name to a copy at the source. Such a copy may be mirrored back even while the source still
+    /// fills it, for example to recover records from a standby. A prefix does not count: it would copy the copies without end.
     fn is_renamed(&self, image: &CatalogImage, status: &MirrorTopicStatus, copy: &MirrorTopicStatus) -> bool {
         self.mirror.spec.rename.contains_key(&status.source_name)
             && status.name != copy.source_name
             && image.topic(&status.name).is_none()
     }
 
+    /// Picks the source's topics that the mirror has to add, and warns of named ones that the source lacks.
     fn new_topics<'m>(&mut self, image: &CatalogImage, metadata: &'m SourceMetadata) -> NewTopics<'m> {
-        let Mirror { spec, released, .. } = self.mirror;
-        let known: HashSet<_> =
+        // The released topics were promoted or failed over, and are not mirrored again.
+        let Mirror { spec, released: released_names, .. } = self.mirror;
+        let mirrored_names: HashSet<_> =
             image.topics_of_mirror(self.mirror.id).map(|(_, origin)| origin.source_name.as_str()).collect();
-        let is_new = |name: &str| !known.contains(name) && !released.contains(name);
+        let is_new = |name: &str| !mirrored_names.contains(name) && !released_names.contains(name);
         let is_missing = |topic: &SourceTopic| topic.error == Some(ResponseError::UnknownTopicOrPartition);
 
         for name in named_topics(spec) {
@@ -229,15 +241,11 @@ impl<'a> Discovery<'a> {
             }
         }
 
-        let mut found = Vec::new();
-        let mut refused = Vec::new();
+        let mut candidates = Vec::new();
+        let mut skipped_topics = Vec::new();
         for (name, topic) in &metadata.topics {
-            if !is_new(name)
-                || topic.is_internal
-                || is_missing(topic)
-                || !selects(spec, name)
-                || self.is_own_copy(image, name)
-            {
+            let is_wanted = is_new(name) && selects(spec, name);
+            if !is_wanted || topic.is_internal || is_missing(topic) || self.is_own_copy(image, name) {
                 continue;
             }
 
@@ -248,11 +256,11 @@ impl<'a> Discovery<'a> {
                 partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
                 ..MirrorTopicStatus::default()
             };
-            if known.len() + found.len() + refused.len() >= MAX_TOPICS {
+            if mirrored_names.len() + candidates.len() + skipped_topics.len() >= MAX_TOPICS {
                 let reason =
                     format!("topic limit reached: a mirror has at most {MAX_TOPICS} topics; use several mirrors");
                 // This topic stands for all later ones, so that a promotion is refused.
-                refused.push(skipped(status, format!("{reason} for this topic and those after it")));
+                skipped_topics.push(skipped(status, format!("{reason} for this topic and those after it")));
                 self.warnings.push(reason);
                 break;
             }
@@ -260,23 +268,23 @@ impl<'a> Discovery<'a> {
             match topic.error {
                 Some(error) => {
                     let reason = format!("the source answers {}", code_name(error));
-                    refused.push(if error.is_retriable() {
+                    skipped_topics.push(if error.is_retriable() {
                         self.postpone(status, reason)
                     } else {
                         skipped(status, reason)
                     });
                 }
                 None if status.name == SCHEMAS_TOPIC && status.partition_count != 1 => {
-                    refused.push(skipped(status, "the registry's topic must have one partition".to_owned()));
+                    skipped_topics.push(skipped(status, "the registry's topic must have one partition".to_owned()));
                 }
-                None => found.push((status, topic)),
+                None => candidates.push((status, topic)),
             }
         }
-        NewTopics { found, refused }
+        NewTopics { found: candidates, refused: skipped_topics }
     }
 
     /// Whether the topic is a copy that this cluster has made of its own.
-    /// With this cluster as the source, a wildcard also matches the copies, and then the copies of those.
+    /// Such a topic is left out: with this cluster as the source, a wildcard would match the copies, and then the copies of those.
     fn is_own_copy(&self, image: &CatalogImage, source_name: &str) -> bool {
         let own_id = &*self.services.cluster.id;
         if self.mirror.source_cluster_id != own_id {
@@ -292,11 +300,11 @@ impl<'a> Discovery<'a> {
     async fn ends_of_existing(
         &self,
         image: &CatalogImage,
-        found: &[(MirrorTopicStatus, &SourceTopic)],
+        candidates: &[(MirrorTopicStatus, &SourceTopic)],
         copies: &HashMap<String, MirrorTopicStatus>,
     ) -> HashMap<Uuid, Vec<i64>> {
         let mut topics: Vec<Arc<Topic>> = Vec::new();
-        for (status, _) in found {
+        for (status, _) in candidates {
             let copy = copies.get(&status.source_name);
             if let Some(topic) = image.topic(&status.name)
                 && way_back::may_continue(topic, copy)
@@ -313,12 +321,13 @@ impl<'a> Discovery<'a> {
     /// Creates the local topics. Each entry has the topic's status and its id at the source.
     async fn create(&mut self, topics: &[(MirrorTopicStatus, Option<Uuid>)]) -> Vec<MirrorTopicStatus> {
         let names: Vec<_> = topics.iter().map(|(status, _)| status.source_name.clone()).collect();
-        let described = self.source.topic_configs(&names).await;
+        let source_configs = self.source.topic_configs(&names).await;
 
         let mut statuses = Vec::new();
-        let mut attempted = Vec::new();
-        let mut wanted = Vec::new();
-        for ((status, source_id), configs) in topics.iter().cloned().zip(described) {
+        // These two lists have the same topics in the same order.
+        let mut topics_to_create = Vec::new();
+        let mut pending_statuses = Vec::new();
+        for ((status, source_id), configs) in topics.iter().cloned().zip(source_configs) {
             if let Err(error) = &configs
                 && !is_lasting(error)
             {
@@ -329,15 +338,16 @@ impl<'a> Discovery<'a> {
                 Ok(topic) => {
                     let origin = TopicMirror::new(self.mirror, &status.source_name, source_id);
                     let history = CopyHistory { began_ms: self.services.clock.now_ms(), ..CopyHistory::default() };
-                    wanted.push((topic, TopicMirror { diverged: status.diverged.clone(), history, ..origin }));
-                    attempted.push(status);
+                    topics_to_create
+                        .push((topic, TopicMirror { diverged: status.diverged.clone(), history, ..origin }));
+                    pending_statuses.push(status);
                 }
                 Err(reason) => statuses.push(skipped(status, reason)),
             }
         }
 
-        let created = create_mirrored_topics(self.services, wanted, self.is_dry_run).await;
-        for (status, result) in attempted.into_iter().zip(created) {
+        let results = create_mirrored_topics(self.services, topics_to_create, self.is_dry_run).await;
+        for (status, result) in pending_statuses.into_iter().zip(results) {
             if result.is_ok() && !self.is_dry_run {
                 self.log_creation(&status);
             }
@@ -350,29 +360,38 @@ impl<'a> Discovery<'a> {
         statuses
     }
 
-    /// A topic needs the source's `cleanup.policy`: with the default, retention would delete a compacted topic's records.
+    /// The settings of a new local topic, or the reason to skip it. It is skipped unless the source or the spec gives its
+    /// `cleanup.policy`: with the default, retention would delete a compacted topic's records.
     fn new_topic(
         &self,
         status: &MirrorTopicStatus,
-        described: Result<SourceConfigs, SourceError>,
+        configs_result: Result<SourceConfigs, SourceError>,
     ) -> Result<NewTopic, String> {
-        let (source, problem) = match described {
-            Ok(source) => (source, format!("the source reports no valid {CLEANUP_POLICY}")),
+        // `problem` is the explanation in case `cleanup.policy` turns out to be missing.
+        let (source_configs, problem) = match configs_result {
+            Ok(configs) => (configs, format!("the source reports no valid {CLEANUP_POLICY}")),
             Err(error) => (SourceConfigs::new(), error.to_string()),
         };
 
         let image = self.services.cluster.catalog.image();
         let rules = ConfigRules { spec: &self.mirror.spec, defaults: self.services.topic_defaults(&image) };
-        let (configs, _) = rules.follow(&status.name, None, &source);
+        let current_configs = None;
+        let (configs, _warnings) = rules.follow(&status.name, current_configs, &source_configs);
         if !configs.contains_key(CLEANUP_POLICY) {
             return Err(format!(
                 "cannot read its configs: {problem}; allow DescribeConfigs at the source, or set {CLEANUP_POLICY} and \
                  retention.ms in topic_configs"
             ));
         }
-        Ok(NewTopic { name: status.name.clone(), partitions: status.partition_count, replication_factor: -1, configs })
+        Ok(NewTopic {
+            name: status.name.clone(),
+            partitions: status.partition_count,
+            replication_factor: DEFAULT_REPLICATION_FACTOR,
+            configs,
+        })
     }
 
+    /// Returns the status as skipped, and remembers the reason if this is the first postponed topic.
     fn postpone(&mut self, status: MirrorTopicStatus, reason: String) -> MirrorTopicStatus {
         self.postponed.get_or_insert_with(|| format!("topic '{}' is not mirrored yet: {reason}", status.source_name));
         skipped(status, reason)

@@ -1,4 +1,11 @@
-//! Reads the offsets of the source's groups, and fits them to the mirrored topics.
+//! Copies the offsets of the source's groups. One *round* takes these steps:
+//!
+//! 1. Find the groups that the mirror selects.
+//! 2. Read their offsets, a few groups at a time, and collect those of mirrored partitions in a batch.
+//! 3. Cap the batch's offsets at the local end offsets, because a copy may be behind its source.
+//! 4. Send the batch to the groups' coordinators in this cluster.
+//!
+//! A problem with one group becomes a warning, and the round goes on with the others.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,11 +31,13 @@ use crate::source::{GroupOffset, Source, SourceError, printable};
 
 /// Protocol types of groups that have no offsets.
 const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
+/// The protocol type of share groups.
 const SHARE: &str = "share";
 
+/// The result of one round.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OffsetsRound {
-    /// Groups whose offsets are still copied.
+    /// The number of groups whose offsets were copied. A group that has committed in this cluster is no longer copied.
     pub(crate) groups: u64,
     pub(crate) warnings: Vec<String>,
     /// The problems that a later round will not solve.
@@ -37,16 +46,16 @@ pub(crate) struct OffsetsRound {
     pub(crate) seen: HashMap<String, BTreeSet<Uuid>>,
 }
 
-/// Copies the offsets of all selected groups. With `last`, this is the final copy for those topics before their promotion: it
+/// Copies the offsets of all selected groups. With `promoted_topics`, this is the last copy before those topics become writable: it
 /// waits for the source's open transactions, and fails on a temporary problem instead of warning.
 pub(crate) async fn copy_offsets(
     services: &Services,
     mirror: &Mirror,
     source: &Source,
-    last: Option<&[Uuid]>,
+    promoted_topics: Option<&[Uuid]>,
 ) -> Result<OffsetsRound, FollowError> {
-    let purpose = if last.is_some() { Purpose::LastCopy } else { Purpose::Copy };
-    run(services, mirror, source, last, purpose).await
+    let purpose = if promoted_topics.is_some() { Purpose::LastCopy } else { Purpose::Copy };
+    run(services, mirror, source, promoted_topics, purpose).await
 }
 
 /// What [`copy_offsets`] would find. Stores nothing, since that could overwrite the last copy.
@@ -54,17 +63,19 @@ pub(crate) async fn compare_offsets(
     services: &Services,
     mirror: &Mirror,
     source: &Source,
-    only: Option<&[Uuid]>,
+    only_topics: Option<&[Uuid]>,
 ) -> Result<Findings, FollowError> {
-    Ok(run(services, mirror, source, only, Purpose::Compare).await?.findings)
+    Ok(run(services, mirror, source, only_topics, Purpose::Compare).await?.findings)
 }
 
-/// Warns of the patterns that select no group. Named ones are not looked up.
+/// Warns of the patterns that select no group. A group that is named without a wildcard is assumed to exist.
 pub(crate) async fn unmatched_groups(mirror: &Mirror, source: &Source) -> Result<Vec<String>, SourceError> {
     let groups = selected_groups(&mirror.spec.groups, source).await?;
-    Ok(unmatched(&mirror.spec.groups, &groups.into_iter().map(|(group, _)| group).collect()))
+    let names = groups.into_iter().map(|group| group.name).collect();
+    Ok(unmatched(&mirror.spec.groups, &names))
 }
 
+/// A warning for each pattern that matches none of the groups.
 fn unmatched(patterns: &[String], groups: &BTreeSet<String>) -> Vec<String> {
     patterns
         .iter()
@@ -80,9 +91,25 @@ fn unmatched(patterns: &[String], groups: &BTreeSet<String>) -> Vec<String> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
+    /// A periodic round.
     Copy,
+    /// The last round before a promotion, which has to be complete.
     LastCopy,
+    /// Only finds problems, and stores nothing.
     Compare,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GroupKind {
+    Consumer,
+    Share,
+    /// The source has not listed the group. Its list is read only for wildcards, and hides groups that the mirror may not describe.
+    Unknown,
+}
+
+struct SelectedGroup {
+    name: String,
+    kind: GroupKind,
 }
 
 /// Whether a later round may get past a problem by itself.
@@ -96,10 +123,10 @@ async fn run(
     services: &Services,
     mirror: &Mirror,
     source: &Source,
-    only: Option<&[Uuid]>,
+    only_topics: Option<&[Uuid]>,
     purpose: Purpose,
 ) -> Result<OffsetsRound, FollowError> {
-    let topics = topics_by_source_name(&services.cluster.catalog, mirror, only);
+    let topics = topics_by_source_name(&services.cluster.catalog, mirror, only_topics);
     if topics.is_empty() {
         return Ok(OffsetsRound::default());
     }
@@ -117,8 +144,8 @@ async fn run(
 
     let mut groups = selected_groups(&mirror.spec.groups, source).await?;
     // A group exists if the source has listed it, or if it turns out to have offsets.
-    let mut existing =
-        BTreeSet::from_iter(groups.iter().filter(|(_, kind)| kind.is_some()).map(|(group, _)| group.clone()));
+    let listed_groups = groups.iter().filter(|group| group.kind != GroupKind::Unknown);
+    let mut existing_groups = BTreeSet::from_iter(listed_groups.map(|group| group.name.clone()));
     if groups.len() > MAX_GROUPS {
         copy.note(
             format!("more than {MAX_GROUPS} groups are selected, which is the limit; select fewer in groups"),
@@ -131,17 +158,20 @@ async fn run(
     while groups.peek().is_some() {
         let require_stable = purpose == Purpose::LastCopy;
         let mut reads = Vec::new();
-        for (group, is_share) in groups.by_ref().take(GROUPS_AT_ONCE) {
+        for SelectedGroup { name, kind } in groups.by_ref().take(GROUPS_AT_ONCE) {
             reads.push(async move {
-                let offsets = read_group(source, &group, is_share, require_stable).await;
-                (group, offsets)
+                let offsets = read_group(source, &name, kind, require_stable).await;
+                (name, offsets)
             });
         }
 
         for (group, offsets) in join_all(reads).await {
-            let has_no_offsets = offsets.as_ref().is_ok_and(|read| read.offsets.is_empty());
-            if !has_no_offsets {
-                existing.insert(group.clone());
+            let may_exist = match &offsets {
+                Ok(ReadOffsets { offsets, .. }) => !offsets.is_empty(),
+                Err(_) => true,
+            };
+            if may_exist {
+                existing_groups.insert(group.clone());
             }
             copy.add(group, offsets)?;
         }
@@ -150,27 +180,28 @@ async fn run(
         }
     }
 
-    copy.round.findings.warnings = unmatched(&mirror.spec.groups, &existing);
+    copy.round.findings.warnings = unmatched(&mirror.spec.groups, &existing_groups);
     match copy.transient {
         Some(problem) if purpose == Purpose::LastCopy => Err(FollowError::Incomplete(problem)),
         _ => Ok(OffsetsRound { warnings: limit_warnings(copy.round.warnings), ..copy.round }),
     }
 }
 
+/// The topics whose offsets are copied: `only_topics`, or else all that are being mirrored. Empty if the mirror selects no groups.
 pub(super) fn topics_by_source_name(
     catalog: &Catalog,
     mirror: &Mirror,
-    only: Option<&[Uuid]>,
+    only_topics: Option<&[Uuid]>,
 ) -> HashMap<String, Arc<Topic>> {
     if mirror.spec.groups.is_empty() {
         return HashMap::new();
     }
 
-    let only: Option<BTreeSet<_>> = only.map(|ids| ids.iter().collect());
+    let only_ids: Option<BTreeSet<_>> = only_topics.map(|ids| ids.iter().collect());
     let image = catalog.image();
     image
         .topics_of_mirror(mirror.id)
-        .filter(|(topic, origin)| match &only {
+        .filter(|(topic, origin)| match &only_ids {
             Some(ids) => ids.contains(&topic.id),
             None => origin.state.is_mirrored(),
         })
@@ -178,22 +209,24 @@ pub(super) fn topics_by_source_name(
         .collect()
 }
 
-/// The selected groups, and whether each is a share group. That is `None` for a named group that the source has not listed:
-/// the list is read only for wildcards, and it hides the groups that the mirror may not describe.
-async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<(String, Option<bool>)>, SourceError> {
-    let named = patterns.iter().filter(|pattern| !has_wildcard(pattern));
-    let mut groups: BTreeMap<_, _> = named.map(|name| (name.clone(), None)).collect();
+/// The groups that the patterns select, ordered by name.
+async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<SelectedGroup>, SourceError> {
+    let plain_names = patterns.iter().filter(|pattern| !has_wildcard(pattern));
+    let mut groups: BTreeMap<_, _> = plain_names.map(|name| (name.clone(), GroupKind::Unknown)).collect();
 
     if patterns.iter().any(|pattern| has_wildcard(pattern)) {
-        let listed = source.list_groups(&source.metadata(Some(&[])).await?).await?;
-        for (group, protocol_type) in listed {
-            if !WITHOUT_OFFSETS.contains(&protocol_type.as_str()) && !group.is_empty() && matches_any(patterns, &group)
-            {
-                groups.insert(group, Some(protocol_type == SHARE));
+        let metadata = source.cluster_metadata().await?;
+        for (group, protocol_type) in source.list_groups(&metadata).await? {
+            if WITHOUT_OFFSETS.contains(&protocol_type.as_str()) || group.is_empty() {
+                continue;
+            }
+            if matches_any(patterns, &group) {
+                let kind = if protocol_type == SHARE { GroupKind::Share } else { GroupKind::Consumer };
+                groups.insert(group, kind);
             }
         }
     }
-    Ok(groups.into_iter().collect())
+    Ok(groups.into_iter().map(|(name, kind)| SelectedGroup { name, kind }).collect())
 }
 
 pub(super) struct ReadOffsets {
@@ -205,13 +238,12 @@ pub(super) struct ReadOffsets {
 pub(super) async fn read_group(
     source: &Source,
     group: &str,
-    is_share: Option<bool>,
+    kind: GroupKind,
     require_stable: bool,
 ) -> Result<ReadOffsets, SourceError> {
-    let may_be_consumer_group = is_share != Some(true);
-    if may_be_consumer_group {
+    if matches!(kind, GroupKind::Consumer | GroupKind::Unknown) {
         let offsets = source.group_offsets(group, require_stable).await?;
-        let is_consumer_group = is_share == Some(false) || !offsets.is_empty();
+        let is_consumer_group = kind == GroupKind::Consumer || !offsets.is_empty();
         if is_consumer_group {
             return Ok(ReadOffsets { offsets, is_share: false });
         }
@@ -219,6 +251,7 @@ pub(super) async fn read_group(
     Ok(ReadOffsets { offsets: source.share_start_offsets(group).await?, is_share: true })
 }
 
+/// The state of a round while it runs.
 struct OffsetCopy<'a> {
     services: &'a Services,
     mirror: &'a Mirror,
@@ -230,14 +263,15 @@ struct OffsetCopy<'a> {
     batch: Vec<GroupOffsets>,
     bytes: usize,
     round: OffsetsRound,
-    /// The first problem that another round may not have.
+    /// The message of the round's first transient problem.
     transient: Option<String>,
 }
 
 impl OffsetCopy<'_> {
-    fn add(&mut self, group: String, read: Result<ReadOffsets, SourceError>) -> Result<(), SourceError> {
-        let ReadOffsets { offsets: read, is_share } = match read {
-            Ok(read) => read,
+    /// Adds a group's offsets to the batch, or reports why they could not be read.
+    fn add(&mut self, group: String, read_result: Result<ReadOffsets, SourceError>) -> Result<(), SourceError> {
+        let ReadOffsets { offsets: source_offsets, is_share } = match read_result {
+            Ok(offsets) => offsets,
             Err(error) => {
                 // The round ends if the source does not answer, because each further group could take a timeout.
                 let Some(code) = error.code() else { return Err(error) };
@@ -248,7 +282,7 @@ impl OffsetCopy<'_> {
             }
         };
 
-        let offsets: Vec<_> = read.into_iter().filter_map(|offset| self.local_offset(offset)).collect();
+        let offsets: Vec<_> = source_offsets.into_iter().filter_map(|offset| self.local_offset(offset)).collect();
 
         if !offsets.is_empty() {
             self.round.seen.insert(group.clone(), offsets.iter().map(|offset| offset.topic).collect());
@@ -266,10 +300,12 @@ impl OffsetCopy<'_> {
         Some(MirroredOffset { topic: topic.id, partition, offset, metadata })
     }
 
+    /// Notes that the offsets of one group are not copied.
     fn report(&mut self, group: &str, reason: &str, persistence: Persistence) {
         self.note(format!("offsets of group '{}' are not copied: {reason}", printable(group)), persistence);
     }
 
+    /// Adds a warning. A lasting problem also goes into the findings, and the first transient one is remembered.
     fn note(&mut self, message: String, persistence: Persistence) {
         self.round.warnings.push(message.clone());
         if persistence == Persistence::Lasting {
@@ -279,6 +315,7 @@ impl OffsetCopy<'_> {
         }
     }
 
+    /// Sends the batch to the coordinators, and empties it.
     async fn store(&mut self) -> Result<(), SourceError> {
         let mut batch = std::mem::take(&mut self.batch);
         self.bytes = 0;
@@ -288,8 +325,8 @@ impl OffsetCopy<'_> {
         self.fit_to_copies(&mut batch).await?;
 
         let only_compares = self.purpose == Purpose::Compare;
-        for (group, stored) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
-            match stored {
+        for (group, was_stored) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
+            match was_stored {
                 Ok(true) => self.round.groups += 1,
                 // The group has committed on this cluster, so its offsets are no longer copied.
                 Ok(false) => {}
@@ -307,29 +344,28 @@ impl OffsetCopy<'_> {
         let topics = self.unchanged_topics(batch).await?;
         let only_sealed = false;
         let ends = local_ends(&self.services.cluster, &topics, only_sealed).await;
-        let unchanged: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
+        let unchanged_topic_ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
 
         for GroupOffsets { group, offsets, .. } in batch {
-            offsets.retain(|offset| unchanged.contains(&offset.topic));
-            let count = offsets.len();
-            offsets.retain_mut(|offset| {
-                let id = PartitionId { topic: offset.topic, index: offset.partition };
-                let Some(&end) = ends.get(&id) else { return false };
-                offset.offset = offset.offset.min(end);
-                true
-            });
-            if offsets.len() < count {
+            offsets.retain(|offset| unchanged_topic_ids.contains(&offset.topic));
+
+            let previous_count = offsets.len();
+            offsets.retain(|offset| ends.contains_key(&partition_of(offset)));
+            for offset in offsets.iter_mut() {
+                offset.offset = offset.offset.min(ends[&partition_of(offset)]);
+            }
+            if offsets.len() < previous_count {
                 self.report(group, "a mirrored partition has no leader", Persistence::Transient);
             }
         }
         Ok(())
     }
 
-    /// The topics of a batch without those that were recreated, whose offsets mean other records. The source is asked after the
-    /// offsets were read, because the topic may not be stopped yet.
+    /// The topics of a batch, except those that were recreated at the source: their offsets refer to other records. The source is
+    /// asked after the offsets were read, because the mirror may not have noticed a recreation yet.
     async fn unchanged_topics(&self, batch: &[GroupOffsets]) -> Result<Vec<Arc<Topic>>, SourceError> {
-        let used: BTreeSet<_> = batch.iter().flat_map(|group| &group.offsets).map(|offset| offset.topic).collect();
-        let mut topics: Vec<_> = self.topics.values().filter(|topic| used.contains(&topic.id)).cloned().collect();
+        let topic_ids: BTreeSet<_> = batch.iter().flat_map(|group| &group.offsets).map(|offset| offset.topic).collect();
+        let mut topics: Vec<_> = self.topics.values().filter(|topic| topic_ids.contains(&topic.id)).cloned().collect();
         let names: Vec<_> = topics.iter().map(|topic| source_name(topic).to_owned()).collect();
         let metadata = self.source.metadata(Some(&names)).await?;
         topics.retain(|topic| {
@@ -337,4 +373,8 @@ impl OffsetCopy<'_> {
         });
         Ok(topics)
     }
+}
+
+fn partition_of(offset: &MirroredOffset) -> PartitionId {
+    PartitionId { topic: offset.topic, index: offset.partition }
 }

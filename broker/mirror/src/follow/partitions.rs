@@ -10,6 +10,7 @@ use crate::control::PROMOTION_SEALED;
 use crate::source::SourceMetadata;
 
 /// Adds the missing partitions, and returns a problem for each topic that cannot get them.
+/// In a dry run, and for a topic that is sealed for its promotion, it only checks whether they could be added.
 pub(super) async fn add_partitions(
     services: &Services,
     mirror: &Mirror,
@@ -21,31 +22,32 @@ pub(super) async fn add_partitions(
     let mut findings = Findings::default();
     for (topic, origin) in image.topics_of_mirror(mirror.id) {
         let name = topic.name.as_str();
-        let known = mirror.findings.problems.iter().find(|problem| problem.is_missing_partitions_of(name));
+        let earlier_problem = mirror.findings.problems.iter().find(|problem| problem.is_missing_partitions_of(name));
         let is_sealed = origin.state == PROMOTION_SEALED;
         let is_followed = origin.state.is_mirrored() || is_sealed;
 
-        let found = match metadata.topics.get(&origin.source_name) {
+        let source_topic = match metadata.topics.get(&origin.source_name) {
             Some(found) if is_followed && found.error.is_none() && recreation(topic, found).is_none() => found,
             // The topic cannot be compared with its source, so an earlier problem stays.
             _ => {
-                findings.problems.extend(known.cloned());
+                findings.problems.extend(earlier_problem.cloned());
                 continue;
             }
         };
-        let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
+        let count = i32::try_from(source_topic.partitions.len()).unwrap_or(i32::MAX);
         if count <= topic.partitions {
             continue;
         }
 
-        let reason = match add_mirrored_partitions(services, &mirror.name, name, count, is_dry_run || is_sealed).await {
+        let only_checks = is_dry_run || is_sealed;
+        let reason = match add_mirrored_partitions(services, &mirror.name, name, count, only_checks).await {
             // The controller has added them during this dry run.
             Err(_) if catalog.image().topic(name).is_some_and(|now| now.partitions >= count) => continue,
             Err(error) => error.to_string(),
-            Ok(()) if is_sealed && known.is_none() => "its promotion came first".to_owned(),
-            // Only a real attempt shows that the disk refuses them.
-            Ok(()) if is_dry_run || is_sealed => {
-                findings.problems.extend(known.cloned());
+            Ok(()) if is_sealed && earlier_problem.is_none() => "its promotion came first".to_owned(),
+            // A check does not show whether the disk would refuse the partitions, so an earlier problem stays.
+            Ok(()) if only_checks => {
+                findings.problems.extend(earlier_problem.cloned());
                 continue;
             }
             Ok(()) => {

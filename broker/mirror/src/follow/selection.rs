@@ -83,6 +83,7 @@ fn validate_patterns(spec: &MirrorSpec) -> Result<(), String> {
         return Err("topics is empty; name at least one topic, or `*` for all".to_owned());
     }
     for (field, patterns) in [("topics", &spec.topics), ("exclude_topics", &spec.exclude_topics)] {
+        // A pattern is valid if it becomes a valid name with a letter in place of each wildcard.
         if let Some(pattern) = patterns.iter().find(|pattern| TopicName::parse(&pattern.replace('*', "x")).is_err()) {
             return Err(format!(
                 "invalid entry '{}' in {field}: must be a topic name, in which `*` stands for any text",
@@ -120,6 +121,7 @@ fn is_partition_index(text: &str) -> bool {
 }
 
 fn validate_names(spec: &MirrorSpec) -> Result<(), String> {
+    // A prefix is valid if one more letter makes it a valid name.
     TopicName::parse(&format!("{}x", spec.topic_prefix)).map_err(|_| {
         format!("invalid topic_prefix '{}': must be the beginning of a topic name", printable(&spec.topic_prefix))
     })?;

@@ -1,4 +1,5 @@
-//! Removes copied offsets that the source no longer has. They never expire here, so a standby would collect all groups there were.
+//! Removes copied offsets that the source no longer has. They never expire here, so a standby would otherwise keep every group
+//! that its source has ever had.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,64 +9,72 @@ use uuid::Uuid;
 
 use super::FollowError;
 use super::limits::STALE_GROUPS_AT_ONCE;
-use super::offsets::{read_group, topics_by_source_name};
+use super::offsets::{GroupKind, read_group, topics_by_source_name};
 use super::selection::matches_any;
 use super::topics::{recreation, source_name};
 use crate::control::{copied_groups, remove_copied_offsets};
 use crate::source::Source;
 
-/// Removes the copied offsets that are gone at the source. `seen` has the topics in which each group had offsets in the last round.
+/// Removes the copied offsets that are gone at the source. `seen_topics` has, for each group, the topics in which it had offsets
+/// at the source in the last round.
 pub(crate) async fn remove_stale_offsets(
     services: &Services,
     mirror: &Mirror,
     source: &Source,
-    seen: &HashMap<String, BTreeSet<Uuid>>,
+    seen_topics: &HashMap<String, BTreeSet<Uuid>>,
 ) -> Result<(), FollowError> {
-    let topics = topics_by_source_name(&services.cluster.catalog, mirror, None);
+    let only_topics = None;
+    let topics = topics_by_source_name(&services.cluster.catalog, mirror, only_topics);
     if topics.is_empty() {
         return Ok(());
     }
 
-    // The candidates are the copied offsets that the last round has not seen.
-    let ids = BTreeSet::from_iter(topics.values().map(|topic| topic.id));
-    let mut unseen = copied_groups(services).await;
-    unseen.retain_mut(|(group, copied)| {
-        copied.retain(|id| ids.contains(id) && seen.get(group).is_none_or(|seen| !seen.contains(id)));
-        !copied.is_empty() && matches_any(&mirror.spec.groups, group)
-    });
-
-    let mut stale = Vec::new();
-    for (group, mut copied) in unseen {
-        // The source's list also hides a group whose permission was removed, so each group is asked for its offsets.
-        let read = match read_group(source, &group, None, false).await {
-            Err(error) if error.code().is_none() => return Err(error.into()),
-            Err(_) => continue,
-            Ok(read) => read,
-        };
-        for topic in read.offsets.iter().filter_map(|offset| topics.get(&offset.topic)) {
-            copied.remove(&topic.id);
+    let mirrored_ids = BTreeSet::from_iter(topics.values().map(|topic| topic.id));
+    let mut stale_groups = Vec::new();
+    for (group, mut topic_ids) in copied_groups(services).await {
+        // The candidates are the copied offsets that the last round has not seen.
+        topic_ids.retain(|id| mirrored_ids.contains(id));
+        if let Some(seen_ids) = seen_topics.get(&group) {
+            topic_ids.retain(|id| !seen_ids.contains(id));
         }
-        stale.push((group, copied));
-        if stale.len() == STALE_GROUPS_AT_ONCE {
+        if topic_ids.is_empty() || !matches_any(&mirror.spec.groups, &group) {
+            continue;
+        }
+
+        // The round also misses a group that the mirror may no longer describe, so the source is asked for each candidate.
+        let require_stable = false;
+        let source_offsets = match read_group(source, &group, GroupKind::Unknown, require_stable).await {
+            Ok(answer) => answer.offsets,
+            // The source refuses to tell, so the group keeps its offsets.
+            Err(error) if error.code().is_some() => continue,
+            Err(error) => return Err(error.into()),
+        };
+        for topic in source_offsets.iter().filter_map(|offset| topics.get(&offset.topic)) {
+            topic_ids.remove(&topic.id);
+        }
+
+        stale_groups.push((group, topic_ids));
+        if stale_groups.len() == STALE_GROUPS_AT_ONCE {
             break;
         }
     }
-    if stale.is_empty() {
+    if stale_groups.is_empty() {
         return Ok(());
     }
 
     // The copy of a deleted topic stays, and so do its offsets.
-    let metadata = source.metadata(Some(&Vec::from_iter(topics.keys().cloned()))).await?;
-    let present = topics.values().filter(|topic| {
-        let found = metadata.topics.get(source_name(topic));
-        found.is_some_and(|found| found.error.is_none() && recreation(topic, found).is_none())
+    let source_names = Vec::from_iter(topics.keys().cloned());
+    let metadata = source.metadata(Some(&source_names)).await?;
+    let topics_at_source = topics.values().filter(|topic| {
+        let Some(source_topic) = metadata.topics.get(source_name(topic)) else { return false };
+        source_topic.error.is_none() && recreation(topic, source_topic).is_none()
     });
-    let present = BTreeSet::from_iter(present.map(|topic| topic.id));
-    for (_, copied) in &mut stale {
-        copied.retain(|id| present.contains(id));
+    let ids_at_source = BTreeSet::from_iter(topics_at_source.map(|topic| topic.id));
+    for (_, topic_ids) in &mut stale_groups {
+        topic_ids.retain(|id| ids_at_source.contains(id));
     }
-    stale.retain(|(_, copied)| !copied.is_empty());
+    stale_groups.retain(|(_, topic_ids)| !topic_ids.is_empty());
 
-    remove_copied_offsets(services, mirror.created_ms, stale).await;
+    remove_copied_offsets(services, mirror.created_ms, stale_groups).await;
     Ok(())
 }

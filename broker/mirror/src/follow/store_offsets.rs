@@ -1,4 +1,7 @@
 //! Brings copied offsets to the coordinators of their groups, on any broker.
+//!
+//! [`store_offsets`] sorts the groups by coordinator and sends requests of limited size. The coordinator's broker handles each
+//! request in [`answer_store_offsets`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,15 +73,23 @@ pub(super) struct GroupOffsets {
 pub(crate) struct StoreOffsetsRequest {
     mirror_created_ms: i64,
     groups: Vec<GroupOffsets>,
+    /// If set, the coordinators only check whether a group is behind its source, and store nothing.
     #[serde(default)]
     only_compares: bool,
 }
 
-/// Whether a group's offsets were stored. They are not if the group has committed here.
+/// The result for one group. `Ok(false)` means that the group has committed in this cluster, and keeps its own offsets.
 type Stored = Result<bool, StoreOffsetsError>;
 
 /// One result for each group of the request.
 pub(crate) type StoreOffsetsResponse = Vec<Stored>;
+
+/// The broker that coordinates a group.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Destination {
+    ThisBroker,
+    Peer(Address),
+}
 
 pub(super) fn encoded_bytes(offset: &MirroredOffset) -> usize {
     OFFSET_BYTES + offset.metadata.len()
@@ -98,30 +109,31 @@ pub(super) async fn store_offsets(
         && groups.iter().any(|group| group.is_share && !group.offsets.is_empty())
         && let Err(error) = services.cluster.require_feature(Feature::ShareGroups).await
     {
-        let refused = groups.extract_if(.., |group| group.is_share);
-        results.extend(refused.map(|group| (group.group, Err(StoreOffsetsError::Other(error.reason.clone())))));
+        for share_group in groups.extract_if(.., |group| group.is_share) {
+            results.insert(share_group.group, Err(StoreOffsetsError::Other(error.reason.clone())));
+        }
     }
 
-    // The key `None` stands for this broker.
-    let mut by_broker: BTreeMap<Option<Address>, Vec<GroupOffsets>> = BTreeMap::new();
+    let mut by_broker: BTreeMap<Destination, Vec<GroupOffsets>> = BTreeMap::new();
     for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
         match services.group_coordinator_location(&group.group) {
-            LeaderLocation::ThisBroker => by_broker.entry(None).or_default().push(group),
-            LeaderLocation::Peer(address) => by_broker.entry(Some(address)).or_default().push(group),
+            LeaderLocation::ThisBroker => by_broker.entry(Destination::ThisBroker).or_default().push(group),
+            LeaderLocation::Peer(address) => by_broker.entry(Destination::Peer(address)).or_default().push(group),
             LeaderLocation::Unavailable => {
                 results.insert(group.group, Err(StoreOffsetsError::Other("it has no coordinator here".to_owned())));
             }
         }
     }
 
-    let sent: Vec<_> = by_broker
+    let requests: Vec<_> = by_broker
         .into_iter()
-        .map(|(peer, groups)| send(services, peer, mirror_created_ms, only_compares, groups))
+        .map(|(destination, groups)| send(services, destination, mirror_created_ms, only_compares, groups))
         .collect();
-    for (group, stored) in join_all(sent).await.into_iter().flatten() {
-        // A large group has several results. If one is an error, that one is kept.
-        if !matches!(results.get(&group), Some(Err(_))) {
-            results.insert(group, stored);
+    for (group, result) in join_all(requests).await.into_iter().flatten() {
+        // A large group is split over several requests, and so has several results. Its first error is kept.
+        let has_failed = results.get(&group).is_some_and(Result::is_err);
+        if !has_failed {
+            results.insert(group, result);
         }
     }
     results
@@ -129,7 +141,7 @@ pub(super) async fn store_offsets(
 
 async fn send(
     services: &Services,
-    peer: Option<Address>,
+    destination: Destination,
     mirror_created_ms: i64,
     only_compares: bool,
     groups: Vec<GroupOffsets>,
@@ -138,12 +150,12 @@ async fn send(
     for groups in split(groups) {
         let names: Vec<_> = groups.iter().map(|group| group.group.clone()).collect();
         let request = StoreOffsetsRequest { mirror_created_ms, groups, only_compares };
-        let response = match &peer {
-            Some(address) => control::store_offsets(&services.cluster, address.clone(), request).await,
-            None => Ok(answer_store_offsets(services, request).await),
+        let response = match &destination {
+            Destination::Peer(address) => control::store_offsets(&services.cluster, address.clone(), request).await,
+            Destination::ThisBroker => Ok(answer_store_offsets(services, request).await),
         };
-        let stored = response.unwrap_or_else(|reason| vec![Err(StoreOffsetsError::Other(reason)); names.len()]);
-        results.extend(names.into_iter().zip(stored));
+        let group_results = response.unwrap_or_else(|reason| vec![Err(StoreOffsetsError::Other(reason)); names.len()]);
+        results.extend(names.into_iter().zip(group_results));
     }
     results
 }
@@ -183,8 +195,13 @@ pub(crate) async fn answer_store_offsets(services: &Services, request: StoreOffs
     join_all(stores).await
 }
 
-async fn store_group(services: &Services, copied: GroupOffsets, mirror_created_ms: i64, only_compares: bool) -> Stored {
-    let GroupOffsets { group, offsets, is_share } = copied;
+async fn store_group(
+    services: &Services,
+    group_offsets: GroupOffsets,
+    mirror_created_ms: i64,
+    only_compares: bool,
+) -> Stored {
+    let GroupOffsets { group, offsets, is_share } = group_offsets;
     let group = Arc::from(group);
     if services.groups.is_behind_source(&group, mirror_created_ms, &offsets).map_err(refused)? {
         return Err(StoreOffsetsError::BehindSource);
@@ -193,12 +210,12 @@ async fn store_group(services: &Services, copied: GroupOffsets, mirror_created_m
         return Ok(true);
     }
 
-    let stored = if is_share {
+    let result = if is_share {
         services.store_mirrored_share_offsets(&group, mirror_created_ms, offsets).await
     } else {
         services.store_mirrored_offsets(&group, mirror_created_ms, offsets).await
     };
-    stored.map_err(refused)
+    result.map_err(refused)
 }
 
 fn refused(code: ResponseError) -> StoreOffsetsError {

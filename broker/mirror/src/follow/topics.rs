@@ -1,5 +1,8 @@
 //! One round of following a mirror's topics: adds new topics and partitions, copies configs, and stops the topics that were
 //! recreated at the source.
+//!
+//! A round also finishes *adoptions*, in which the mirror continues in an existing local topic. Such a topic is *sealed* (it takes
+//! no records) until its adoption is finished.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -26,6 +29,7 @@ use crate::source::{Source, SourceMetadata, SourceTopic, code_name};
 pub(crate) struct Follower {
     /// The last topic whose configs were compared.
     compared: Option<TopicName>,
+    /// The warnings from each topic's last comparison. Rounds that do not compare the topic repeat them.
     config_warnings: HashMap<Uuid, Vec<String>>,
     /// Topics that had fewer partitions at the source in the last round.
     shrunk: HashSet<Uuid>,
@@ -45,6 +49,7 @@ pub(super) enum Recreation {
     FewerPartitions,
 }
 
+/// Returns the evidence that the source's topic was deleted and created again, or `None` if there is none.
 pub(super) fn recreation(topic: &Topic, source: &SourceTopic) -> Option<Recreation> {
     let known_id = topic.mirror.as_ref()?.source_id;
     if source.error.is_some() {
@@ -101,13 +106,13 @@ impl Follower {
         round.findings.extend(missing_topics(&services.cluster.catalog, mirror, &metadata));
         round.warnings.extend(diverged_registry_warning(&services.cluster.catalog, mirror));
 
-        let present = self.stop_recreated(services, mirror, &metadata, &mut round.warnings).await?;
+        let ids_at_source = self.stop_recreated(services, mirror, &metadata, &mut round.warnings).await?;
         round.findings.extend(add_partitions(services, mirror, &metadata, is_dry_run).await);
-        self.follow_configs(services, mirror, source, &present, thorough, &mut round.warnings).await?;
+        self.follow_configs(services, mirror, source, &ids_at_source, thorough, &mut round.warnings).await?;
         Ok(TopicsRound { warnings: limit_warnings(round.warnings), ..round })
     }
 
-    /// Stops the topics that were recreated at the source. Returns those that the source still has.
+    /// Stops the topics that were recreated at the source. Returns the local ids of the topics that the source still has.
     async fn stop_recreated(
         &mut self,
         services: &Services,
@@ -116,54 +121,56 @@ impl Follower {
         warnings: &mut Vec<String>,
     ) -> Result<HashSet<Uuid>, FollowError> {
         let shrunk_before = std::mem::take(&mut self.shrunk);
-        let mut present = HashSet::new();
+        let mut ids_at_source = HashSet::new();
         for topic in mirrored_topics(&services.cluster.catalog, mirror) {
             let name = source_name(&topic);
-            let Some(found) = metadata.topics.get(name) else {
+            let Some(source_topic) = metadata.topics.get(name) else {
                 warnings.push(unavailable_warning(name, ResponseError::UnknownTopicOrPartition));
                 continue;
             };
-            if let Some(error) = found.error {
+            if let Some(error) = source_topic.error {
                 warnings.push(unavailable_warning(name, error));
                 continue;
             }
 
-            match recreation(&topic, found) {
+            match recreation(&topic, source_topic) {
                 // The broker that answered may not know of added partitions yet, so this counts only in a second round.
                 Some(Recreation::FewerPartitions) if !shrunk_before.contains(&topic.id) => {
                     self.shrunk.insert(topic.id);
                 }
                 Some(evidence) => stop_topic(services, topic.id, stop_reason(name, evidence)).await?,
                 None => {
-                    present.insert(topic.id);
+                    ids_at_source.insert(topic.id);
                 }
             }
         }
-        Ok(present)
+        Ok(ids_at_source)
     }
 
+    /// Copies the source's configs to the topics whose turn it is, and applies the spec's own configs to all topics.
     async fn follow_configs(
         &mut self,
         services: &Services,
         mirror: &Mirror,
         source: &Source,
-        present: &HashSet<Uuid>,
+        ids_at_source: &HashSet<Uuid>,
         thorough: bool,
         warnings: &mut Vec<String>,
     ) -> Result<(), FollowError> {
         let topics = mirrored_topics(&services.cluster.catalog, mirror);
-        let due = self.next_to_compare(&topics, present, thorough);
-        let mut followed = self.read_configs(services, mirror, source, &due).await;
-        self.config_warnings.retain(|id, problems| present.contains(id) && !problems.is_empty());
+        let due_topics = self.next_to_compare(&topics, ids_at_source, thorough);
+        self.compared = due_topics.last().map(|topic| topic.name.clone());
+        let mut new_configs = self.read_configs(services, mirror, source, &due_topics).await;
+        self.config_warnings.retain(|id, problems| ids_at_source.contains(id) && !problems.is_empty());
 
         let mut changes = Vec::new();
         for topic in topics {
-            if let Some(known) = self.config_warnings.get(&topic.id) {
-                warnings.extend_from_slice(known);
+            if let Some(topic_warnings) = self.config_warnings.get(&topic.id) {
+                warnings.extend_from_slice(topic_warnings);
             }
 
             // A change of the spec applies to all topics at once.
-            let mut configs = followed.remove(&topic.id).unwrap_or_else(|| topic.configs.clone());
+            let mut configs = new_configs.remove(&topic.id).unwrap_or_else(|| topic.configs.clone());
             configs.extend(overrides(&mirror.spec, topic.name.as_str()));
             if configs == topic.configs {
                 continue;
@@ -171,16 +178,17 @@ impl Follower {
 
             if let Err(error) = services.check_topic_rules(&topic, &configs) {
                 let problem = format!("configs are not followed: {error}");
-                let known = self.config_warnings.entry(topic.id).or_default();
-                known.push(problem.clone());
-                known.dedup();
+                let topic_warnings = self.config_warnings.entry(topic.id).or_default();
+                topic_warnings.push(problem.clone());
+                topic_warnings.dedup();
                 if !warnings.contains(&problem) {
                     warnings.push(problem);
                 }
                 continue;
             }
-            let changed = Topic { configs, ..Topic::clone(&topic) };
-            changes.push((topic, changed));
+
+            let new_topic = Topic { configs, ..Topic::clone(&topic) };
+            changes.push((topic, new_topic));
         }
 
         for topic in adoption::replace_topics(services, mirror, &changes).await? {
@@ -192,25 +200,27 @@ impl Follower {
     }
 
     /// Asks the source for the configs of these topics, and returns those that their copies should have.
+    /// Replaces the topics' entries in `self.config_warnings`.
     async fn read_configs(
         &mut self,
         services: &Services,
         mirror: &Mirror,
         source: &Source,
-        due: &[Arc<Topic>],
+        topics: &[Arc<Topic>],
     ) -> HashMap<Uuid, Configs> {
         let image = services.cluster.catalog.image();
         let rules = ConfigRules { spec: &mirror.spec, defaults: services.topic_defaults(&image) };
 
-        let mut followed = HashMap::new();
-        for chunk in due.chunks(TOPICS_AT_ONCE) {
+        let mut new_configs = HashMap::new();
+        for chunk in topics.chunks(TOPICS_AT_ONCE) {
             let names: Vec<_> = chunk.iter().map(|topic| source_name(topic).to_owned()).collect();
-            let described = source.topic_configs(&names).await;
-            for (topic, described) in chunk.iter().zip(described) {
-                let problems = match described {
-                    Ok(described) => {
-                        let (configs, problems) = rules.follow(topic.name.as_str(), Some(&topic.configs), &described);
-                        followed.insert(topic.id, configs);
+            let results = source.topic_configs(&names).await;
+            for (topic, result) in chunk.iter().zip(results) {
+                let problems = match result {
+                    Ok(source_configs) => {
+                        let (configs, problems) =
+                            rules.follow(topic.name.as_str(), Some(&topic.configs), &source_configs);
+                        new_configs.insert(topic.id, configs);
                         problems
                     }
                     Err(error) => vec![format!("topic '{}': configs are not followed: {error}", topic.name)],
@@ -218,22 +228,19 @@ impl Follower {
                 self.config_warnings.insert(topic.id, problems);
             }
         }
-        followed
+        new_configs
     }
 
     /// The topics whose configs this round compares. They take turns, so that a round costs the same however many there are.
-    fn next_to_compare(&mut self, topics: &[Arc<Topic>], present: &HashSet<Uuid>, all: bool) -> Vec<Arc<Topic>> {
-        let next = match &self.compared {
+    fn next_to_compare(&self, topics: &[Arc<Topic>], ids_at_source: &HashSet<Uuid>, thorough: bool) -> Vec<Arc<Topic>> {
+        let next_index = match &self.compared {
             Some(last) => topics.partition_point(|topic| topic.name <= *last),
             None => 0,
         };
-        let (before, after) = topics.split_at(next);
+        let (before, after) = topics.split_at(next_index);
 
-        let count = if all { usize::MAX } else { TOPICS_AT_ONCE };
-        let due: Vec<_> =
-            after.iter().chain(before).filter(|topic| present.contains(&topic.id)).take(count).cloned().collect();
-        self.compared = due.last().map(|topic| topic.name.clone());
-        due
+        let count = if thorough { topics.len() } else { TOPICS_AT_ONCE };
+        after.iter().chain(before).filter(|topic| ids_at_source.contains(&topic.id)).take(count).cloned().collect()
     }
 }
 

@@ -15,8 +15,9 @@ use crate::source::SourceTopic;
 
 /// The source's topics that are copies of this cluster's, by their names there.
 pub(super) fn copies_of(cluster_id: &str, origins: Vec<MirrorStatus>) -> HashMap<String, MirrorTopicStatus> {
-    let own = origins.into_iter().filter(|mirror| mirror.source_cluster_id.as_deref() == Some(cluster_id));
-    own.flat_map(|mirror| mirror.topics).map(|topic| (topic.name.clone(), topic)).collect()
+    let mirrors_from_here =
+        origins.into_iter().filter(|mirror| mirror.source_cluster_id.as_deref() == Some(cluster_id));
+    mirrors_from_here.flat_map(|mirror| mirror.topics).map(|topic| (topic.name.clone(), topic)).collect()
 }
 
 /// The local topic that has the name which a topic of the source should get.
@@ -29,10 +30,11 @@ pub(super) struct ExistingTopic<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Placement {
-    /// Continue in the existing topic, if it still has these ends once it is sealed.
+    /// Continue in the existing topic, if it still has these ends once it refuses producers.
     InPlace(Vec<i64>),
     /// Copy into a new topic.
     Diverged(DivergedTopic),
+    /// Do not mirror the topic, for this reason.
     Skipped(String),
     /// The ends of the existing topic are not known yet.
     Unknown,
@@ -49,7 +51,7 @@ fn is_copy_of(copy: &MirrorTopicStatus, topic: &Topic) -> bool {
 }
 
 /// Decides what to do with a topic of the source whose local name is taken.
-/// `copy` is what the source has recorded if it has mirrored its topic from this cluster, in a final state.
+/// `copy` is the source's status of its topic, if the source once mirrored it from this cluster.
 pub(super) fn place(
     mirror: &Mirror,
     source: &SourceTopic,
@@ -79,18 +81,13 @@ pub(super) fn place(
         };
     };
 
-    let shared = shared_ends(mirror, source, copy, topic);
-    // Compaction at the source may have removed tombstones since, whose keys would then never be deleted here. The registry's
-    // topic accepts that risk: at worst a deleted schema stays, whereas a copy under another name could lead to duplicate ids.
-    let age_ms = i64::try_from(copy.lag_seconds.unwrap_or(0)).unwrap_or(i64::MAX).saturating_mul(1_000);
-    let may_miss_tombstones =
-        config.cleanup.compact && name.as_str() != SCHEMAS_TOPIC && age_ms > config.delete_retention_ms;
-    if ends == shared && ends.len() <= source.partitions.len() && !may_miss_tombstones {
+    let common_ends = shared_ends(mirror, source, copy, topic);
+    if ends == common_ends && ends.len() <= source.partitions.len() && !may_miss_tombstones(topic, &config, copy) {
         return Placement::InPlace(ends);
     }
 
     let mut only_here = Vec::new();
-    for (partition, (start, end)) in (0..).zip(shared.into_iter().zip(ends)) {
+    for (partition, (start, end)) in (0..).zip(common_ends.into_iter().zip(ends)) {
         if start < end {
             only_here.push(OffsetRange { partition, start, end });
         }
@@ -98,11 +95,27 @@ pub(super) fn place(
     Placement::Diverged(DivergedTopic { name: name.to_string(), only_here })
 }
 
+/// Whether the source's topic has been writable for so long that compaction may have removed tombstones which the local topic
+/// lacks. Their keys would then never be deleted here.
+fn may_miss_tombstones(topic: &Topic, config: &LogConfig, copy: &MirrorTopicStatus) -> bool {
+    // The registry's topic accepts that risk: at worst a deleted schema stays, whereas a copy under another name could lead to
+    // duplicate schema ids.
+    if topic.name.as_str() == SCHEMAS_TOPIC {
+        return false;
+    }
+
+    // For a writable topic, the source reports the time since its mirroring ended as the lag.
+    let writable_ms = i64::try_from(copy.lag_seconds.unwrap_or(0)).unwrap_or(i64::MAX).saturating_mul(1_000);
+    config.cleanup.compact && writable_ms > config.delete_retention_ms
+}
+
 /// For each local partition, the offset below which both sides are known to have the same records.
 fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, topic: &Topic) -> Vec<i64> {
-    let recorded: HashMap<_, _> = copy.partitions.iter().filter_map(|one| Some((one.partition, one.end?))).collect();
+    // The source has recorded how far it had copied this topic when its own became writable.
+    let recorded_ends: HashMap<_, _> =
+        copy.partitions.iter().filter_map(|status| Some((status.partition, status.end?))).collect();
 
-    // An earlier way back may have got further than the source's record says.
+    // If this cluster has mirrored the same topic back before, the records that it copied then are on both sides too.
     let earlier_origin = topic.mirror.as_deref().filter(|origin| {
         origin.source_cluster_id == mirror.source_cluster_id
             && origin.source_id.is_some()
@@ -115,7 +128,7 @@ fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, 
 
     (0..topic.partitions)
         .map(|index| {
-            let recorded_end = recorded.get(&index).copied().unwrap_or(0);
+            let recorded_end = recorded_ends.get(&index).copied().unwrap_or(0);
             let earlier_end = earlier_ends.get(index as usize).copied().unwrap_or(0);
             recorded_end.max(earlier_end).max(0)
         })

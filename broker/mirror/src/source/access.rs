@@ -74,7 +74,7 @@ impl Source {
         let json = json.ok_or_else(|| unusable("Users can be copied only from Lockgate 0.3.0 or newer."))?;
         check_size(self.shared.any_broker.server(), &json, "the list of its users")?;
 
-        // The parser's message could quote a secret.
+        // The parser's message is dropped, because it could quote a secret.
         let malformed = |_| SourceError::malformed(self.shared.any_broker.server(), "its users cannot be read");
         let Credentials { fingerprint, users } = serde_json::from_slice(&json).map_err(malformed)?;
         let Some(users) = users else { return Ok(None) };

@@ -44,6 +44,7 @@ impl Source {
                     results.extend(names.iter().map(|name| configs_of(connection.server(), &response, name)))
                 }
                 Err(error) => {
+                    // A failed request also fails all the topics that were not asked for yet.
                     results.resize(topics.len(), Err(error));
                     break;
                 }

@@ -1,4 +1,7 @@
 //! A connection to a broker of the source that is opened again when it has failed, and before its login expires.
+//!
+//! A [`SourceConnection`] carries one request at a time. All connections of a source share a [`Dialer`], which logs in and checks
+//! that the broker belongs to the right cluster.
 
 use std::sync::{Arc, OnceLock};
 
@@ -43,6 +46,7 @@ const LOGIN_PAUSE_FACTOR: u32 = 4;
 /// Opens the connections of one source.
 pub(super) struct Dialer {
     pub(super) settings: SourceSettings,
+    /// The id that every broker has to report. If none was given, the first broker that answers sets it.
     cluster_id: OnceLock<String>,
     /// Limits concurrent logins. Each may keep a thread busy with hashing, for as long as the source asks for.
     logins: Semaphore,
@@ -67,6 +71,7 @@ impl Dialer {
         }
     }
 
+    /// The bootstrap servers, followed by the other known brokers.
     fn all_servers(&self) -> Vec<String> {
         let bootstrap = self.settings.servers();
         let others = self.known_brokers.lock().iter().filter(|server| !bootstrap.contains(server)).cloned().collect();
@@ -78,11 +83,13 @@ impl Dialer {
         let _permit = self.logins.acquire().await;
         let connection = connector.connect(server).await?;
         let version = METADATA.version_for::<MetadataRequest>(&connection)?;
-        let response = connection.call(METADATA.name, version, &metadata_request(Some(&[]))).await?;
+        let request_without_topics = metadata_request(Some(&[]));
+        let response = connection.call(METADATA.name, version, &request_without_topics).await?;
         self.check_cluster_id(server, &cluster_id_of(server, &response)?)?;
         Ok(connection)
     }
 
+    /// Fails if the id that was `found` at a server is not the expected one. If none is expected yet, this one is from now on.
     pub(super) fn check_cluster_id(&self, server: &str, found: &str) -> Result<()> {
         let expected = self.cluster_id.get_or_init(|| found.to_owned());
         if expected == found {
@@ -107,13 +114,15 @@ pub struct SourceConnection {
 #[derive(Default)]
 struct ConnectionState {
     connection: Option<Connection>,
-    /// Counts the servers that were tried, so that the next attempt begins behind one that has failed.
+    /// Counts the servers that were tried, so that the next attempt begins with the next server of the list.
     attempts: usize,
     backoff: Backoff,
+    /// The earliest time of the next attempt to connect.
     not_before: Option<Instant>,
 }
 
 impl ConnectionState {
+    /// Closes the connection after a failure, and starts the next back-off.
     fn failed(&mut self) {
         self.connection = None;
         self.not_before = Some(Instant::now() + self.backoff.next_delay());
@@ -150,6 +159,7 @@ impl SourceConnection {
         send(&mut state, api, version, request).await
     }
 
+    /// Sends a request other than Fetch. The time limit includes the wait for the connection.
     pub(super) async fn call<R: Request + Sync>(&self, api: Api, request: &R) -> Result<R::Response> {
         let call = async {
             let mut state = self.state.lock().await;
@@ -171,22 +181,30 @@ impl SourceConnection {
     async fn connected<'a>(&self, state: &'a mut ConnectionState) -> Result<&'a mut Connection> {
         let connection = match state.connection.take().filter(Connection::is_usable) {
             Some(connection) => connection,
-            None => {
-                if let Some(not_before) = state.not_before {
-                    sleep_until(not_before).await;
-                }
-
-                let start = Instant::now();
-                let connected = Box::pin(self.connect(&mut state.attempts)).await;
-                // A source that ends each connection at once must not have us spend all time on logins.
-                let pause = (LOGIN_PAUSE_FACTOR * start.elapsed()).min(Backoff::LONGEST);
-                state.not_before = Some(Instant::now() + pause);
-                connected.inspect_err(|_| state.failed())?
-            }
+            None => self.connect_after_pause(state).await?,
         };
         Ok(state.connection.insert(connection))
     }
 
+    /// Waits until `state.not_before`, connects, and sets the pause before the next attempt.
+    async fn connect_after_pause(&self, state: &mut ConnectionState) -> Result<Connection> {
+        if let Some(not_before) = state.not_before {
+            sleep_until(not_before).await;
+        }
+
+        let start = Instant::now();
+        let result = Box::pin(self.connect(&mut state.attempts)).await;
+        if result.is_ok() {
+            // A source that ends each connection at once must not have us spend all time on logins.
+            let pause = (LOGIN_PAUSE_FACTOR * start.elapsed()).min(Backoff::LONGEST);
+            state.not_before = Some(Instant::now() + pause);
+        } else {
+            state.failed();
+        }
+        result
+    }
+
+    /// Tries each server at most once, until one accepts the connection.
     async fn connect(&self, attempts: &mut usize) -> Result<Connection> {
         let connector = self.dialer.settings.connector().await?;
         let servers = match &self.server {
@@ -211,6 +229,7 @@ impl SourceConnection {
     }
 }
 
+/// Sends a request on the open connection, which is closed if the request fails.
 async fn send<R: Request + Sync>(
     state: &mut ConnectionState,
     api: Api,

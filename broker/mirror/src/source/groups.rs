@@ -12,7 +12,7 @@ use lockgate_common::names::TopicName;
 
 use super::limits::{SOURCE_GROUPS, SOURCE_LIST_BYTES};
 use super::metadata::server_address;
-use super::{Api, Result, Source, SourceError, SourceMetadata};
+use super::{Api, Result, Source, SourceConnection, SourceError, SourceMetadata};
 
 const LIST_GROUPS: Api = Api::new("ListGroups", 0, 4);
 const FIND_COORDINATOR: Api = Api::new("FindCoordinator", 0, 3);
@@ -39,7 +39,9 @@ pub struct GroupOffset {
 /// The groups of the brokers that have answered.
 #[derive(Default)]
 struct ListedGroups {
+    /// The protocol type of each group, by the group's id.
     protocol_types: BTreeMap<String, String>,
+    /// The size of the ids and protocol types that were listed.
     bytes: usize,
 }
 
@@ -47,7 +49,7 @@ impl ListedGroups {
     fn add(&mut self, server: &str, response: ListGroupsResponse) -> Result<()> {
         SourceError::check_code(response.error_code, || format!("ListGroups at {server}"))?;
         for group in response.groups {
-            // Behind a proxy, each broker may list all groups.
+            // Behind a proxy, each broker may list all groups, so an id counts only the first time.
             let previous = self.protocol_types.insert(group.group_id.to_string(), group.protocol_type.to_string());
             if previous.is_none() {
                 self.bytes += group.group_id.len();
@@ -91,10 +93,10 @@ impl Source {
 
     async fn read_offsets(&self, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
         // The cached coordinator is taken out, and `offsets_from` puts it back if it answers.
-        let known = self.shared.coordinators.lock().remove(group);
-        if let Some(server) = known {
+        let cached_coordinator = self.shared.coordinators.lock().remove(group);
+        if let Some(server) = cached_coordinator {
             match self.offsets_from(&server, group, kind).await {
-                // The group may have moved.
+                // The broker does not answer, or is no longer the coordinator, so the coordinator is looked up again.
                 Err(error) if error.code().is_none_or(|code| code == ResponseError::NotCoordinator) => {}
                 result => return result,
             }
@@ -102,34 +104,21 @@ impl Source {
 
         let request = FindCoordinatorRequest::default().with_key(group.to_owned().into());
         let connection = &self.shared.any_broker;
-        let found = connection.call(FIND_COORDINATOR, &request).await?;
-        SourceError::check_code(found.error_code, || format!("FindCoordinator for group {group}"))?;
-        let server = server_address(&found.host, found.port)
+        let response = connection.call(FIND_COORDINATOR, &request).await?;
+        SourceError::check_code(response.error_code, || format!("FindCoordinator for group {group}"))?;
+        let server = server_address(&response.host, response.port)
             .ok_or_else(|| SourceError::malformed(connection.server(), "FindCoordinator has no valid address"))?;
         self.offsets_from(&server, group, kind).await
     }
 
+    /// Reads a group's offsets from `server`. If that succeeds, caches the server as the group's coordinator.
     async fn offsets_from(&self, server: &str, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
         let connection = self.shared_connection(server);
-        let id = GroupId(group.to_owned().into());
         let offsets = match kind {
             OffsetKind::Committed { require_stable } => {
-                let request = OffsetFetchRequest::default().with_group_id(id).with_topics(None);
-                let stable = request.clone().with_require_stable(require_stable);
-                let response = match connection.call(STABLE_OFFSET_FETCH, &stable).await {
-                    Err(SourceError::Unsupported { .. }) => connection.call(OFFSET_FETCH, &request).await?,
-                    response => response?,
-                };
-                offsets_of(group, response)?
+                read_committed_offsets(&connection, group, require_stable).await?
             }
-            OffsetKind::ShareStart => {
-                let asked = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(id).with_topics(None);
-                let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
-                match connection.call(SHARE_OFFSETS, &request).await {
-                    Err(SourceError::Unsupported { .. }) => Vec::new(),
-                    response => start_offsets_of(group, response?)?,
-                }
-            }
+            OffsetKind::ShareStart => read_start_offsets(&connection, group).await?,
         };
 
         let mut coordinators = self.shared.coordinators.lock();
@@ -141,6 +130,43 @@ impl Source {
     }
 }
 
+/// Falls back to an older OffsetFetch if the source has none with `require_stable`.
+async fn read_committed_offsets(
+    connection: &SourceConnection,
+    group: &str,
+    require_stable: bool,
+) -> Result<Vec<GroupOffset>> {
+    let id = GroupId(group.to_owned().into());
+    let request = OffsetFetchRequest::default().with_group_id(id).with_topics(None);
+    let stable_request = request.clone().with_require_stable(require_stable);
+    let response = match connection.call(STABLE_OFFSET_FETCH, &stable_request).await {
+        Err(SourceError::Unsupported { .. }) => connection.call(OFFSET_FETCH, &request).await?,
+        response => response?,
+    };
+    offsets_of(group, response)
+}
+
+async fn read_start_offsets(connection: &SourceConnection, group: &str) -> Result<Vec<GroupOffset>> {
+    let id = GroupId(group.to_owned().into());
+    let request_group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(id).with_topics(None);
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![request_group]);
+    match connection.call(SHARE_OFFSETS, &request).await {
+        Err(SourceError::Unsupported { .. }) => Ok(Vec::new()),
+        response => start_offsets_of(group, response?),
+    }
+}
+
+/// Whether a partition's error code says that its topic is gone, or hidden from the mirror. Its offset is then left out.
+fn is_unavailable_topic(code: i16) -> bool {
+    code == ResponseError::TopicAuthorizationFailed.code() || code == ResponseError::UnknownTopicOrPartition.code()
+}
+
+/// Whether an error code says that there is no such share group.
+fn is_missing_share_group(code: i16) -> bool {
+    // Kafka answers UNSUPPORTED_VERSION while its share groups are switched off.
+    code == ResponseError::GroupIdNotFound.code() || code == ResponseError::UnsupportedVersion.code()
+}
+
 pub(super) fn offsets_of(group: &str, response: OffsetFetchResponse) -> Result<Vec<GroupOffset>> {
     if response.error_code == ResponseError::GroupIdNotFound.code() {
         return Ok(Vec::new());
@@ -148,10 +174,9 @@ pub(super) fn offsets_of(group: &str, response: OffsetFetchResponse) -> Result<V
     let what = || format!("OffsetFetch for group {group}");
     SourceError::check_code(response.error_code, what)?;
 
-    let hidden = [ResponseError::TopicAuthorizationFailed.code(), ResponseError::UnknownTopicOrPartition.code()];
     let mut offsets = Vec::new();
     for topic in response.topics.iter().filter(|topic| TopicName::parse(&topic.name).is_ok()) {
-        for partition in topic.partitions.iter().filter(|partition| !hidden.contains(&partition.error_code)) {
+        for partition in topic.partitions.iter().filter(|partition| !is_unavailable_topic(partition.error_code)) {
             SourceError::check_code(partition.error_code, what)?;
             if partition.committed_offset >= 0 && partition.partition_index >= 0 {
                 offsets.push(GroupOffset {
@@ -168,15 +193,12 @@ pub(super) fn offsets_of(group: &str, response: OffsetFetchResponse) -> Result<V
 
 pub(super) fn start_offsets_of(group: &str, response: DescribeShareGroupOffsetsResponse) -> Result<Vec<GroupOffset>> {
     let what = || format!("DescribeShareGroupOffsets for group {group}");
-    // Kafka answers UNSUPPORTED_VERSION while its share groups are switched off.
-    let absent = [ResponseError::GroupIdNotFound.code(), ResponseError::UnsupportedVersion.code()];
-    let hidden = [ResponseError::TopicAuthorizationFailed.code(), ResponseError::UnknownTopicOrPartition.code()];
 
     let mut offsets = Vec::new();
-    for described in response.groups.iter().filter(|described| !absent.contains(&described.error_code)) {
-        SourceError::check_code(described.error_code, what)?;
-        for topic in described.topics.iter().filter(|topic| TopicName::parse(&topic.topic_name).is_ok()) {
-            for partition in topic.partitions.iter().filter(|partition| !hidden.contains(&partition.error_code)) {
+    for description in response.groups.iter().filter(|description| !is_missing_share_group(description.error_code)) {
+        SourceError::check_code(description.error_code, what)?;
+        for topic in description.topics.iter().filter(|topic| TopicName::parse(&topic.topic_name).is_ok()) {
+            for partition in topic.partitions.iter().filter(|partition| !is_unavailable_topic(partition.error_code)) {
                 SourceError::check_code(partition.error_code, what)?;
                 if partition.start_offset >= 0 && partition.partition_index >= 0 {
                     offsets.push(GroupOffset {

@@ -54,8 +54,12 @@ impl SourceMetadata {
         self.topics.get(topic)?.partitions.get(usize::try_from(partition).ok()?)
     }
 
-    /// Checks and converts a response. With `asked`, the result has exactly these topics.
-    pub(super) fn from_response(server: &str, response: MetadataResponse, asked: Option<&[String]>) -> Result<Self> {
+    /// Checks and converts a response. If the request has named topics, the result has exactly these.
+    pub(super) fn from_response(
+        server: &str,
+        response: MetadataResponse,
+        requested_topics: Option<&[String]>,
+    ) -> Result<Self> {
         let malformed = |reason: String| SourceError::malformed(server, &reason);
         let cluster_id = cluster_id_of(server, &response)?;
         if response.brokers.len() > SOURCE_BROKERS {
@@ -69,11 +73,12 @@ impl SourceMetadata {
             .collect();
         let mut metadata = Self { cluster_id, brokers, topics: BTreeMap::new() };
 
-        let wanted: Option<HashSet<&str>> = asked.map(|names| names.iter().map(String::as_str).collect());
+        let wanted_names: Option<HashSet<&str>> =
+            requested_topics.map(|names| names.iter().map(String::as_str).collect());
         for topic in response.topics {
             let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-            let is_wanted = match &wanted {
-                Some(wanted) => wanted.contains(name.as_str()),
+            let is_wanted = match &wanted_names {
+                Some(wanted_names) => wanted_names.contains(name.as_str()),
                 None => names::TopicName::parse(&name).is_ok(),
             };
             if is_wanted {
@@ -83,7 +88,7 @@ impl SourceMetadata {
             }
         }
 
-        match asked.unwrap_or_default().iter().find(|name| !metadata.topics.contains_key(*name)) {
+        match requested_topics.unwrap_or_default().iter().find(|name| !metadata.topics.contains_key(*name)) {
             Some(name) => Err(malformed(format!("Metadata lacks the topic {name}"))),
             None => Ok(metadata),
         }
@@ -119,7 +124,12 @@ impl SourceMetadata {
 }
 
 impl Source {
-    /// The metadata of these topics, or of all. It never creates one.
+    /// The cluster id and the brokers, without topics. This also checks that the source answers, and is the expected cluster.
+    pub(crate) async fn cluster_metadata(&self) -> Result<SourceMetadata> {
+        self.metadata(Some(&[])).await
+    }
+
+    /// The metadata of these topics, or of all topics for `None`. It never creates one.
     pub async fn metadata(&self, topics: Option<&[String]>) -> Result<SourceMetadata> {
         let connection = &self.shared.any_broker;
         let dialer = &self.shared.dialer;

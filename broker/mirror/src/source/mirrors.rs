@@ -1,4 +1,4 @@
-//! The mirrors of a source that is a Lockgate cluster, which the way back needs.
+//! The mirrors of a source that is a Lockgate cluster. A failback needs them to find the source's copies of this cluster's topics.
 
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;

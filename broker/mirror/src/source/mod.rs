@@ -87,11 +87,12 @@ impl Source {
         self.shared.dialer.settings.warnings()
     }
 
-    /// A connection to `host:port` that no other caller uses, as a fetch that waits for records needs it.
+    /// A connection to `host:port` that no other caller uses. A fetch needs one, because it blocks its connection while it waits.
     pub fn connection(&self, server: &str) -> SourceConnection {
         SourceConnection::new(self.shared.dialer.clone(), Some(server.to_owned()))
     }
 
+    /// The cached connection to a broker, for requests other than Fetch. A full cache is emptied.
     fn shared_connection(&self, server: &str) -> Arc<SourceConnection> {
         let mut brokers = self.shared.brokers.lock();
         if brokers.len() >= limits::SOURCE_CONNECTIONS && !brokers.contains_key(server) {
@@ -100,12 +101,12 @@ impl Source {
         brokers.entry(server.to_owned()).or_insert_with(|| Arc::new(self.connection(server))).clone()
     }
 
-    /// Sends each request to its broker. `each` gets the responses as they arrive, so that few are in memory at a time.
+    /// Sends each request to its broker. `on_response` gets the responses as they arrive, so that few are in memory at a time.
     async fn call_brokers<R: Request + Sync>(
         &self,
         api: Api,
         requests: Vec<(String, R)>,
-        mut each: impl FnMut(&str, Result<R::Response>),
+        mut on_response: impl FnMut(&str, Result<R::Response>),
     ) {
         let mut calls = Vec::new();
         for (server, request) in requests {
@@ -117,7 +118,7 @@ impl Source {
 
         let mut responses = futures_util::stream::iter(calls).buffer_unordered(limits::SOURCE_PARALLEL_REQUESTS);
         while let Some((server, response)) = responses.next().await {
-            each(&server, response);
+            on_response(&server, response);
         }
     }
 }

@@ -1,4 +1,7 @@
 //! Offsets of the source's partitions, from their leaders.
+//!
+//! A caller passes a list of partitions. [`LeaderQuestions`] groups them by leader, so that each leader gets one request, and puts
+//! the answers back into the caller's order. A partition's *place* is its index in the caller's list.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -20,6 +23,7 @@ const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
+const UNKNOWN_LEADER_EPOCH: i32 = -1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
@@ -40,20 +44,25 @@ pub struct EpochQuery {
 /// What each leader is asked, and what has been answered.
 struct LeaderQuestions<'a, T> {
     api: Api,
-    /// The question about each partition, by the `host:port` of its leader, its topic and its index.
-    questions: BTreeMap<&'a str, BTreeMap<&'a str, BTreeMap<i32, Question>>>,
+    /// The open questions, by the `host:port` of their leader and by topic.
+    questions: BTreeMap<&'a str, BTreeMap<&'a str, QuestionsByPartition>>,
     /// The answers so far, by their places in the caller's list.
     answers: HashMap<usize, Result<T>>,
+    /// The length of the caller's list.
     count: usize,
 }
 
+type QuestionsByPartition = BTreeMap<i32, Question>;
+
 struct Question {
+    /// The partition's leader epoch in the metadata.
     current_epoch: i32,
     /// Where the partition is in the caller's list, which may have it more than once.
     places: Vec<usize>,
 }
 
 impl<'a, T: Clone> LeaderQuestions<'a, T> {
+    /// Prepares a question for each topic and partition. One without a leader gets an error as its answer at once.
     fn new(api: Api, metadata: &'a SourceMetadata, partitions: Vec<(&'a str, i32)>) -> Self {
         let mut this = Self { api, questions: BTreeMap::new(), answers: HashMap::new(), count: partitions.len() };
         for (place, (topic, partition)) in partitions.into_iter().enumerate() {
@@ -65,14 +74,16 @@ impl<'a, T: Clone> LeaderQuestions<'a, T> {
                 continue;
             };
 
-            let current_epoch = metadata.partition(topic, partition).and_then(|known| known.leader_epoch).unwrap_or(-1);
-            let of_topic = this.questions.entry(server).or_default().entry(topic).or_default();
-            of_topic.entry(partition).or_insert(Question { current_epoch, places: Vec::new() }).places.push(place);
+            let current_epoch =
+                metadata.partition(topic, partition).and_then(|it| it.leader_epoch).unwrap_or(UNKNOWN_LEADER_EPOCH);
+            let topic_questions = this.questions.entry(server).or_default().entry(topic).or_default();
+            let question = topic_questions.entry(partition).or_insert(Question { current_epoch, places: Vec::new() });
+            question.places.push(place);
         }
         this
     }
 
-    /// Answers to what the server was not asked are ignored.
+    /// Records the answer for a partition: the error of `code`, or else `value`. It is ignored if the server was not asked.
     fn answer(&mut self, server: &str, topic: &str, partition: i32, code: i16, value: Result<T>) {
         let question = self.questions.get(server).and_then(|topics| topics.get(topic)?.get(&partition));
         let Some(question) = question else { return };
@@ -80,10 +91,13 @@ impl<'a, T: Clone> LeaderQuestions<'a, T> {
         self.answers.extend(question.places.iter().map(|place| (*place, answer.clone())));
     }
 
-    /// Fails the questions that this server has left open: with the request's `error`, or else as a malformed response.
-    fn finish(&mut self, server: &str, error: Option<SourceError>) {
-        let error =
-            error.unwrap_or_else(|| SourceError::malformed(server, &format!("{} lacks a partition", self.api.name)));
+    /// Ends a server's response. The questions that it has left open fail, because the response is malformed.
+    fn finish(&mut self, server: &str) {
+        let error = SourceError::malformed(server, &format!("{} lacks a partition", self.api.name));
+        self.fail_open_questions(server, &error);
+    }
+
+    fn fail_open_questions(&mut self, server: &str, error: &SourceError) {
         let topics = self.questions.remove(server).unwrap_or_default();
         for place in topics.into_values().flat_map(BTreeMap::into_values).flat_map(|question| question.places) {
             self.answers.entry(place).or_insert_with(|| Err(error.clone()));
@@ -111,10 +125,10 @@ impl Source {
             OffsetQuery::Timestamp(timestamp) => (timestamp.max(0), READ_COMMITTED),
         };
         let names = partitions.iter().map(|(topic, partition)| (topic.as_str(), *partition)).collect();
-        let mut asked = LeaderQuestions::new(LIST_OFFSETS, metadata, names);
+        let mut leaders = LeaderQuestions::new(LIST_OFFSETS, metadata, names);
 
         let mut requests = Vec::new();
-        for (server, topics) in &asked.questions {
+        for (server, topics) in &leaders.questions {
             let mut request =
                 ListOffsetsRequest::default().with_replica_id(CONSUMER).with_isolation_level(isolation_level);
             for (topic, questions) in topics {
@@ -134,7 +148,7 @@ impl Source {
         self.call_brokers(LIST_OFFSETS, requests, |server, response| {
             let response = match response {
                 Ok(response) => response,
-                Err(error) => return asked.finish(server, Some(error)),
+                Err(error) => return leaders.fail_open_questions(server, &error),
             };
             for topic in &response.topics {
                 for partition in &topic.partitions {
@@ -145,30 +159,31 @@ impl Source {
                     } else {
                         Err(SourceError::malformed(server, "ListOffsets has a negative offset"))
                     };
-                    asked.answer(server, &topic.name, partition.partition_index, partition.error_code, value);
+                    leaders.answer(server, &topic.name, partition.partition_index, partition.error_code, value);
                 }
             }
-            asked.finish(server, None);
+            leaders.finish(server);
         })
         .await;
-        asked.into_answers()
+        leaders.into_answers()
     }
 
     /// Returns the end offset for each query, in the same order: `None` if the source does not know the epoch.
     /// A partition can be asked for one epoch only.
     pub async fn epoch_ends(&self, metadata: &SourceMetadata, queries: &[EpochQuery]) -> Vec<Result<Option<i64>>> {
         let names = queries.iter().map(|query| (query.topic.as_str(), query.partition)).collect();
-        let mut asked = LeaderQuestions::new(EPOCH_ENDS, metadata, names);
+        let mut leaders = LeaderQuestions::new(EPOCH_ENDS, metadata, names);
 
         let mut requests = Vec::new();
-        for (server, topics) in &asked.questions {
+        for (server, topics) in &leaders.questions {
             let mut request = OffsetForLeaderEpochRequest::default().with_replica_id(CONSUMER);
             for (topic, questions) in topics {
                 let questions = questions.iter().map(|(partition, question)| {
+                    let first_query = &queries[question.places[0]];
                     OffsetForLeaderPartition::default()
                         .with_partition(*partition)
                         .with_current_leader_epoch(question.current_epoch)
-                        .with_leader_epoch(queries[question.places[0]].leader_epoch)
+                        .with_leader_epoch(first_query.leader_epoch)
                 });
                 request.topics.push(
                     OffsetForLeaderTopic::default().with_topic(topic_name(topic)).with_partitions(questions.collect()),
@@ -180,18 +195,18 @@ impl Source {
         self.call_brokers(EPOCH_ENDS, requests, |server, response| {
             let response = match response {
                 Ok(response) => response,
-                Err(error) => return asked.finish(server, Some(error)),
+                Err(error) => return leaders.fail_open_questions(server, &error),
             };
             for topic in &response.topics {
                 for partition in &topic.partitions {
                     let is_known = partition.leader_epoch >= 0 && partition.end_offset >= 0;
-                    let known = is_known.then_some(partition.end_offset);
-                    asked.answer(server, &topic.topic, partition.partition, partition.error_code, Ok(known));
+                    let end_offset = is_known.then_some(partition.end_offset);
+                    leaders.answer(server, &topic.topic, partition.partition, partition.error_code, Ok(end_offset));
                 }
             }
-            asked.finish(server, None);
+            leaders.finish(server);
         })
         .await;
-        asked.into_answers()
+        leaders.into_answers()
     }
 }

@@ -1,4 +1,7 @@
 //! Turns a mirror's source and secrets, or the named credential that it refers to, into a connector.
+//!
+//! A *named credential* is a section `[mirror_credentials.NAME]` of the broker's config file. It has the addresses and the login of
+//! a source, with the secrets in files. These files are read again for each new connection, so that they can be rotated.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,8 +29,16 @@ use super::{NamedCredentials, Result, SourceError, address, printable};
 const DECODE_LIMITS: DecodeLimits = DecodeLimits { elements: SOURCE_ARRAY_ELEMENTS, fields: SOURCE_RESPONSE_FIELDS };
 
 pub(super) struct SourceSettings {
-    named: Option<(String, MirrorCredential)>,
+    /// The named credential, or `None` if the mirror has its own settings and secrets.
+    named: Option<NamedCredential>,
+    /// The settings as they were last read.
     current: Mutex<ResolvedSettings>,
+}
+
+#[derive(Clone)]
+struct NamedCredential {
+    name: String,
+    credential: MirrorCredential,
 }
 
 /// The settings of a source with the contents of a named credential's files, and the connector that was made from them.
@@ -48,10 +59,9 @@ fn require(is_valid: bool, message: impl AsRef<str>) -> Result<()> {
 impl SourceSettings {
     pub(super) fn new(source: &MirrorSource, secrets: &MirrorSecrets, credentials: &NamedCredentials) -> Result<Self> {
         let Some(name) = &source.credential else {
-            return Ok(Self {
-                named: None,
-                current: ResolvedSettings::new(source.clone(), secrets.clone(), None)?.into(),
-            });
+            let named_credential = None;
+            let settings = ResolvedSettings::new(source.clone(), secrets.clone(), named_credential)?;
+            return Ok(Self { named: None, current: Mutex::new(settings) });
         };
 
         // A named credential allows no other settings.
@@ -68,8 +78,9 @@ impl SourceSettings {
             ))
         })?;
         let (source, secrets) = read_credential(name, credential)?;
-        let named = Some((name.clone(), credential.clone()));
-        Ok(Self { named, current: ResolvedSettings::new(source, secrets, Some(credential))?.into() })
+        let settings = ResolvedSettings::new(source, secrets, Some(credential))?;
+        let named_credential = NamedCredential { name: name.clone(), credential: credential.clone() };
+        Ok(Self { named: Some(named_credential), current: Mutex::new(settings) })
     }
 
     pub(super) fn servers(&self) -> Vec<String> {
@@ -95,12 +106,15 @@ impl SourceSettings {
 
     /// The connector for a new connection. The files of a named credential may have been replaced since the last one.
     pub(super) async fn connector(&self) -> Result<Arc<Connector>> {
-        if let Some((name, credential)) = self.named.clone() {
-            let read = tokio::task::spawn_blocking(move || read_credential(&name, &credential)).await;
-            let (source, secrets) = read.map_err(|_| invalid("Reading the credential's files was interrupted."))??;
+        if let Some(named_credential) = &self.named {
+            let NamedCredential { name, credential } = named_credential.clone();
+            let read_result = tokio::task::spawn_blocking(move || read_credential(&name, &credential)).await;
+            let (source, secrets) =
+                read_result.map_err(|_| invalid("Reading the credential's files was interrupted."))??;
+
             let mut current = self.current.lock();
             if source != current.source || secrets != current.secrets {
-                *current = ResolvedSettings::new(source, secrets, self.named.as_ref().map(|(_, named)| named))?;
+                *current = ResolvedSettings::new(source, secrets, Some(&named_credential.credential))?;
             }
         }
         Ok(self.current.lock().connector.clone())
@@ -108,7 +122,7 @@ impl SourceSettings {
 }
 
 impl ResolvedSettings {
-    fn new(source: MirrorSource, secrets: MirrorSecrets, named: Option<&MirrorCredential>) -> Result<Self> {
+    fn new(source: MirrorSource, secrets: MirrorSecrets, named_credential: Option<&MirrorCredential>) -> Result<Self> {
         check_servers(&source.bootstrap_servers)?;
         let has_certificate = source.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_some());
         require(
@@ -117,7 +131,7 @@ impl ResolvedSettings {
         )?;
         require(source.sasl.is_some() || secrets.password.is_none(), "The password is set without SASL.")?;
 
-        let login = match (&source.sasl, named) {
+        let login = match (&source.sasl, named_credential) {
             (Some(sasl), _) => Some(login(sasl, secrets.password.as_ref())?),
             (None, Some(credential)) => login_without_password(credential)?,
             (None, None) => None,
@@ -134,25 +148,34 @@ impl ResolvedSettings {
     }
 }
 
-/// Errors name the setting and not the path: they are shown to users of the API.
+/// The error for the file of the setting `key`. It does not name the path, because it is shown to users of the API.
+fn unusable_file(name: &str, key: &str, reason: impl std::fmt::Display) -> SourceError {
+    invalid(format!("mirror_credentials.{name}.{key} cannot be used: {reason}."))
+}
+
+/// Reads the file of the setting `key` of the credential `name`. Returns `None` if the setting is not set.
+fn read_file(name: &str, key: &str, file: &Option<PathBuf>) -> Result<Option<String>> {
+    let Some(path) = file else { return Ok(None) };
+    let contents = text::read_secret(path).map_err(|error| unusable_file(name, key, error))?;
+    Ok(Some(contents))
+}
+
+/// Works like [`read_file`], but returns only the certificates, because the file may also have a private key.
+fn read_certificates(name: &str, key: &str, file: &Option<PathBuf>) -> Result<Option<String>> {
+    let Some(contents) = read_file(name, key, file)? else { return Ok(None) };
+    let bundle = pem::certificate_bundle(&contents).map_err(|error| unusable_file(name, key, error))?;
+    Ok(Some(bundle))
+}
+
+/// Reads the files of a named credential, and returns it in the form of a mirror's own settings and secrets.
 fn read_credential(name: &str, credential: &MirrorCredential) -> Result<(MirrorSource, MirrorSecrets)> {
-    let unusable =
-        |key: &str, reason: String| invalid(format!("mirror_credentials.{name}.{key} cannot be used: {reason}."));
-    let read = |key: &str, file: &Option<PathBuf>| {
-        file.as_deref().map(text::read_secret).transpose().map_err(|error| unusable(key, error.to_string()))
-    };
-    // A file may have the key beside the certificate.
-    let certificates = |key: &str, file: &Option<PathBuf>| {
-        let bundle = read(key, file)?.as_deref().map(pem::certificate_bundle).transpose();
-        bundle.map_err(|error| unusable(key, error.to_string()))
-    };
-
     let tls = MirrorTls {
-        ca_certificate: certificates("ca_file", &credential.ca_file)?,
-        client_certificate: certificates("certificate_file", &credential.certificate_file)?,
+        ca_certificate: read_certificates(name, "ca_file", &credential.ca_file)?,
+        client_certificate: read_certificates(name, "certificate_file", &credential.certificate_file)?,
     };
 
-    let token_endpoint_ca_certificate = certificates("token_endpoint_ca_file", &credential.token_endpoint_ca_file)?;
+    let token_endpoint_ca_certificate =
+        read_certificates(name, "token_endpoint_ca_file", &credential.token_endpoint_ca_file)?;
     let sasl = match credential.mechanism {
         Some(mechanism) if credential.password_file.is_some() => Some(MirrorSasl {
             mechanism: login_mechanism(mechanism).name().to_owned(),
@@ -162,12 +185,13 @@ fn read_credential(name: &str, credential: &MirrorCredential) -> Result<(MirrorS
             scope: credential.scope.clone(),
             extensions: extensions(credential),
         }),
+        // `login_without_password` handles a mechanism without a password file.
         _ => None,
     };
 
     let secrets = MirrorSecrets {
-        password: read("password_file", &credential.password_file)?.map(Secret::new),
-        client_key: read("key_file", &credential.key_file)?.map(Secret::new),
+        password: read_file(name, "password_file", &credential.password_file)?.map(Secret::new),
+        client_key: read_file(name, "key_file", &credential.key_file)?.map(Secret::new),
     };
     let bootstrap_servers = credential.bootstrap_servers.clone();
     Ok((MirrorSource { credential: None, bootstrap_servers, tls: credential.tls.then_some(tls), sasl }, secrets))
@@ -188,7 +212,8 @@ fn extensions(credential: &MirrorCredential) -> BTreeMap<String, String> {
     credential.extensions.iter().filter_map(|pair| lockgate_client::parse_extension(pair).ok()).collect()
 }
 
-/// These logins use the broker's files, commands and identity. So only its config file can ask for them, and no request.
+/// The login of a named credential without a password file, or `None` if it has no SASL mechanism. Such logins use the broker's
+/// files, commands and identity, so only the config file can ask for them, and no request.
 fn login_without_password(credential: &MirrorCredential) -> Result<Option<Login>> {
     let Some(mechanism) = credential.mechanism else { return Ok(None) };
     let settings = SaslSettings {
@@ -216,7 +241,7 @@ fn check_servers(servers: &[String]) -> Result<()> {
     )?;
 
     for server in servers {
-        // What stands before an @ may be a password.
+        // Errors show only the part after an @, because the part before it may be a password.
         let shown = server.rsplit('@').next().unwrap_or_default();
         let (host, _) = host_and_port(server).map_err(|_| {
             invalid(format!("The bootstrap server {shown:?} must be written as host:port, and nothing else."))
@@ -236,7 +261,8 @@ fn check_certificates(what: &str, text: Option<&str>) -> Result<()> {
     let Some(text) = text else { return Ok(()) };
     require(text.len() <= SOURCE_PEM_BYTES, format!("The {what} is longer than {SOURCE_PEM_BYTES} bytes."))?;
     require(!text.contains("PRIVATE KEY"), format!("The {what} contains a private key; give only the certificates."))?;
-    pem::certificates(text).map(drop).map_err(|error| invalid(format!("The {what} cannot be used: {error}.")))
+    pem::certificates(text).map_err(|error| invalid(format!("The {what} cannot be used: {error}.")))?;
+    Ok(())
 }
 
 fn tls_credentials(tls: &MirrorTls, key: Option<&Secret>) -> Result<TlsCredentials> {
@@ -280,10 +306,14 @@ fn login(sasl: &MirrorSasl, password: Option<&Secret>) -> Result<Login> {
             sasl.mechanism
         ))
     })?;
-    let plain =
+
+    let without_token_settings =
         MirrorSasl { mechanism: sasl.mechanism.clone(), username: sasl.username.clone(), ..MirrorSasl::default() };
-    require(*sasl == plain, "A token endpoint, its CA, a scope and extensions need the mechanism OAUTHBEARER.")?;
-    Ok(Login::Password(Credential { mechanism, username: plain.username, password: password.clone() }))
+    require(
+        *sasl == without_token_settings,
+        "A token endpoint, its CA, a scope and extensions need the mechanism OAUTHBEARER.",
+    )?;
+    Ok(Login::Password(Credential { mechanism, username: without_token_settings.username, password: password.clone() }))
 }
 
 fn token_login(sasl: &MirrorSasl, secret: &Secret) -> Result<Login> {

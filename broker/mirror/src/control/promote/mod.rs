@@ -8,6 +8,11 @@
 //! 4. Make the topics writable. A problem that is found now cancels the promotion, unless it is forced.
 //!
 //! All topics of a promotion take these steps together, because a transaction can span them.
+//!
+//! A mirror may have a *stop*, a point in time up to which it copies. A partition that has reached it is complete, whatever the
+//! source does afterwards.
+//!
+//! A step that cannot finish yet returns [`Waiting`] as its error. The mirror's status shows the reason, and the step is tried again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -33,6 +38,7 @@ use crate::source::{OffsetQuery, Source, SourceMetadata, code_name};
 /// What a promotion waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Waiting {
+    /// What single topics wait for, by topic id.
     pub(super) topics: BTreeMap<Uuid, String>,
     /// What the topics without a reason of their own wait for.
     pub(super) others: Option<String>,
@@ -62,8 +68,14 @@ pub(super) struct SourceEnd {
 
 #[derive(Default)]
 pub(super) struct Promotion {
-    /// The ends at which both sides were last seen equal, and since when.
-    still: Option<(Ends, Instant)>,
+    /// `None` unless the last attempt found the same ends here and at the source.
+    still: Option<StillEnds>,
+}
+
+/// Ends that are the same here and at the source, and since when they have not moved.
+struct StillEnds {
+    ends: Ends,
+    since: Instant,
 }
 
 /// What one attempt to advance a promotion works with.
@@ -83,9 +95,11 @@ impl Promotion {
         follower: &mut Follower,
     ) -> Result<(), Waiting> {
         let step = Step { control, mirror, source };
-        let still = self.still.take();
+        // An attempt that returns early leaves `None` behind, so the ends then have to stand still for the whole time again.
+        let previous_ends = self.still.take();
 
-        if step.topics_in(&PROMOTION_SEALED).is_empty() {
+        let needs_sealing = step.topics_in(&PROMOTION_SEALED).is_empty();
+        if needs_sealing {
             let topics = step.topics_in(&TopicMirrorState::Promoting);
             if topics.is_empty() && mirror.state != MirrorState::Promoting {
                 return step.promote_at_stop().await;
@@ -95,12 +109,12 @@ impl Promotion {
             let progress = step.progress().await;
             let ends = step.equal_ends(&topics, &progress).await?;
 
-            let since = match still {
-                Some((before, since)) if before == ends => since,
+            let since = match previous_ends {
+                Some(previous) if previous.ends == ends => previous.since,
                 _ => Instant::now(),
             };
             if since.elapsed() < limits::STILL_TIME && !have_reached_stop(&topics, &progress) {
-                self.still = Some((ends, since));
+                self.still = Some(StillEnds { ends, since });
                 return Err(Waiting::on("waits to see that the source's topics do not grow"));
             }
             step.seal(&topics, follower).await?;
@@ -139,18 +153,21 @@ impl Step<'_> {
         }
 
         if !have_reached_stop(&topics, &self.progress().await) {
+            // Once the stop has passed, waiting makes the caller try again soon, instead of in its next round.
             let is_stop_in_past = stop_at_ms <= services.clock.now_ms();
             return if is_stop_in_past { Err(Waiting::default()) } else { Ok(()) };
         }
 
-        let stored = store(services, |image| match image.mirror_by_id(self.mirror.id) {
+        store(services, |image| match image.mirror_by_id(self.mirror.id) {
             Some(current) if **current == *self.mirror => {
                 let promoting = Mirror { is_forced: true, ..transitions::with_state(current, MirrorState::Promoting) };
                 vec![promoting.into_record()]
             }
             _ => Vec::new(),
-        });
-        stored.await.map(drop).map_err(Waiting::on)
+        })
+        .await
+        .map_err(Waiting::on)?;
+        Ok(())
     }
 
     /// Waits while the whole mirror is promoted and one of its topics is not being promoted yet.
@@ -167,7 +184,7 @@ impl Step<'_> {
         })
     }
 
-    /// The ends of the partitions, if each is complete.
+    /// Returns the ends of the partitions if each has all that its source has, and otherwise what they wait for.
     async fn equal_ends(&self, topics: &[Arc<Topic>], progress: &Progress) -> Result<Ends, Waiting> {
         let at_source = self.source_ends(topics, progress).await?;
 
@@ -196,19 +213,21 @@ impl Step<'_> {
             topics.iter().filter(|topic| !have_reached_stop(slice::from_ref(topic), progress)).collect();
         let names: Vec<_> = topics.iter().map(|topic| source_name(topic).to_owned()).collect();
         let metadata = self.source.metadata(Some(&names)).await.map_err(Waiting::on)?;
-        Waiting::on_topics(topics.iter().filter_map(|topic| Some((topic.id, mismatch(topic, &metadata)?))).collect())?;
+        let mismatches = topics.iter().filter_map(|topic| Some((topic.id, mismatch(topic, &metadata)?))).collect();
+        Waiting::on_topics(mismatches)?;
 
         let mut ids = Vec::new();
-        let mut asked = Vec::new();
+        let mut source_partitions = Vec::new();
         for (topic, name) in topics.iter().zip(&names) {
             for id in partitions(topic).filter(|id| !progress.get(id).is_some_and(|it| it.reached_stop)) {
                 ids.push(id);
-                asked.push((name.clone(), id.index));
+                source_partitions.push((name.clone(), id.index));
             }
         }
-        // In this order, equal offsets prove that no transaction was open in between.
-        let last_stable = self.source.list_offsets(&metadata, &asked, OffsetQuery::LastStable).await;
-        let high_watermarks = self.source.list_offsets(&metadata, &asked, OffsetQuery::HighWatermark).await;
+
+        // The last stable offset is read first. If the later high watermark equals it, no transaction was open in between.
+        let last_stable = self.source.list_offsets(&metadata, &source_partitions, OffsetQuery::LastStable).await;
+        let high_watermarks = self.source.list_offsets(&metadata, &source_partitions, OffsetQuery::HighWatermark).await;
 
         let mut ends = HashMap::new();
         let mut reasons = BTreeMap::new();
@@ -229,13 +248,16 @@ impl Step<'_> {
         Ok(ends)
     }
 
-    /// Takes over the last changes of the source, and seals the topics unless there are new ones or new partitions.
+    /// Copies the source's topics, configs, offsets and access rights once more, and then seals the topics.
+    /// Waits instead if that has added topics or partitions, which have not been compared yet.
     async fn seal(&self, topics: &[Arc<Topic>], follower: &mut Follower) -> Result<(), Waiting> {
         let services = &self.control.services;
         let thorough = true;
         follower.follow_topics(services, self.mirror, self.source, thorough).await.map_err(Waiting::on)?;
+
         let offsets = copy_offsets(services, self.mirror, self.source, None).await.map_err(Waiting::on)?;
         remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
+
         let applies_changes = true;
         AccessFollower::default()
             .follow(services, self.mirror, self.source, applies_changes)
@@ -250,25 +272,28 @@ impl Step<'_> {
     }
 
     /// The records that seal the topics. There are none if the mirror or its topics have changed since the comparison.
-    fn seal_records(&self, image: &CatalogImage, compared: &[Arc<Topic>]) -> Vec<CatalogRecord> {
-        let promoting: Vec<_> = active_topics(image, self.mirror)
+    fn seal_records(&self, image: &CatalogImage, compared_topics: &[Arc<Topic>]) -> Vec<CatalogRecord> {
+        let current_topics: Vec<_> = active_topics(image, self.mirror)
             .filter(|(_, origin)| origin.state == TopicMirrorState::Promoting)
             .map(|(topic, _)| topic)
             .collect();
 
-        let compared_sizes = compared.iter().map(|topic| (topic.id, topic.partitions));
-        let is_same = promoting.iter().map(|topic| (topic.id, topic.partitions)).eq(compared_sizes)
-            && image.mirror_by_id(self.mirror.id).is_some_and(|now| **now == *self.mirror)
+        let compared_sizes = compared_topics.iter().map(|topic| (topic.id, topic.partitions));
+        let current_sizes = current_topics.iter().map(|topic| (topic.id, topic.partitions));
+        let is_same = current_sizes.eq(compared_sizes)
+            && image.mirror_by_id(self.mirror.id).is_some_and(|current| **current == *self.mirror)
             && self.check_other_topics(image).is_ok();
         if !is_same {
             return Vec::new();
         }
 
         // A mirror without topics has nothing to seal, so its promotion ends at once.
-        if promoting.is_empty() {
-            return end_promotion(image, self.mirror, &[], &Ends::new(), 0).unwrap_or_default();
+        if current_topics.is_empty() {
+            // The time is stored only with topics.
+            let unused_time_ms = 0;
+            return end_promotion(image, self.mirror, &[], &Ends::new(), unused_time_ms).unwrap_or_default();
         }
-        promoting.iter().map(|topic| topic_record(topic, PROMOTION_SEALED)).collect()
+        current_topics.iter().map(|topic| topic_record(topic, PROMOTION_SEALED)).collect()
     }
 
     /// Copies the groups' offsets and records the ends, or unseals the topics if the source has grown.
@@ -281,15 +306,16 @@ impl Step<'_> {
 
         let only_sealed = true;
         let ends = local_ends(&services.cluster, &topics, only_sealed).await;
-        let unanswered = topics.iter().filter_map(|topic| {
+        let reasons = topics.iter().filter_map(|topic| {
             let id = partitions(topic).find(|id| !ends.contains_key(id))?;
             Some((topic.id, format!("partition {}: waits for its leader to store its end", id.index)))
         });
-        Waiting::on_topics(unanswered.collect())?;
+        Waiting::on_topics(reasons.collect())?;
 
         let progress = self.progress().await;
         let ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
-        let copied = if have_reached_stop(&topics, &progress) {
+        // An error is kept until after the comparison below, so that topics whose source has grown are unsealed in any case.
+        let group_findings = if have_reached_stop(&topics, &progress) {
             // After a stop the source runs on, so its groups have no last offsets to copy.
             Ok(Findings::default())
         } else {
@@ -303,7 +329,7 @@ impl Step<'_> {
         // transaction whose records are missing here.
         let waiting = match self.source_ends(&topics, &progress).await {
             Ok(at_source) if are_equal(&ends, &at_source) => {
-                return self.end_or_cancel(&topics, &ids, &ends, copied?).await;
+                return self.end_or_cancel(&topics, &ids, &ends, group_findings?).await;
             }
             Ok(_) => Waiting::on("the source's topics have grown again"),
             Err(waiting) => waiting,
@@ -318,16 +344,18 @@ impl Step<'_> {
         topics: &[Arc<Topic>],
         ids: &[Uuid],
         ends: &Ends,
-        groups: Findings,
+        group_findings: Findings,
     ) -> Result<(), Waiting> {
         let services = &self.control.services;
         let is_whole_mirror = self.mirror.state == MirrorState::Promoting;
-        let only = if is_whole_mirror { None } else { Some(ids) };
+        let only_topics = if is_whole_mirror { None } else { Some(ids) };
         let (findings, problems) =
-            problems::of_promotion(services, self.mirror, self.source, only, groups).await.map_err(Waiting::on)?;
+            problems::of_promotion(services, self.mirror, self.source, only_topics, group_findings)
+                .await
+                .map_err(Waiting::on)?;
 
         let now_ms = services.clock.now_ms();
-        let stored = store(services, |image| {
+        let catalog_change = store(services, |image| {
             let Some(current) = image.mirror_by_id(self.mirror.id).filter(|it| it.is_running()) else {
                 return Vec::new();
             };
@@ -337,6 +365,7 @@ impl Step<'_> {
             if is_whole_mirror || is_cancelled {
                 mirror.findings = findings.clone();
             }
+
             // The further records have to build on the new findings, so these are applied to a copy of the image.
             let mut image = image.clone();
             image.apply(&mirror.clone().into_record());
@@ -353,16 +382,19 @@ impl Step<'_> {
             records
         });
 
-        let is_stored = stored.await.map_err(Waiting::on)?;
+        let is_stored = catalog_change.await.map_err(Waiting::on)?;
         if is_stored { Ok(()) } else { Err(Waiting::default()) }
     }
 
+    /// Lets the sealed topics take the source's records again.
     async fn unseal(&self, topics: &[Arc<Topic>]) -> Result<(), Waiting> {
-        let stored = store(&self.control.services, |image| {
-            let unchanged = topics.iter().filter(|topic| is_unchanged(image, topic));
-            unchanged.map(|topic| topic_record(topic, TopicMirrorState::Promoting)).collect()
-        });
-        stored.await.map(drop).map_err(Waiting::on)
+        store(&self.control.services, |image| {
+            let unchanged_topics = topics.iter().filter(|topic| is_unchanged(image, topic));
+            unchanged_topics.map(|topic| topic_record(topic, TopicMirrorState::Promoting)).collect()
+        })
+        .await
+        .map_err(Waiting::on)?;
+        Ok(())
     }
 }
 
@@ -373,7 +405,8 @@ fn are_equal(ends: &Ends, at_source: &HashMap<PartitionId, SourceEnd>) -> bool {
         .all(|(id, source)| ends.get(id).is_some_and(|&end| source.last_stable == end && source.high_watermark == end))
 }
 
-/// How the source's topic differs from its copy. Further partitions are added before the seal, or else they are a problem.
+/// Why the source's topic cannot be compared with its copy, or `None` if it can. More partitions at the source are no reason:
+/// they are added before the topics are sealed, or else reported as a problem.
 pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<String> {
     let origin = topic.mirror.as_ref()?;
     let Some(at_source) = metadata.topics.get(&origin.source_name) else {
@@ -383,9 +416,9 @@ pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<Strin
         return Some(format!("the source answers {}; if its topic is gone, fail this one over", code_name(error)));
     }
 
-    if let Some(known) = origin.source_id
-        && let Some(current) = at_source.id
-        && known != current
+    if let Some(mirrored_id) = origin.source_id
+        && let Some(current_id) = at_source.id
+        && mirrored_id != current_id
     {
         return Some("the source's topic was recreated".to_owned());
     }

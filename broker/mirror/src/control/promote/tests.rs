@@ -83,7 +83,7 @@ impl Fixture {
     }
 
     fn let_still_time_pass(&mut self) {
-        self.promotion.still.as_mut().expect("both sides were equal").1 -= limits::STILL_TIME;
+        self.promotion.still.as_mut().expect("both sides were equal").since -= limits::STILL_TIME;
     }
 }
 

@@ -1,5 +1,8 @@
 //! The fetcher's periodic check. It finds what fetch responses do not show: partitions that this broker no longer mirrors, local
 //! logs that have lost records, log start offsets that have to follow the source's, and source logs that end in offsets without records.
+//!
+//! A partition is *stalled* if its position has not moved since the last check, although the source has more offsets. A *probe* is
+//! an extra fetch of that partition alone, which finds out whether those offsets have no records and can be skipped.
 
 use std::sync::Arc;
 
@@ -27,60 +30,65 @@ const DELETION_JOBS: usize = 16;
 /// With this epoch, `check_epoch` checks only that the partition is open.
 const ANY_LEADER_EPOCH: i32 = -1;
 
+/// Partitions are ordered by how long they have been stalled.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct StalledPartition {
+    stalled_checks: u32,
+    key: FetchKey,
+}
+
 impl Fetcher {
     pub(super) async fn check(&mut self) {
+        // `fail` drops a partition that this broker no longer mirrors (a released one), and has any other one fetched again.
         for cursor in self.finished.extract_if(.., |cursor| cursor.replica.is_released() || has_lost_records(cursor)) {
             self.mirror.fail(cursor.replica, &LogError::NotLeader.into());
         }
 
-        let mut ended = Vec::new();
-        let mut stopped = Vec::new();
-        let mut stalled = Vec::new();
+        let mut failed_keys = Vec::new();
+        let mut keys_at_stop = Vec::new();
+        let mut stalled_partitions = Vec::new();
         for (key, cursor) in &mut self.cursors {
             if cursor.replica.is_released() || has_lost_records(cursor) {
-                ended.push(key.clone());
+                failed_keys.push(key.clone());
                 continue;
             }
 
-            // Before the first response, the source's bounds are older than the last fetch.
+            // Without a response, the cursor's high watermark may be from before the stop, so reaching it would prove nothing.
             if cursor.has_response {
                 cursor.stop_if_complete(&self.mirror, self.requested_ms);
                 if cursor.stop_offset.is_some() {
-                    stopped.push(key.clone());
+                    keys_at_stop.push(key.clone());
                 }
             }
 
-            let is_stalled = cursor.position == cursor.checked_position
-                && cursor.position < cursor.source.last_stable
-                && cursor.markers.awaited.is_none();
-            cursor.checked_position = cursor.position;
-            cursor.stalled_checks = if is_stalled { cursor.stalled_checks + 1 } else { 0 };
+            update_stalled_checks(cursor);
             if cursor.stalled_checks >= STALLED_CHECKS {
-                stalled.push((cursor.stalled_checks, key.clone()));
+                stalled_partitions.push(StalledPartition { stalled_checks: cursor.stalled_checks, key: key.clone() });
             }
         }
 
-        for key in &ended {
+        for key in &failed_keys {
             self.fail(key, &LogError::NotLeader.into());
         }
-        for key in &stopped {
+        for key in &keys_at_stop {
             self.publish(key);
         }
         self.follow_log_starts();
 
         // The partitions that have stalled for longest come first.
-        stalled.sort_unstable_by(|a, b| b.cmp(a));
-        self.probe(stalled.into_iter().map(|(_, key)| key).collect()).await;
+        stalled_partitions.sort_unstable_by(|a, b| b.cmp(a));
+        self.probe(stalled_partitions.into_iter().map(|partition| partition.key).collect()).await;
     }
 
+    /// Hands the partitions whose leader has changed back to the router.
     pub(super) fn check_leaders(&mut self, metadata: &SourceMetadata) {
-        let mut failed = Vec::new();
+        let mut failures = Vec::new();
         for (key, cursor) in &self.cursors {
             if let Err(failure) = self.check_leader(cursor, metadata) {
-                failed.push((key.clone(), failure));
+                failures.push((key.clone(), failure));
             }
         }
-        for (key, failure) in &failed {
+        for (key, failure) in &failures {
             self.fail(key, failure);
         }
     }
@@ -90,13 +98,13 @@ impl Fetcher {
         let epoch = leader_epoch(metadata, &cursor.replica);
         let server = leader_of(metadata, &cursor.replica)?;
 
-        let is_outdated = match (cursor.leader_epoch, epoch) {
-            (Some(known), Some(reported)) => reported < known,
+        let is_metadata_outdated = match (cursor.leader_epoch, epoch) {
+            (Some(cursor_epoch), Some(metadata_epoch)) => metadata_epoch < cursor_epoch,
             (Some(_), None) => true,
             (None, _) => false,
         };
         let is_unchanged = epoch == cursor.leader_epoch && server == self.connection.server();
-        if is_outdated || is_unchanged {
+        if is_metadata_outdated || is_unchanged {
             Ok(())
         } else {
             Err(cursor.replica.refused(ResponseError::NotLeaderOrFollower))
@@ -119,34 +127,29 @@ impl Fetcher {
             }
         }
 
-        if self.deletions.is_empty() && !deletions.is_empty() {
+        let is_previous_task_done = self.deletions.is_empty();
+        if is_previous_task_done && !deletions.is_empty() {
             let logs = Arc::clone(&self.mirror.broker.cluster.logs);
-            let deleted = stream::iter(deletions).buffer_unordered(DELETION_JOBS).count();
+            let run_deletions = stream::iter(deletions).buffer_unordered(DELETION_JOBS).collect::<()>();
             self.deletions.spawn(async move {
-                logs.run_to_completion(deleted).await;
+                logs.run_to_completion(run_deletions).await;
             });
         }
     }
 
     /// Asks the source whether stalled partitions end in offsets without records.
     /// Kafka's compaction may remove the last batches of a log, and then no batch ever shows that their offsets are empty.
-    async fn probe(&mut self, stalled: Vec<FetchKey>) {
+    async fn probe(&mut self, stalled_keys: Vec<FetchKey>) {
         let mut probes = 0;
-        for key in stalled {
+        for key in stalled_keys {
             let Some(cursor) = self.cursors.get_mut(&key) else { continue };
             cursor.stalled_checks = 0;
             if !self.mirror.is_compacted(cursor.replica.topic.id) {
                 continue;
             }
 
-            if let Some(end) = self.empty_until(&key).await
-                && let Some(cursor) = self.cursors.get_mut(&key)
-            {
-                cursor.replica.last_epoch = None;
-                match cursor.pass_hole(&self.mirror).await.and_then(|()| cursor.skip_to(end, &mut Appends::new())) {
-                    Ok(()) => self.publish(&key),
-                    Err(failure) => self.fail(&key, &failure),
-                }
+            if let Some(end_offset) = self.empty_until(&key).await {
+                self.skip_empty_offsets(&key, end_offset).await;
             }
 
             probes += 1;
@@ -156,9 +159,27 @@ impl Fetcher {
         }
     }
 
-    /// The source's last stable offset, if it has no record from the partition's position up to there. An empty response
-    /// alone does not prove that, because a source may be loading the records from a bucket. So the response has to come
-    /// sooner than such a wait ends, and the source's time index has to agree.
+    /// Moves a partition to `end_offset`, over offsets for which the source has no records.
+    async fn skip_empty_offsets(&mut self, key: &FetchKey, end_offset: Offset) {
+        let Some(cursor) = self.cursors.get_mut(key) else { return };
+        cursor.replica.last_epoch = None;
+        if let Err(failure) = cursor.pass_hole(&self.mirror).await {
+            self.fail(key, &failure);
+            return;
+        }
+
+        let skip_result = cursor.skip_to(end_offset, &mut Appends::new());
+        match skip_result {
+            Ok(()) => self.publish(key),
+            Err(failure) => self.fail(key, &failure),
+        }
+    }
+
+    /// Returns the source's last stable offset, if the source has no record from the partition's position up to there.
+    /// Returns `None` if it has one, or if that cannot be found out now.
+    ///
+    /// An empty response alone is no proof: a source also answers so after waiting [`STORED_RECORDS_WAIT`] for records from its
+    /// bucket. So the response has to come sooner than that, and the source's time index has to agree.
     async fn empty_until(&self, key: &FetchKey) -> Option<Offset> {
         let cursor = self.cursors.get(key)?;
         if !self.mirror.usage.budget.delay(Instant::now()).is_zero() {
@@ -171,6 +192,7 @@ impl Fetcher {
         let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
         let record_bytes = self.charge(&response);
         let is_empty = record_bytes == 0 && response.error_code == 0 && !has_waited;
+
         let data = response.responses.first()?.partitions.first()?;
         let bounds = SourceBounds::of(data);
         if !is_empty || data.error_code != 0 || bounds.log_start > cursor.position {
@@ -178,17 +200,29 @@ impl Fetcher {
         }
 
         // Ask the time index for the first record that is later than all local ones.
-        let newest = cursor.log.offset_of_max_timestamp().await.ok()?;
-        let later = OffsetQuery::Timestamp(newest.map_or(0, |newest| newest.timestamp.saturating_add(1).max(0)));
+        let newest_record = cursor.log.offset_of_max_timestamp().await.ok()?;
+        let next_timestamp = newest_record.map_or(0, |record| record.timestamp.saturating_add(1).max(0));
         let partition = cursor.replica.source_partition();
         let (topic_name, _) = &partition;
         let metadata = self.source.metadata(Some(std::slice::from_ref(topic_name))).await.ok()?;
-        let found = self.source.list_offsets(&metadata, &[partition], later).await.pop()?.ok()?;
+        let mut answers =
+            self.source.list_offsets(&metadata, &[partition], OffsetQuery::Timestamp(next_timestamp)).await;
+        let next_record_offset = answers.pop()?.ok()?;
 
         let offsets = cursor.position..bounds.last_stable;
-        let has_record = found.is_some_and(|found| offsets.contains(&found));
+        let has_record = next_record_offset.is_some_and(|offset| offsets.contains(&offset));
         if offsets.is_empty() || has_record { None } else { Some(offsets.end) }
     }
+}
+
+/// Counts this check if the cursor is stalled, and otherwise resets the count.
+/// A cursor that waits for a transaction marker keeps its position on purpose, so it is not stalled.
+fn update_stalled_checks(cursor: &mut Cursor) {
+    let is_stalled = cursor.position == cursor.checked_position
+        && cursor.position < cursor.source.last_stable
+        && cursor.markers.awaited.is_none();
+    cursor.checked_position = cursor.position;
+    cursor.stalled_checks = if is_stalled { cursor.stalled_checks + 1 } else { 0 };
 }
 
 /// Whether the partition was closed, or reopened without the records that were not durable.

@@ -1,5 +1,11 @@
 //! The task that fetches a mirror's partitions from one broker of the source. A fetch visits only the partitions in its
 //! response; all others are visited by the periodic check.
+//!
+//! The router sends the fetcher a [`Cursor`] for each partition. The fetcher then repeats these steps: wait for the bandwidth
+//! budget, fetch, let each cursor copy its records, publish the progress, and flush in the background.
+//!
+//! A partition is no longer fetched when it fails (it goes back to the router), when it reaches the time at which the mirror stops,
+//! or when it is *released*, which means that this broker is no longer to fetch it.
 
 mod check;
 
@@ -45,20 +51,24 @@ pub(super) struct Fetcher {
     cursors: HashMap<FetchKey, Cursor>,
     /// Partitions that have reached `stop_at_ms`. They are fetched again if their logs lose records.
     finished: Vec<Cursor>,
+    /// When the source broker last answered a fetch.
     contact: Contact,
-    /// When the last fetch that reported all changes was sent (ms since 1970).
+    /// When the last fetch was sent that was answered in full, and not withheld by throttling (ms since 1970).
     requested_ms: i64,
     /// A permit for each byte that may be appended before earlier ones are durable.
     undurable: Arc<Semaphore>,
+    /// The tasks that wait until appends are durable, and then return their permits to `undurable`.
     flushes: JoinSet<()>,
     /// The task that moves log starts. There is at most one.
     deletions: JoinSet<()>,
 }
 
-/// What a response has brought.
+/// The result of copying one response.
 struct Copied {
     appended: Appends,
+    /// Whether the fetch offset of any partition has moved.
     has_advanced: bool,
+    /// Whether any partition is still below the source's last stable offset.
     has_backlog: bool,
 }
 
@@ -130,10 +140,11 @@ impl Fetcher {
             return;
         }
         let key = cursor.replica.key.clone();
-        if self.cursors.get(&key).is_some_and(|known| !known.replica.is_released()) {
+        if self.cursors.get(&key).is_some_and(|old_cursor| !old_cursor.replica.is_released()) {
             return self.mirror.fail(cursor.replica, &Failure::Duplicate);
         }
 
+        // A released cursor of the same partition may still be here.
         self.remove(&key);
         self.session.add(key.clone(), cursor.fetch_position());
         self.cursors.insert(key, cursor);
@@ -145,6 +156,7 @@ impl Fetcher {
         Some(cursor)
     }
 
+    /// Stops fetching a partition, and hands it back to the router for another attempt.
     fn fail(&mut self, key: &FetchKey, failure: &Failure) {
         if let Some(cursor) = self.remove(key) {
             self.mirror.fail(cursor.replica, failure);
@@ -154,8 +166,8 @@ impl Fetcher {
     /// Fetches once, and returns the earliest time of the next fetch.
     async fn fetch(&mut self) -> Instant {
         self.try_fetch().await.unwrap_or_else(|error| {
-            // All partitions fail, also after a lost session: the source may have restarted with other
-            // records, so all are compared again.
+            // Even a lost fetch session fails all partitions. The source may have restarted with other
+            // records, and failing makes each partition compare its log with the source again.
             let failure = Failure::Source(error);
             let keys = self.cursors.keys().cloned().collect::<Vec<_>>();
             for key in &keys {
@@ -170,18 +182,18 @@ impl Fetcher {
         let (request, by_topic_id) = self.session.request(self.mirror.usage.budget.fetch_bytes(), supports_topic_ids);
         let request = request.with_max_wait_ms(self.mirror.broker.timing.fetch_wait.as_millis() as i32);
 
-        let started = Instant::now();
+        let sent_at = Instant::now();
         let requested_ms = self.mirror.broker.clock.now_ms();
         let response = self.connection.fetch(&request, by_topic_id).await?;
-        let received = Instant::now();
-        let bytes = self.charge(&response);
+        let received_at = Instant::now();
+        let record_bytes = self.charge(&response);
 
         if let Some(error) = ResponseError::try_from_code(response.error_code) {
             return Err(SourceError::Refused { what: format!("Fetch from {}", self.connection.server()), error });
         }
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64).min(MIRROR_SOURCE_THROTTLE);
         // A source that throttles withholds its response (KIP-219).
-        let is_withheld = !throttle.is_zero() && bytes == 0;
+        let is_withheld = !throttle.is_zero() && record_bytes == 0;
         let is_complete = self.session.accept(&response);
         if !is_complete && !is_withheld {
             let server = self.connection.server().to_owned();
@@ -189,20 +201,20 @@ impl Fetcher {
             return Err(SourceError::Malformed { server, reason });
         }
 
-        let copied = self.copy_response(&response, bytes, requested_ms).await;
+        let outcome = self.copy_response(&response, record_bytes, requested_ms).await;
         if !is_withheld {
-            *self.contact.lock() = received;
+            *self.contact.lock() = received_at;
             self.requested_ms = requested_ms;
         }
 
-        let interval = if !copied.has_advanced {
+        let interval = if !outcome.has_advanced {
             EMPTY_FETCH_INTERVAL
-        } else if copied.has_backlog {
+        } else if outcome.has_backlog {
             Duration::ZERO
         } else {
             LINGER
         };
-        Ok((started + interval).max(received + throttle))
+        Ok((sent_at + interval).max(received_at + throttle))
     }
 
     /// Charges the size of a response's records to the mirror's bandwidth budget, and returns that size.
@@ -213,10 +225,13 @@ impl Fetcher {
         bytes
     }
 
-    async fn copy_response(&mut self, response: &FetchResponse, bytes: usize, requested_ms: i64) -> Copied {
-        let permits = Arc::clone(&self.undurable).acquire_many_owned(bytes.min(MIRROR_UNDURABLE_BYTES) as u32).await;
+    /// Appends the records of a response, and starts their flush. Waits first while too many earlier bytes are not durable.
+    async fn copy_response(&mut self, response: &FetchResponse, record_bytes: usize, requested_ms: i64) -> Copied {
+        // A response above the limit takes all permits, because it would wait forever for more.
+        let permit_count = record_bytes.min(MIRROR_UNDURABLE_BYTES) as u32;
+        let permits = Arc::clone(&self.undurable).acquire_many_owned(permit_count).await;
 
-        let mut copied = Copied { appended: Appends::new(), has_advanced: false, has_backlog: false };
+        let mut outcome = Copied { appended: Appends::new(), has_advanced: false, has_backlog: false };
         for topic in &response.responses {
             let Some(name) = self.session.topic_name(topic) else { continue };
             for data in &topic.partitions {
@@ -224,36 +239,36 @@ impl Fetcher {
                 let size = size_of_records(data);
                 if size > 0
                     && let Some(cursor) = self.cursors.get(&key)
-                    && let Some(turn) = cursor.log.throttle(size)
+                    && let Some(backpressure) = cursor.log.throttle(size)
                 {
-                    turn.await;
+                    backpressure.await;
                 }
-                self.copy_partition(&key, data, requested_ms, &mut copied).await;
+                self.copy_partition(&key, data, requested_ms, &mut outcome).await;
             }
         }
 
-        self.flush(std::mem::take(&mut copied.appended.unflushed), permits);
-        copied
+        self.flush(std::mem::take(&mut outcome.appended.unflushed), permits);
+        outcome
     }
 
-    async fn copy_partition(&mut self, key: &FetchKey, data: &PartitionData, requested_ms: i64, copied: &mut Copied) {
+    async fn copy_partition(&mut self, key: &FetchKey, data: &PartitionData, requested_ms: i64, outcome: &mut Copied) {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
         if cursor.replica.is_released() {
             self.remove(key);
             return;
         }
 
-        let before = cursor.fetch_offset();
-        if let Err(failure) = cursor.copy(&self.mirror, data, &mut copied.appended).await {
+        let previous_offset = cursor.fetch_offset();
+        if let Err(failure) = cursor.copy(&self.mirror, data, &mut outcome.appended).await {
             return self.fail(key, &failure);
         }
         cursor.stop_if_complete(&self.mirror, requested_ms);
-        copied.has_advanced |= cursor.fetch_offset() != before;
-        copied.has_backlog |= cursor.position < cursor.source.last_stable;
+        outcome.has_advanced |= cursor.fetch_offset() != previous_offset;
+        outcome.has_backlog |= cursor.position < cursor.source.last_stable;
         self.publish(key);
     }
 
-    /// Passes a partition's progress on to the session and to its status.
+    /// Passes a partition's progress on to the session and to its status. A partition at its stop moves to `self.finished`.
     fn publish(&mut self, key: &FetchKey) {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
         // The session gets the replica's key, because `key` may point into a response's buffer and would keep it alive.
@@ -281,21 +296,21 @@ impl Fetcher {
         }
         drop(status);
 
-        if cursor.stop_offset.is_some()
-            && let Some(finished) = self.remove(key)
-        {
-            self.finished.push(finished);
+        if cursor.stop_offset.is_some() {
+            let finished_cursor = self.remove(key);
+            self.finished.extend(finished_cursor);
         }
     }
 
     /// Flushes in another task, so that the next fetch does not wait for it. The periodic check finds a failed flush.
-    fn flush(&mut self, appended: Vec<LogAppendInfo>, permits: impl Send + 'static) {
+    /// `permits` are held until the appends are durable.
+    fn flush(&mut self, appends: Vec<LogAppendInfo>, permits: impl Send + 'static) {
         // Remove the tasks that have finished.
         while self.flushes.try_join_next().is_some() {}
 
-        if !appended.is_empty() {
+        if !appends.is_empty() {
             self.flushes.spawn(async move {
-                for mut append in appended {
+                for mut append in appends {
                     let _ = append.wait_until_durable().await;
                 }
                 drop(permits);

@@ -75,9 +75,9 @@ impl MockSession {
 impl MockSource {
     pub(super) async fn fetch(&self, request: &MockRequest) -> Reply {
         let fetch: FetchRequest = request.decode();
-        let opened = self.shared.state.lock().open_session(&fetch, request.version);
-        let (id, mut session) = match opened {
-            Ok(opened) => opened,
+        let session_result = self.shared.state.lock().open_session(&fetch, request.version);
+        let (id, mut session) = match session_result {
+            Ok(id_and_session) => id_and_session,
             Err(error) => {
                 return Reply::response(request.version, &FetchResponse::default().with_error_code(error.code()));
             }
@@ -98,8 +98,8 @@ impl MockSource {
         };
 
         let response = session.respond(id, results);
-        if let Some(stored) = self.shared.state.lock().sessions.get_mut(&id) {
-            *stored = session;
+        if let Some(stored_session) = self.shared.state.lock().sessions.get_mut(&id) {
+            *stored_session = session;
         }
         Reply::response(request.version, &response)
     }
