@@ -2,6 +2,9 @@
 //!
 //! A request takes three steps: [`acknowledge`] changes the states in memory, [`Applied::wait_for_coordinator`] waits until
 //! they are stored, and [`Written::confirm`] checks that this broker still leads the partitions.
+//!
+//! A partition's *state* says which of its records the group's members hold or have finished. The leader's copy in memory is the
+//! *live* state, and the group's coordinator stores the durable one.
 
 use std::sync::Arc;
 
@@ -10,7 +13,6 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_log::store::PartitionId;
-use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
 use super::Broker;
@@ -28,10 +30,8 @@ pub type Acknowledgements<'a> = IndexMap<PartitionId, Vec<Acknowledgement<'a>>>;
 enum Changed {
     /// The request names the partition without acknowledgements.
     Nothing,
-    State {
-        live: Arc<LivePartition>,
-        confirmation: Confirmation,
-    },
+    /// The acknowledgements were applied. `confirmation` tells when the coordinator has stored them.
+    State { live: Arc<LivePartition>, confirmation: Confirmation },
 }
 
 /// Acknowledgements that the live states have, but the coordinator may not.
@@ -50,11 +50,11 @@ pub fn acknowledge(
     may_renew: bool,
 ) -> Applied {
     // A request without any acknowledgements gets results only for the partitions with an error.
-    let has_any = acknowledgements.values().any(|batches| !batches.is_empty());
+    let has_acknowledgements = acknowledgements.values().any(|batches| !batches.is_empty());
     let mut results = Vec::new();
     for (id, batches) in acknowledgements {
         let result = apply_to_partition(broker, access, leases, session, id, &batches, may_renew);
-        if has_any || result.is_err() {
+        if has_acknowledgements || result.is_err() {
             results.push((id, result));
         }
     }
@@ -79,16 +79,18 @@ fn apply_to_partition(
     }
 
     // Without a state no member holds records here. Kafka answers the same for partitions that were never fetched.
-    let no_state = || match broker.partition(topic, id.index) {
+    let no_state_error = || match broker.partition(topic, id.index) {
         Ok(_) => ShareError::new(ResponseError::UnknownTopicOrPartition, "no records of the partition are acquired"),
         Err(error) => error.into(),
     };
-    let live = session.group.partition(id).ok_or_else(no_state)?;
+    let live = session.group.partition(id).ok_or_else(no_state_error)?;
     live.log.check(broker, leases)?;
 
     let now = Instant::now().into_std();
-    let result = live.change(|state, config| state.acknowledge(session.holder(), batches, config, now));
-    if let Err(error) = result.ok_or_else(no_state)? {
+    let result = live
+        .change(|state, config| state.acknowledge(session.holder(), batches, config, now))
+        .ok_or_else(no_state_error)?;
+    if let Err(error) = result {
         let code =
             if error.is_invalid_request() { ResponseError::InvalidRequest } else { ResponseError::InvalidRecordState };
         return Err(ShareError::new(code, error));
@@ -100,16 +102,21 @@ fn apply_to_partition(
 }
 
 impl Applied {
+    /// Waits until the coordinator has stored the changed states, for at most `SHARE_STATE_TIMEOUT` in total.
     pub async fn wait_for_coordinator(self) -> Written {
         let mut outcomes = Outcomes::default();
         let deadline = Instant::now() + SHARE_STATE_TIMEOUT;
         let mut writes = Vec::new();
 
-        for (id, applied) in self.results {
+        for (id, result) in self.results {
             let outcome = outcomes.of(id);
-            match applied {
+            match result {
                 Ok(Changed::State { live, confirmation }) => {
-                    let is_stored = timeout_at(deadline, confirmation.wait()).await;
+                    let is_stored = match timeout_at(deadline, confirmation.wait()).await {
+                        Ok(true) => IsStored::Yes,
+                        Ok(false) => IsStored::PartitionClosed,
+                        Err(_) => IsStored::TimedOut,
+                    };
                     writes.push(StateWrite { id, live, is_stored });
                 }
                 Ok(Changed::Nothing) => outcome.acknowledge_error = None,
@@ -130,8 +137,14 @@ pub struct Written {
 struct StateWrite {
     id: PartitionId,
     live: Arc<LivePartition>,
-    /// `Ok(false)` means that the partition was closed before the coordinator answered.
-    is_stored: Result<bool, Elapsed>,
+    is_stored: IsStored,
+}
+
+enum IsStored {
+    Yes,
+    /// The live state was dropped before the coordinator confirmed the write.
+    PartitionClosed,
+    TimedOut,
 }
 
 impl Written {
@@ -139,6 +152,7 @@ impl Written {
         !self.writes.is_empty()
     }
 
+    /// Returns the result for each partition. It is a success if the state was stored, and this broker still leads the partition.
     pub fn confirm(mut self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Outcomes {
         for StateWrite { id, live, is_stored } in self.writes {
             self.outcomes.of(id).acknowledge_error = confirm(broker, leases, &live, is_stored).err();
@@ -151,18 +165,18 @@ fn confirm(
     broker: &dyn Broker,
     leases: &ConfirmedLeases,
     live: &LivePartition,
-    is_stored: Result<bool, Elapsed>,
+    is_stored: IsStored,
 ) -> Result<(), ShareError> {
     // Leadership is checked after the write, because a new leader may have loaded the state before the write arrived.
     live.log.check(broker, leases)?;
 
     match is_stored {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(ShareError::new(
+        IsStored::Yes => Ok(()),
+        IsStored::PartitionClosed => Err(ShareError::new(
             ResponseError::NotLeaderOrFollower,
             "the group's offsets were changed, or the partition has a new leader; records may be delivered again",
         )),
-        Err(_) => Err(ShareError::new(
+        IsStored::TimedOut => Err(ShareError::new(
             ResponseError::CoordinatorNotAvailable,
             "timed out storing the acknowledgement with the group's coordinator; records may be delivered again",
         )),

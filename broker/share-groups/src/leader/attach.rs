@@ -1,7 +1,8 @@
-//! Connects the new partitions of a session with their delivery states.
+//! *Attaches* the new partitions of a session: connects them with their delivery states, so that they can deliver records.
 //!
 //! A state is *live* while this broker has it in memory. If it is not, it is loaded from the coordinator. A live state is
 //! checked against the coordinator, because the group's offsets may have been reset while an earlier session kept it live.
+//! If they were, the live state is *outdated*: it is closed, and a new one is loaded.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use crate::state::Snapshot;
 /// result, because clients do not expect a coordinator's error in a fetch response.
 pub(super) type Attached = Vec<(PartitionId, Result<(), ShareError>)>;
 
-/// Attaches the session's unattached partitions. It adds to `results` as it goes, so that it can be cancelled.
+/// Attaches the session's unattached partitions. It adds to `results` as it goes, so that a cancelled call loses none.
 pub(super) async fn attach(
     broker: &Arc<dyn Broker>,
     access: &Access,
@@ -35,9 +36,9 @@ pub(super) async fn attach(
     results: &mut Attached,
 ) {
     let ids = session.state.lock().unattached.iter().copied().collect();
-    let outdated = attach_once(broker, access, leases, session, ids, results).await;
+    let outdated_ids = attach_once(broker, access, leases, session, ids, results).await;
     // The outdated states have been closed, so a second attempt loads them afresh.
-    attach_once(broker, access, leases, session, outdated, results).await;
+    attach_once(broker, access, leases, session, outdated_ids, results).await;
 }
 
 /// Makes one attempt to attach these partitions. Returns those whose live state was outdated.
@@ -55,13 +56,15 @@ async fn attach_once(
     }
 
     if partitions.iter().any(|live| live.needs_load()) {
-        let _loading = session.group.loading.lock().await;
-        let missing: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
-        let loads = missing.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker.as_ref(), leases, session, chunk));
+        let _load_guard = session.group.loading.lock().await;
+        // Another session may have loaded some of the states during the wait for the lock.
+        let partitions_to_load: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
+        let loads =
+            partitions_to_load.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker.as_ref(), leases, session, chunk));
         results.extend(join_all(loads).await.into_iter().flatten());
     }
 
-    let mut outdated = Vec::new();
+    let mut outdated_ids = Vec::new();
     for live in partitions {
         // A group's first start offset has to be durable before any delivery. Otherwise a new leader would resolve `latest`
         // to a later offset, and skip records.
@@ -74,7 +77,7 @@ async fn attach_once(
             session.queue.push(live.id());
             results.push((live.id(), Ok(())));
         } else if live.is_closed() {
-            outdated.push(live.id());
+            outdated_ids.push(live.id());
         }
     }
 
@@ -82,7 +85,7 @@ async fn attach_once(
     if state.unattached.is_empty() {
         state.unattached.shrink_to_fit();
     }
-    outdated
+    outdated_ids
 }
 
 /// Subscribes the session to the live states of these partitions, and returns them. Errors go to `results`.
@@ -96,9 +99,10 @@ fn subscribe(
 ) -> Vec<Arc<LivePartition>> {
     let mut partitions = Vec::new();
     for id in ids {
-        let subscribed = readable_topic(access, id)
-            .and_then(|topic| Ok(session.group.subscribe(broker, leases, topic, id.index, &session.queue)?));
-        let subscription = match subscribed {
+        let result = readable_topic(access, id).and_then(|topic| {
+            session.group.subscribe(broker, leases, topic, id.index, &session.queue).map_err(ShareError::from)
+        });
+        let subscription = match result {
             Ok(subscription) => Some(subscription),
             Err(error) => {
                 results.push((id, Err(error)));
@@ -106,6 +110,7 @@ fn subscribe(
             }
         };
 
+        // The session may have ended or dropped the partition meanwhile. The subscription is then dropped too.
         if let Some(slot) = session.state.lock().slots.get_mut(&id) {
             if let Some(subscription) = &subscription {
                 partitions.push(subscription.live.clone());
@@ -134,13 +139,14 @@ async fn load(
     let mut errors = Vec::new();
     for (live, load_result) in partitions.iter().zip(load_results) {
         let result = match load_result {
-            Ok(loaded) => install(broker, leases, live, loaded).await.map_err(ShareError::from),
+            Ok(state) => install(broker, leases, live, state).await.map_err(ShareError::from),
             Err(ResponseError::FencedLeaderEpoch) => Err(ResponseError::NotLeaderOrFollower.into()),
             // Kafka answers with this code for a partition that was never assigned.
             Err(error) if is_refusal(error) => Err(ShareError::new(
                 ResponseError::UnknownServerError,
                 "the share group has no state for this partition; subscribe to its topic first",
             )),
+            // The partition stays unattached without an error, so a later fetch tries again.
             Err(error) => {
                 tracing::debug!(group = &*session.group.name, %error, "delivery state not loaded, retrying");
                 Ok(())
@@ -158,18 +164,18 @@ async fn install(
     broker: &dyn Broker,
     leases: &ConfirmedLeases,
     live: &Arc<LivePartition>,
-    loaded: LoadedShareState,
+    loaded_state: LoadedShareState,
 ) -> Result<(), LogError> {
-    let is_stored = loaded.snapshot.is_some();
-    let snapshot = match loaded.snapshot {
+    let is_stored = loaded_state.snapshot.is_some();
+    let snapshot = match loaded_state.snapshot {
         Some(snapshot) => snapshot,
         None => Snapshot::at(first_offset(broker, &live.log.partition, live.group.rules().offset_reset).await?),
     };
 
-    // The check comes after the bounds are read, because those of a closed partition are 0.
-    let readable = live.log.partition.bounds().readable();
+    // A closed partition reports bounds of 0. Checking afterwards that it is open proves that these bounds are real.
+    let readable_offsets = live.log.partition.bounds().readable();
     live.log.check(broker, leases)?;
-    live.load(&snapshot, readable, loaded.state_epoch, is_stored);
+    live.load(&snapshot, readable_offsets, loaded_state.state_epoch, is_stored);
     Ok(())
 }
 

@@ -53,7 +53,7 @@ pub enum SharePeerResponse {
     DeadLettersStored,
 }
 
-/// Whether the coordinator would answer the same again. After other errors the request may have had its effect.
+/// Whether the coordinator has refused the request for good. After any other error the outcome is unknown, and a retry may work.
 pub(super) fn is_refusal(error: ResponseError) -> bool {
     use ResponseError::{FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound, InvalidRequest};
     matches!(error, FencedLeaderEpoch | FencedStateEpoch | GroupIdNotFound | InvalidRequest)

@@ -4,6 +4,11 @@
 //! To *visit* a partition is to read its log and acquire records from it. A fetch visits the partitions in its session's
 //! ready queue. If they have nothing, it *parks*: it sleeps until a partition is added to the queue. New records wake only
 //! one parked fetch, so a fetch that does not take them has to wake the next one.
+//!
+//! A partition can be visited only once it is *attached*: connected with its *live* state, the group's delivery state in memory.
+//! A partition is *cold* if its next records are only in the bucket. The fetch starts to load them, and is woken when they arrive.
+//!
+//! So each round of a fetch attaches new partitions, visits the ready ones, and then either responds or parks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +32,7 @@ use super::{ShareError, readable_topic};
 use crate::limits::{SHARE_READS_PER_VISIT, SHARE_STATE_RETRY_PAUSE, SHARE_STATE_TIMEOUT};
 use crate::state::{AcquireMode, AcquireRequest, Batch, LogRead};
 
-/// What the response may still take.
+/// The limits of a fetch. `max_records` and `max_bytes` count down as the response fills.
 pub struct FetchLimits {
     pub mode: AcquireMode,
     pub batch_size: i32,
@@ -51,27 +56,33 @@ pub struct ShareFetch<'a> {
     outcomes: &'a mut Outcomes,
     /// Partitions that have yet to be visited.
     ready: VecDeque<PartitionId>,
-    /// Partitions whose records are too few, too large, or being loaded.
+    /// Partitions to visit again in the next round, because their records are too few, too large, or being loaded.
     deferred: Vec<PartitionId>,
     /// Partitions that have records in the response.
     served: IndexSet<PartitionId>,
     /// The partition that ended the last wait, if one did.
     woken_for: Option<PartitionId>,
-    /// Partitions of this round whose next records are in the bucket. `at` is the place in `cold_logs`.
+    /// The cold partitions of this round. The field `at` of each is its index in `cold_logs`.
     cold: Vec<ColdPartition>,
     cold_logs: Vec<Arc<LivePartition>>,
+    /// Whether the next round has partitions to attach.
     should_attach: bool,
+    /// Whether a partition has an error that the client has not been told of. The fetch then responds without waiting.
     has_new_errors: bool,
 }
 
 impl Drop for ShareFetch<'_> {
     fn drop(&mut self) {
-        // This fetch may have been the only one that was woken for these partitions, so it wakes the next one for each.
-        let woken_for = [self.session.queue.unpark(), self.woken_for];
-        let passed_on: Vec<_> = woken_for.into_iter().flatten().chain(self.deferred.iter().copied()).collect();
-        self.session.queue.restore(self.deferred.drain(..).chain(self.ready.drain(..)).collect(), &self.served);
+        // This fetch may have been the only one that was woken for a partition. So it wakes the next fetch for the partitions
+        // that have woken it, and for those whose records it has left.
+        let pending_wakeup = self.session.queue.unpark();
+        let wakeups = pending_wakeup.into_iter().chain(self.woken_for);
+        let partitions_to_pass_on: Vec<_> = wakeups.chain(self.deferred.iter().copied()).collect();
 
-        for live in passed_on.into_iter().filter_map(|id| self.session.group.partition(id)) {
+        let unserved_partitions = self.deferred.drain(..).chain(self.ready.drain(..)).collect();
+        self.session.queue.restore(unserved_partitions, &self.served);
+
+        for live in partitions_to_pass_on.into_iter().filter_map(|id| self.session.group.partition(id)) {
             live.wake_next();
         }
     }
@@ -112,19 +123,14 @@ impl<'a> ShareFetch<'a> {
         }
     }
 
+    /// Runs rounds until there is something to respond, or the deadline has passed. The results go to `outcomes`.
     pub async fn run(mut self) {
-        let broker = self.broker;
-        let queue = &self.session.queue;
         loop {
             if self.should_attach {
                 self.should_attach = false;
                 self.attach().await;
             }
-            // Other connections of the client may have used up its quota during the wait.
-            if (self.is_throttled)()
-                || self.session.state.lock().slots.is_empty()
-                || broker.parts().stopping.is_cancelled()
-            {
+            if self.must_end() {
                 return;
             }
 
@@ -141,26 +147,42 @@ impl<'a> ShareFetch<'a> {
             if Instant::now() >= deadline {
                 return;
             }
-
-            let is_parked = queue.park();
-            if !is_parked {
-                tokio::task::yield_now().await;
-                continue;
-            }
-            tokio::select! {
-                () = queue.notify.notified() => {}
-                () = sleep_until(deadline) => {}
-                () = broker.parts().stopping.cancelled() => {}
-            }
-            self.woken_for = queue.unpark();
+            self.wait_for_records(deadline).await;
         }
     }
 
+    /// Whether the fetch has to end without visiting partitions.
+    fn must_end(&self) -> bool {
+        // The quota is checked in each round, because other connections of the client may have used it up during the wait.
+        (self.is_throttled)()
+            || self.session.state.lock().slots.is_empty()
+            || self.broker.parts().stopping.is_cancelled()
+    }
+
+    /// Parks until the fetch is woken, the deadline passes or the broker stops. Only yields if partitions are ready already.
+    async fn wait_for_records(&mut self, deadline: Instant) {
+        let broker = self.broker;
+        let queue = &self.session.queue;
+        let is_parked = queue.park();
+        if !is_parked {
+            tokio::task::yield_now().await;
+            return;
+        }
+
+        tokio::select! {
+            () = queue.notify.notified() => {}
+            () = sleep_until(deadline) => {}
+            () = broker.parts().stopping.cancelled() => {}
+        }
+        self.woken_for = queue.unpark();
+    }
+
+    /// Attaches the session's unattached partitions, as far as the coordinator answers in time, and reports their results.
     async fn attach(&mut self) {
         let mut results = Vec::new();
-        let attaching =
+        let attach_with_timeout =
             timeout(SHARE_STATE_TIMEOUT, attach(self.broker, self.access, self.leases, self.session, &mut results));
-        self.broker.parts().stopping.run_until_cancelled(Box::pin(attaching)).await;
+        self.broker.parts().stopping.run_until_cancelled(Box::pin(attach_with_timeout)).await;
         for (id, result) in results {
             self.report(id, result);
         }
@@ -186,7 +208,8 @@ impl<'a> ShareFetch<'a> {
                 }
             }
             Err(mut error) => {
-                // The topic was deleted. Kafka's sessions still know its name then, and so report an unknown name, not id.
+                // The topic was deleted during the session. Kafka reports UNKNOWN_TOPIC_OR_PARTITION in that case,
+                // because its sessions remember the topic's name.
                 if slot.was_attached && error.code == ResponseError::UnknownTopicId {
                     error = ResponseError::UnknownTopicOrPartition.into();
                 }
@@ -198,7 +221,7 @@ impl<'a> ShareFetch<'a> {
         }
     }
 
-    /// Marks the partition to be attached again. That also finds its error, if it has one.
+    /// Marks the partition as unattached. Attaching it again either succeeds, or finds the error to report.
     fn detach(&mut self, id: PartitionId) {
         let mut state = self.session.state.lock();
         if state.slots.contains_key(&id) {
@@ -209,11 +232,13 @@ impl<'a> ShareFetch<'a> {
     /// Acquires records from the ready partitions until the response is full. Returns whether any wait for the bucket.
     async fn visit_ready(&mut self) -> bool {
         let rules = self.session.group.refresh_rules(self.broker.as_ref());
-        let mut ready = self.session.queue.take();
-        ready.extend(self.deferred.drain(..).chain(self.ready.drain(..)));
-        self.ready.extend(ready);
+        // Going through the queue's set removes duplicates.
+        let mut partitions_to_visit = self.session.queue.take();
+        partitions_to_visit.extend(self.deferred.drain(..).chain(self.ready.drain(..)));
+        self.ready.extend(partitions_to_visit);
 
-        if self.limits.min_bytes > 1 && Instant::now() < self.limits.deadline && !self.has_min_bytes(&rules).await {
+        let waits_for_min_bytes = self.limits.min_bytes > 1 && Instant::now() < self.limits.deadline;
+        if waits_for_min_bytes && !self.has_min_bytes(&rules).await {
             self.deferred.extend(self.ready.drain(..));
             return false;
         }
@@ -232,58 +257,76 @@ impl<'a> ShareFetch<'a> {
             self.ready.pop_front();
         }
 
-        let cold = std::mem::take(&mut self.cold);
-        let logs = std::mem::take(&mut self.cold_logs);
-        start_loads(&cold, self.limits.max_bytes, |cold, bytes| {
-            logs[cold.at].log.partition.read_ahead(cold.next_offset, bytes, &self.session.queue.notify)
-        });
-        cold.iter().any(ColdPartition::is_waiting)
+        self.start_cold_loads()
     }
 
-    /// Whether the ready partitions have `min_bytes` of records.
-    /// It is also true if one has an error or records in the bucket, which a visit handles.
+    /// Starts to load the next records of this round's cold partitions. Returns whether any partition waits for its load.
+    fn start_cold_loads(&mut self) -> bool {
+        let cold_partitions = std::mem::take(&mut self.cold);
+        let cold_logs = std::mem::take(&mut self.cold_logs);
+        start_loads(&cold_partitions, self.limits.max_bytes, |cold_partition, bytes| {
+            let partition = &cold_logs[cold_partition.at].log.partition;
+            partition.read_ahead(cold_partition.next_offset, bytes, &self.session.queue.notify)
+        });
+        cold_partitions.iter().any(ColdPartition::is_waiting)
+    }
+
+    /// Whether the ready partitions have `min_bytes` of records. It is also true if one has an error or is cold, because only a
+    /// visit handles that.
+    ///
+    /// The session is registered as waiting with each partition before that is measured, so that further records wake the fetch.
     async fn has_min_bytes(&self, rules: &GroupRules) -> bool {
         let queue = &self.session.queue;
         let mut missing_bytes = self.limits.min_bytes;
         for live in self.ready.iter().filter_map(|id| self.session.attached(*id)) {
             live.wait_for_more(queue);
-            let from = match live.supply(queue, 1, rules) {
+            // Only the first offset is needed.
+            let max_records = 1;
+            let from = match live.supply(queue, max_records, rules) {
                 Supply::Records(offsets) => offsets.start,
                 Supply::Nothing if live.log.check(self.broker.as_ref(), self.leases).is_ok() => continue,
                 Supply::Nothing | Supply::Closed => return true,
             };
 
             let at_least_one = true;
-            let read = live
+            let read_result = live
                 .log
                 .partition
                 .fetch_buffered(from, missing_bytes, at_least_one, rules.isolation, &queue.notify)
                 .await;
-            let Ok((fetched, cold)) = read else { return true };
-            if cold.is_some() {
+            let Ok((log_read, cold_read)) = read_result else { return true };
+            if cold_read.is_some() {
                 return true;
             }
 
-            missing_bytes = missing_bytes.saturating_sub(fetched.slice.len());
-            // A read that stops before the visible end has left records that exceed the missing bytes.
-            if missing_bytes == 0 || fetched.slice.next_offset < fetched.bounds.visible_end(rules.isolation) {
+            missing_bytes = missing_bytes.saturating_sub(log_read.slice.len());
+            // A read stops before the visible end if the next batch is larger than the missing bytes, so there are enough.
+            let has_more_records = log_read.slice.next_offset < log_read.bounds.visible_end(rules.isolation);
+            if missing_bytes == 0 || has_more_records {
                 return true;
             }
         }
         false
     }
 
+    /// Reads a partition's log, and acquires records from it.
     async fn visit(&mut self, live: &Arc<LivePartition>, rules: &GroupRules) -> Result<(), ShareError> {
         let id = live.id();
         let queue = &self.session.queue;
         let log = &live.log;
+        // The topic may have been deleted, or the client's permission removed, since the partition was attached.
         readable_topic(self.access, id)?;
 
-        // A read brings nothing if another member was faster, or if it has only markers and aborted records.
+        // A read is repeated if it brings nothing, because another member was faster or it has only markers and aborted records.
         for attempt in 0..SHARE_READS_PER_VISIT {
             let mut offsets = match live.supply(queue, self.limits.max_records as u64, rules) {
                 Supply::Records(offsets) => offsets,
-                Supply::Nothing if log.check_open().is_ok() => return Ok(log.check(self.broker.as_ref(), self.leases)?),
+                Supply::Nothing if log.check_open().is_ok() => {
+                    // There are no records now. A lost lease is still reported to the client.
+                    log.check(self.broker.as_ref(), self.leases)?;
+                    return Ok(());
+                }
+                // The log or the live state was closed, so the partition needs a new live state.
                 Supply::Nothing | Supply::Closed => {
                     self.detach(id);
                     self.should_attach = true;
@@ -294,21 +337,24 @@ impl<'a> ShareFetch<'a> {
             // Each attempt doubles the least number of offsets to read, to get past long runs without records.
             offsets.end = offsets.end.max(offsets.start.saturating_add(1 << attempt));
             let from = offsets.start;
-            let is_first = self.served.is_empty();
-            let read = log
+            // The first batch of a response may exceed the size limit.
+            let at_least_one = self.served.is_empty();
+            let read_result = log
                 .partition
-                .list_batches(offsets, self.limits.max_bytes, is_first, rules.isolation, &queue.notify)
+                .list_batches(offsets, self.limits.max_bytes, at_least_one, rules.isolation, &queue.notify)
                 .await;
             // This is checked after the read: another broker may have taken over while this one was suspended.
             log.check(self.broker.as_ref(), self.leases)?;
-            let list = match read {
-                // Retention has moved the log's start.
+            let list = match read_result {
+                Ok(list) => list,
+                // Retention has moved the log start offset. The next attempt reads from the new one.
                 Err(LogError::OffsetOutOfRange { .. }) => continue,
-                read => read?,
+                Err(error) => return Err(error.into()),
             };
 
             let has_records = self.acquire(live, from, &list);
-            if !has_records && list.next_offset > from {
+            let has_passed_offsets = list.next_offset > from;
+            if !has_records && has_passed_offsets {
                 continue;
             }
 
@@ -334,7 +380,8 @@ impl<'a> ShareFetch<'a> {
         Ok(())
     }
 
-    /// Returns whether the member got records.
+    /// Locks records of the batches that were read from the offset `from`, and adds them to the response.
+    /// Returns whether the member got any.
     fn acquire(&mut self, live: &Arc<LivePartition>, from: i64, list: &BatchList) -> bool {
         let batches: Vec<_> = list
             .batches
@@ -350,12 +397,12 @@ impl<'a> ShareFetch<'a> {
         let request = AcquireRequest { member: self.session.holder(), mode, max_records, batch_size };
 
         let now = Instant::now().into_std();
-        let acquired = live.change(|state, config| state.acquire(&request, &read, config, now)).unwrap_or_default();
-        let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return false };
+        let ranges = live.change(|state, config| state.acquire(&request, &read, config, now)).unwrap_or_default();
+        let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return false };
 
         let records = list.slice(first.first_offset, last.last_offset);
-        let count: i64 = acquired.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
-        self.limits.max_records = max_records.saturating_sub(count.try_into().unwrap_or(i32::MAX));
+        let record_count: i64 = ranges.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
+        self.limits.max_records = max_records.saturating_sub(record_count.try_into().unwrap_or(i32::MAX));
         self.limits.max_bytes = self.limits.max_bytes.saturating_sub(records.len());
 
         // A session's first records come from only one partition. Kafka answers as soon as it has loaded the state of one
@@ -369,7 +416,7 @@ impl<'a> ShareFetch<'a> {
         self.broker.parts().metrics.count_fetched(live.log.topic.name.as_str(), records.len() as u64);
         let outcome = self.outcomes.of(live.id());
         outcome.records = records;
-        outcome.acquired = acquired;
+        outcome.acquired = ranges;
         true
     }
 }

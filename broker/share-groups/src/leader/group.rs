@@ -1,4 +1,9 @@
 //! A share group on this broker: its live partitions, its configs, and what its [task](super::group_task) has to do.
+//!
+//! A partition is *live* while its delivery state is in memory. The *agenda* is the task's work: the partitions that need its
+//! attention, and the next time at which a record lock or a redelivery delay ends.
+//!
+//! A group is created by its first session. Its task removes it when it has neither sessions nor live partitions.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -28,6 +33,7 @@ pub struct GroupRules {
     pub(super) delivery: DeliveryConfig,
     pub(super) isolation: IsolationLevel,
     pub(super) offset_reset: OffsetReset,
+    /// The version of the catalog from which these configs were read.
     pub(super) catalog_version: u64,
 }
 
@@ -113,22 +119,27 @@ impl LiveGroup {
         group
     }
 
+    /// Removes a session, and wakes the group's task, which removes the group if it is unused now.
     pub(super) fn leave(&self) {
         self.sessions.fetch_sub(1, Ordering::AcqRel);
         self.notify.notify_one();
     }
 
+    fn has_sessions(&self) -> bool {
+        self.sessions.load(Ordering::Acquire) > 0
+    }
+
     /// Removes a group without sessions from the broker, unless partitions still have work. Returns whether it did.
+    /// A stopping broker does not wait for that work.
     pub(super) fn remove_if_unused(&self, broker: &dyn Broker) -> bool {
-        let has_sessions = || self.sessions.load(Ordering::Acquire) > 0;
-        if has_sessions() {
+        if self.has_sessions() {
             return false;
         }
 
         // The sessions are checked again under the lock, where none can join.
         let mut groups = broker.leader().groups.lock();
         let is_unused =
-            !has_sessions() && (broker.parts().stopping.is_cancelled() || self.partitions.lock().is_empty());
+            !self.has_sessions() && (broker.parts().stopping.is_cancelled() || self.partitions.lock().is_empty());
         if is_unused {
             groups.remove(&self.name);
         }
@@ -140,12 +151,13 @@ impl LiveGroup {
         *self.rules.lock()
     }
 
+    /// Reads the group's configs again if the catalog has changed, and returns them.
     pub fn refresh_rules(&self, broker: &dyn Broker) -> GroupRules {
         let mut rules = self.rules.lock();
         if rules.catalog_version != broker.parts().catalog.image().version {
-            let before = std::mem::replace(&mut *rules, GroupRules::of(broker, &self.name));
-            if before.delivery.backoff != rules.delivery.backoff {
-                // Delays that have begun may end earlier.
+            let old_rules = std::mem::replace(&mut *rules, GroupRules::of(broker, &self.name));
+            if old_rules.delivery.backoff != rules.delivery.backoff {
+                // With the new backoff, running delays may end earlier, so the task has to look at them now.
                 self.note_timeout(Instant::now());
             }
         }
@@ -176,6 +188,7 @@ impl LiveGroup {
                 live.log.check(broker.as_ref(), leases)?;
                 return Ok(live.subscribe(queue));
             }
+            // The state or its log is closed, so a new state replaces it.
             live.close();
         }
 
@@ -188,7 +201,8 @@ impl LiveGroup {
     pub(super) fn remove_partition_if_unused(&self, live: &Arc<LivePartition>) {
         let mut partitions = self.partitions.lock();
         let is_closed = live.close_if_unused();
-        if is_closed && partitions.get(&live.id()).is_some_and(|known| Arc::ptr_eq(known, live)) {
+        // A newer state of the same partition may have replaced this one.
+        if is_closed && partitions.get(&live.id()).is_some_and(|current| Arc::ptr_eq(current, live)) {
             partitions.remove(&live.id());
         }
     }
@@ -201,19 +215,22 @@ impl LiveGroup {
         }
 
         // The partitions are dropped after the agenda's lock is released.
-        let due = std::mem::take(&mut self.agenda.lock().due);
-        drop(due);
+        let due_partitions = std::mem::take(&mut self.agenda.lock().due);
+        drop(due_partitions);
     }
 
+    /// Puts a partition on the agenda, and wakes the group's task.
     pub(super) fn schedule(&self, live: Arc<LivePartition>) {
         self.agenda.lock().due.push_back(live);
         self.notify.notify_one();
     }
 
+    /// Takes the next partition off the agenda.
     pub(super) fn next_due(&self) -> Option<Arc<LivePartition>> {
         self.agenda.lock().due.pop_front()
     }
 
+    /// Notes that a lock or delay ends at this time. Wakes the group's task if that is earlier than all others.
     pub(super) fn note_timeout(&self, at: Instant) {
         let mut agenda = self.agenda.lock();
         if agenda.timeout.is_none_or(|earliest| at < earliest) {
@@ -228,6 +245,7 @@ impl LiveGroup {
 
     /// Ends the locks and delays whose time is over.
     pub(super) fn expire(&self, now: Instant) {
+        // Each `change` below notes the next timeout of its partition again.
         self.agenda.lock().timeout = None;
         for live in self.partitions() {
             live.change(|state, config| state.expire(config, now.into_std()));

@@ -1,4 +1,8 @@
-//! The task of a share group on this broker: stores changed states with the coordinator, and ends locks and delays.
+//! The task of a share group on this broker. It has three jobs:
+//!
+//! - *Writes:* it stores the changed delivery states of partitions with the coordinator, several in one request.
+//! - *Expiry:* it ends the record locks and redelivery delays whose time is over.
+//! - *Checks:* it periodically asks the coordinator whether the stored states were reset or deleted.
 //!
 //! A write that fails is repeated with the newest state, so that members keep their records while the coordinator moves.
 
@@ -34,11 +38,13 @@ struct FinishedWrite {
 pub(super) struct GroupTask {
     broker: Arc<dyn Broker>,
     group: Arc<LiveGroup>,
+    /// The writes that are in flight.
     writes: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     /// After a failed write, no other starts before this time.
     paused_until: Option<Instant>,
     /// Since when writes fail, or when that was last logged.
     failing_since: Option<Instant>,
+    /// When all states are checked next.
     next_check: Instant,
     /// The next search for ended locks and delays does not run before this time.
     earliest_expiry: Instant,
@@ -68,7 +74,7 @@ impl GroupTask {
     pub(super) async fn run(mut self) {
         let group = self.group.clone();
         let stopping = self.broker.parts().stopping.child_token();
-        let mut stopped = pin!(stopping.cancelled());
+        let mut stop_signal = pin!(stopping.cancelled());
         let mut is_stopping = false;
         let mut timer = pin!(sleep_until(self.next_check));
 
@@ -86,16 +92,16 @@ impl GroupTask {
                 }
             }
 
-            let next = self.next_wakeup();
-            if next != timer.deadline() {
-                timer.as_mut().reset(next);
+            let wake_at = self.next_wakeup();
+            if wake_at != timer.deadline() {
+                timer.as_mut().reset(wake_at);
             }
             tokio::select! {
-                Some(finished) = self.writes.next() => self.finish_write(finished),
+                Some(write) = self.writes.next() => self.finish_write(write),
                 () = group.notify.notified() => {}
                 () = &mut timer => self.run_timers(),
                 // A stopping broker wakes the task once, because the group may then be removed although it has partitions.
-                () = &mut stopped, if !is_stopping => is_stopping = true,
+                () = &mut stop_signal, if !is_stopping => is_stopping = true,
             }
         }
     }
@@ -135,7 +141,8 @@ impl GroupTask {
         }
     }
 
-    /// Works through the group's agenda. Returns whether there was something to write.
+    /// Starts one write with the next partitions that the group has scheduled, and removes those among them that are unused.
+    /// Returns false if there was nothing to write.
     fn start_write(&mut self) -> bool {
         let mut partitions = Vec::new();
         let mut writes = Vec::new();
@@ -166,11 +173,12 @@ impl GroupTask {
         true
     }
 
+    /// Passes the coordinator's answer on to each partition. A state that it has refused is outdated, and is closed.
     fn finish_write(&mut self, FinishedWrite { partitions, results }: FinishedWrite) {
         let mut failure = None;
-        for (at, (live, sequence)) in partitions.into_iter().enumerate() {
+        for (index, (live, sequence)) in partitions.into_iter().enumerate() {
             let result = match &results {
-                Ok(results) => results[at],
+                Ok(results) => results[index],
                 Err(error) => Err(*error),
             };
             match result {
@@ -189,11 +197,14 @@ impl GroupTask {
             }
         }
 
-        let Some(error) = failure else {
-            self.failing_since = None;
-            return;
-        };
+        match failure {
+            Some(error) => self.pause_after_failure(error),
+            None => self.failing_since = None,
+        }
+    }
 
+    /// Delays the next write. While writes keep failing, logs a warning once per [`SHARE_STATE_TIMEOUT`].
+    fn pause_after_failure(&mut self, error: ResponseError) {
         let now = Instant::now();
         self.paused_until = Some(now + SHARE_STATE_RETRY_PAUSE);
         let failing_since = *self.failing_since.get_or_insert(now);

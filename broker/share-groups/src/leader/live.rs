@@ -3,6 +3,12 @@
 //! The state is stored with the group's coordinator. A *check* asks the coordinator whether the stored state was reset or
 //! deleted. Each change and each check gets a sequence number. A write carries the whole state, so its success confirms
 //! all numbers up to its own.
+//!
+//! A partition does not write by itself. It puts itself on the *agenda*, the work queue of the group's task, which then calls
+//! [`LivePartition::take_work`] and [`LivePartition::finish_write`].
+//!
+//! Sessions *subscribe* to the partition, and are identified by their ready queues. A session whose fetch finds no records *waits*.
+//! When there are records again, the partition adds itself to the queues of waiting sessions, until that wakes a sleeping fetch.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,8 +49,10 @@ enum Phase {
     Closed,
 }
 
+/// The delivery state, and how far the coordinator has it. A write is due while `wanted` is above `sent`.
 struct Loaded {
     state: SharePartition,
+    /// The epoch that the coordinator gave with the load. It refuses writes with an outdated one.
     state_epoch: u64,
     /// The sequence number of the last change.
     changed: u64,
@@ -60,6 +68,7 @@ struct Loaded {
     dead_letters: Option<AbortOnDropHandle<()>>,
 }
 
+/// A caller that waits for a [`Confirmation`].
 struct Waiter {
     sequence: u64,
     sender: oneshot::Sender<()>,
@@ -74,7 +83,7 @@ pub(super) enum WriteOutcome {
 
 struct Subscriber {
     queue: Arc<ReadyQueue>,
-    /// Whether the session's last visit found no records.
+    /// Whether the session is to be woken for the next records.
     is_waiting: bool,
 }
 
@@ -110,16 +119,18 @@ impl Confirmation {
     }
 }
 
-/// What a visit of a fetch finds.
+/// What the partition has for a fetch.
 pub(super) enum Supply {
     /// The offsets to read.
     Records(Range<Offset>),
     /// There are no records now. The session is woken when there are some.
     Nothing,
+    /// The state is closed or not loaded.
     Closed,
 }
 
 impl Inner {
+    /// The index of the subscriber with this queue.
     fn position(&self, queue: &Arc<ReadyQueue>) -> Option<usize> {
         self.subscribers.iter().position(|subscriber| Arc::ptr_eq(&subscriber.queue, queue))
     }
@@ -138,6 +149,7 @@ impl Inner {
         loaded.wanted > loaded.sent || loaded.has_new_dead_letters()
     }
 
+    /// Whether the partition can be dropped without losing a subscriber, an unstored change, a lock, a delay or a dead letter.
     fn is_unused(&self) -> bool {
         match &self.phase {
             Phase::NotLoaded => self.subscribers.is_empty(),
@@ -150,6 +162,7 @@ impl Inner {
 }
 
 impl Loaded {
+    /// Takes the next sequence number if the state has changed since the last call, which makes a write due.
     fn note_change(&mut self) {
         let has_changed = self.state.take_change();
         if has_changed {
@@ -164,11 +177,13 @@ impl Loaded {
         }
 
         let (sender, receiver) = oneshot::channel();
+        // Forget the callers that have stopped waiting.
         self.waiters.retain(|waiter| !waiter.sender.is_closed());
         self.waiters.push(Waiter { sequence: self.wanted, sender });
         Confirmation::Pending(receiver)
     }
 
+    /// Whether dead letters are due, and no task is writing any.
     fn has_new_dead_letters(&self) -> bool {
         self.dead_letters.is_none() && self.state.dead_letters().next().is_some()
     }
@@ -198,15 +213,21 @@ impl LivePartition {
     }
 
     /// Sets the loaded state. `is_stored` is false for the first state of a partition, which the coordinator does not have yet.
-    pub(super) fn load(self: &Arc<Self>, snapshot: &Snapshot, log: Range<Offset>, state_epoch: u64, is_stored: bool) {
-        let state = SharePartition::new(snapshot, log, Instant::now().into_std());
+    pub(super) fn load(
+        self: &Arc<Self>,
+        snapshot: &Snapshot,
+        log_offsets: Range<Offset>,
+        state_epoch: u64,
+        is_stored: bool,
+    ) {
+        let state = SharePartition::new(snapshot, log_offsets, Instant::now().into_std());
         // A state that is not stored counts as the first change.
-        let changed = if is_stored { 0 } else { 1 };
+        let sequence = if is_stored { 0 } else { 1 };
         let mut loaded = Loaded {
             state,
             state_epoch,
-            changed,
-            wanted: changed,
+            changed: sequence,
+            wanted: sequence,
             sent: 0,
             confirmed: 0,
             waiters: Vec::new(),
@@ -266,7 +287,8 @@ impl LivePartition {
         Some(result)
     }
 
-    /// Where to read the log for up to `max_records` records.
+    /// Returns where to read the log for up to `max_records` records. If there are none, marks the session as waiting.
+    /// It first finishes the records that the log has deleted.
     pub(super) fn supply(self: &Arc<Self>, queue: &Arc<ReadyQueue>, max_records: u64, rules: &GroupRules) -> Supply {
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return Supply::Closed };
@@ -293,12 +315,13 @@ impl LivePartition {
         self.inner.lock().add_waiter(queue);
     }
 
-    /// Wakes one parked fetch, if there are records for it.
+    /// Wakes one sleeping fetch, if there are records for it.
     pub(super) fn wake_next(&self) {
         let rules = self.group.rules();
         self.wake_first(&mut self.inner.lock(), &rules);
     }
 
+    /// If records can be acquired, tells the waiting sessions in turn, until one of them has a sleeping fetch to wake.
     fn wake_first(&self, inner: &mut Inner, rules: &GroupRules) {
         let Phase::Loaded(loaded) = &inner.phase else { return };
         if !inner.subscribers.iter().any(|subscriber| subscriber.is_waiting) {
@@ -318,7 +341,7 @@ impl LivePartition {
         }
     }
 
-    /// Has all sessions visit the partition.
+    /// Adds the partition to the ready queues of all sessions, so that their fetches look at it again.
     pub(super) fn wake_all(&self) {
         for subscriber in &self.inner.lock().subscribers {
             subscriber.queue.push(self.id());
@@ -338,6 +361,7 @@ impl LivePartition {
         self.wake_all();
     }
 
+    /// Returns whether the partition is closed now.
     pub(super) fn close_if_unused(&self) -> bool {
         let mut inner = self.inner.lock();
         let is_unused = inner.is_unused();
@@ -347,6 +371,7 @@ impl LivePartition {
         is_unused
     }
 
+    /// Puts the partition on the agenda if the group's task has to write something for it, or to remove it.
     fn schedule_if_due(self: &Arc<Self>, inner: &mut Inner) {
         if !inner.is_due && (inner.has_work() || inner.is_unused()) {
             inner.is_due = true;
@@ -354,7 +379,8 @@ impl LivePartition {
         }
     }
 
-    /// Starts to write dead letters, and returns what to send to the coordinator. The group's task calls it.
+    /// Called by the group's task when it takes the partition off the agenda. Starts a task for dead letters that are due,
+    /// and returns the write to send to the coordinator, if one is due.
     pub(super) fn take_work(self: &Arc<Self>, broker: &Arc<dyn Broker>) -> Option<ShareStateWrite> {
         let mut inner = self.inner.lock();
         inner.is_due = false;
@@ -380,20 +406,24 @@ impl LivePartition {
         })
     }
 
+    /// Takes the outcome of the write with this sequence number. Writes can finish out of order.
     pub(super) fn finish_write(self: &Arc<Self>, sequence: u64, outcome: WriteOutcome) {
         let mut inner = self.inner.lock();
         let Phase::Loaded(loaded) = &mut inner.phase else { return };
 
-        if outcome == WriteOutcome::Stored {
-            loaded.confirmed = loaded.confirmed.max(sequence);
-            loaded.sent = loaded.sent.max(sequence);
-            for waiter in loaded.waiters.extract_if(.., |waiter| waiter.sequence <= sequence) {
-                let _ = waiter.sender.send(());
+        match outcome {
+            WriteOutcome::Stored => {
+                loaded.confirmed = loaded.confirmed.max(sequence);
+                loaded.sent = loaded.sent.max(sequence);
+                for waiter in loaded.waiters.extract_if(.., |waiter| waiter.sequence <= sequence) {
+                    let _ = waiter.sender.send(());
+                }
+                loaded.waiters.shrink_to_fit();
             }
-            loaded.waiters.shrink_to_fit();
-        } else if sequence == loaded.sent {
             // The latest write has failed, so the state has to be sent again.
-            loaded.sent = loaded.confirmed;
+            WriteOutcome::Failed if sequence == loaded.sent => loaded.sent = loaded.confirmed,
+            // Another write has taken the place of this one.
+            WriteOutcome::Failed => {}
         }
 
         self.schedule_if_due(&mut inner);
@@ -401,17 +431,19 @@ impl LivePartition {
 
     /// Writes the dead letters that are due, and then finishes their records.
     async fn archive(self: Arc<Self>, broker: Arc<dyn Broker>) {
-        let mut due = Vec::new();
-        self.inspect(|state| due.extend(state.dead_letters()));
-        let unwritten =
-            super::dead_letters::write(&broker, &self.group.name, &self.log.topic, &self.log.partition, &due).await;
+        let mut due_ranges = Vec::new();
+        self.inspect(|state| due_ranges.extend(state.dead_letters()));
+        let ranges_without_letters =
+            super::dead_letters::write(&broker, &self.group.name, &self.log.topic, &self.log.partition, &due_ranges)
+                .await;
 
         self.group.refresh_rules(broker.as_ref());
         self.change(|state, _| {
-            for range in unwritten {
+            for range in ranges_without_letters {
                 state.discard(range.offsets);
             }
-            for range in due {
+            // This skips the records that were just discarded.
+            for range in due_ranges {
                 state.archive(range.offsets);
             }
         });
@@ -431,15 +463,15 @@ fn offsets_to_read(
     max_records: u64,
     config: &DeliveryConfig,
 ) -> Option<Range<Offset>> {
-    let wanted = state.acquirable(readable_end, config).min(max_records);
-    if wanted == 0 {
+    let record_count = state.acquirable(readable_end, config).min(max_records);
+    if record_count == 0 {
         return None;
     }
     let from = state.next_offset(config)?;
 
     // Released records may be far apart, so the range is doubled until it has enough.
-    let mut len = wanted as Offset;
-    while state.acquirable(from.saturating_add(len), config) < wanted {
+    let mut len = record_count as Offset;
+    while state.acquirable(from.saturating_add(len), config) < record_count {
         len = len.saturating_mul(2);
     }
     Some(from..from.saturating_add(len))

@@ -63,11 +63,14 @@ impl ShareLeader {
     }
 }
 
+/// What the response says about one partition.
 #[derive(Default)]
 pub struct Outcome {
+    /// Why the partition could not be fetched.
     pub error: Option<ShareError>,
     pub acknowledge_error: Option<ShareError>,
     pub records: BatchSlice,
+    /// The offsets in `records` that the member now holds. The batches may have other records too.
     pub acquired: Vec<AcquiredRange>,
 }
 
@@ -76,6 +79,7 @@ pub struct Outcome {
 pub struct Outcomes(pub IndexMap<PartitionId, Outcome>);
 
 impl Outcomes {
+    /// Returns a partition's outcome, and adds the partition to the response if it is not there yet.
     pub fn of(&mut self, id: PartitionId) -> &mut Outcome {
         self.0.entry(id).or_default()
     }

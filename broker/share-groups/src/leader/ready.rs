@@ -1,5 +1,6 @@
 //! The partitions of a session that may have records. A fetch visits only these, so idle partitions cost it nothing.
 //!
+//! A fetch that finds no records *parks*: it sleeps until a partition is added to its session's queue.
 //! A partition with records wakes one parked fetch. That fetch wakes the next one if it leaves records behind, or if it
 //! ends without visiting the partition.
 
@@ -21,6 +22,7 @@ pub(super) struct ReadyQueue {
 struct State {
     ready: IndexSet<PartitionId>,
     is_parked: bool,
+    /// The partition that has woken the parked fetch.
     woken_for: Option<PartitionId>,
 }
 

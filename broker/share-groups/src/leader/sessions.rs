@@ -1,6 +1,9 @@
 //! Share sessions: the partitions that a member reads from this broker, and the epoch of its next request.
 //!
 //! A session belongs to the principal that opened it, and ends with the connection on which that happened.
+//!
+//! Each partition of a session has a [`Slot`]. The partition is *attached*, and can deliver records, once the slot has subscribed
+//! to the partition's delivery state and the coordinator has confirmed that state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -57,7 +60,9 @@ impl SessionKey {
 #[derive(Default)]
 pub(super) struct SessionTable {
     sessions: HashMap<SessionKey, Arc<ShareSession>>,
+    /// How many sessions each principal has, for the broker's limit.
     held_sessions: Arc<Holdings>,
+    /// How many partitions each principal has in its sessions, for the broker's limit.
     held_partitions: Arc<Holdings>,
 }
 
@@ -65,6 +70,7 @@ impl SessionTable {
     /// Removes a session from the table. Its member keeps the records that it holds.
     fn remove(&mut self, key: &SessionKey) -> Option<Arc<ShareSession>> {
         let session = self.sessions.remove(key)?;
+        // Clearing the state ends the subscriptions. A waiting fetch is woken, finds no partitions, and responds.
         *session.state.lock() = SessionState::default();
         session.queue.notify.notify_one();
         Some(session)
@@ -73,16 +79,16 @@ impl SessionTable {
     /// Adds and removes partitions of a session. Returns those that are new in it.
     fn update(&mut self, session: &ShareSession, change: &SessionChange) -> Result<Vec<PartitionId>, ShareError> {
         let mut state = session.state.lock();
-        let added: IndexSet<_> = change.added.iter().copied().filter(|id| !state.slots.contains_key(id)).collect();
+        let new_ids: IndexSet<_> = change.added.iter().copied().filter(|id| !state.slots.contains_key(id)).collect();
         let limit = SharedLimit::fixed(SHARE_SESSION_PARTITIONS);
-        if !self.held_partitions.admits(limit, Some(&session.key.principal), added.len() as u64) {
+        if !self.held_partitions.admits(limit, Some(&session.key.principal), new_ids.len() as u64) {
             let message =
                 format!("the broker's share sessions would have more than {SHARE_SESSION_PARTITIONS} partitions");
             return Err(ShareError::new(ResponseError::ShareSessionLimitReached, message));
         }
 
-        state.slots.extend(added.iter().map(|id| (*id, Slot::default())));
-        state.unattached.extend(&added);
+        state.slots.extend(new_ids.iter().map(|id| (*id, Slot::default())));
+        state.unattached.extend(&new_ids);
         for id in &change.forgotten {
             state.slots.remove(id);
             state.unattached.swap_remove(id);
@@ -92,7 +98,9 @@ impl SessionTable {
         if let Some(holdings) = &mut state.holdings {
             holdings.partitions.set(count);
         }
-        Ok(added.into_iter().filter(|id| state.slots.contains_key(id)).collect())
+
+        // A request may add and forget the same partition.
+        Ok(new_ids.into_iter().filter(|id| state.slots.contains_key(id)).collect())
     }
 }
 
@@ -114,7 +122,9 @@ pub struct ShareSession {
 #[derive(Default)]
 pub(super) struct SessionState {
     next_epoch: i32,
+    /// `None` once the session has ended.
     holdings: Option<SessionHoldings>,
+    /// Whether any fetch of this session has returned records.
     pub(super) has_delivered: bool,
     /// The version of the catalog with which all partitions were last visited.
     pub(super) catalog_version: u64,
@@ -149,10 +159,12 @@ impl ShareSession {
         }
     }
 
+    /// The name under which the session locks records.
     pub(super) fn holder(&self) -> &Arc<str> {
         &self.key.holder
     }
 
+    /// The delivery state of a partition, or `None` if the partition is not in the session or not attached.
     pub(super) fn attached(&self, id: PartitionId) -> Option<Arc<LivePartition>> {
         let state = self.state.lock();
         if state.unattached.contains(&id) {
@@ -163,7 +175,7 @@ impl ShareSession {
     }
 
     fn release_records(&self, broker: &dyn Broker) {
-        // A broker that stops is not the records' fault, so their delivery does not count.
+        // Releasing records counts as a failed delivery. That must not happen only because the broker stops.
         if broker.parts().stopping.is_cancelled() {
             return;
         }
@@ -194,7 +206,7 @@ impl ShareLeader {
         let mut table = self.sessions.lock();
         let limit = broker.parts().settings.max_sessions;
         // The earlier session is kept until the end of this call, so that the group is never without a session in between.
-        let _earlier = table.remove(&key);
+        let _earlier_session = table.remove(&key);
         let principal = Some(&*key.principal);
         if !table.held_sessions.admits(SharedLimit(limit as u64), principal, 1) {
             let message = format!("the broker has {limit} share sessions; raise share_groups.max_sessions");
@@ -213,12 +225,12 @@ impl ShareLeader {
             state: Mutex::new(SessionState { next_epoch: 1, holdings, ..SessionState::default() }),
         });
 
-        let added = table.update(&session, change)?;
+        let new_ids = table.update(&session, change)?;
         table.sessions.insert(key, session.clone());
-        Ok((session, added))
+        Ok((session, new_ids))
     }
 
-    /// How many sessions each principal holds, and how many partitions in them.
+    /// Returns two counts for each principal: first its sessions, and second the partitions in them.
     pub fn session_holdings(&self) -> [Arc<Holdings>; 2] {
         let table = self.sessions.lock();
         [table.held_sessions.clone(), table.held_partitions.clone()]
@@ -226,7 +238,7 @@ impl ShareLeader {
 
     /// Ends the sessions of a connection that has ended.
     pub fn close_sessions(&self, broker: &dyn Broker, connection: ConnectionId) {
-        let ended: Vec<_> = self
+        let sessions_to_close: Vec<_> = self
             .sessions
             .lock()
             .sessions
@@ -234,12 +246,12 @@ impl ShareLeader {
             .filter(|session| session.connection == connection)
             .cloned()
             .collect();
-        for session in &ended {
+        for session in &sessions_to_close {
             session.close(broker);
         }
     }
 
-    /// Accepts the next request of a session. Returns it with its new partitions.
+    /// Checks the epoch of a session's next request, and applies its change. Returns the session and its new partitions.
     pub fn continue_session(
         &self,
         key: &SessionKey,
@@ -255,9 +267,9 @@ impl ShareLeader {
             return Err(ResponseError::InvalidShareSessionEpoch.into());
         }
 
-        let added = table.update(&session, change)?;
+        let new_ids = table.update(&session, change)?;
         // After the largest epoch comes 1, because 0 would open a new session.
         session.state.lock().next_epoch = epoch.checked_add(1).unwrap_or(1);
-        Ok((session, added))
+        Ok((session, new_ids))
     }
 }

@@ -1,4 +1,8 @@
 //! Watches the log of a partition for all share groups that read it.
+//!
+//! A log's *readers* are the groups' delivery states of the partition ([`LivePartition`]). One task for each log wakes them when
+//! records arrive, and closes them when the partition fails, is closed, or gets another leader epoch. It also ends when no reader
+//! is left.
 
 use std::sync::{Arc, Weak};
 
@@ -15,6 +19,16 @@ use super::Broker;
 use super::live::LivePartition;
 use crate::limits::SHARE_LOG_CHECK_INTERVAL;
 
+/// With this epoch, `check_epoch` checks only that the partition is open.
+const ANY_LEADER_EPOCH: i32 = -1;
+
+/// When a log is removed from the broker's table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unregister {
+    Always,
+    WithoutReaders,
+}
+
 /// A partition in one leader epoch.
 pub(super) struct WatchedLog {
     /// The topic as it was when the partition was looked up. It names the shard whose lease counts.
@@ -25,7 +39,7 @@ pub(super) struct WatchedLog {
 }
 
 impl WatchedLog {
-    /// Creates a live partition that is told about changes of the log.
+    /// Creates a reader with `create`, and adds it to the partition's watched log. The first reader starts the log's task.
     pub(super) fn add_reader(
         broker: &Arc<dyn Broker>,
         leases: &ConfirmedLeases,
@@ -36,14 +50,16 @@ impl WatchedLog {
         let partition = broker.partition(topic, index)?;
         let changes = partition.watch();
         let leader_epoch = partition.leader_epoch();
-        let new = Self { topic: topic.clone(), partition, leader_epoch, readers: Mutex::default() };
-        new.check(broker.as_ref(), leases)?;
+        let new_log = Self { topic: topic.clone(), partition, leader_epoch, readers: Mutex::default() };
+        new_log.check(broker.as_ref(), leases)?;
 
         let mut logs = broker.leader().logs.lock();
-        let log = match logs.get(&new.partition.id()) {
-            Some(log) if Arc::ptr_eq(&log.partition, &new.partition) && log.leader_epoch == leader_epoch => log.clone(),
+        let log = match logs.get(&new_log.partition.id()) {
+            Some(log) if Arc::ptr_eq(&log.partition, &new_log.partition) && log.leader_epoch == leader_epoch => {
+                log.clone()
+            }
             _ => {
-                let log = Arc::new(new);
+                let log = Arc::new(new_log);
                 logs.insert(log.partition.id(), log.clone());
                 tokio::spawn(essential("share partition", log.clone().run(broker.clone(), changes)));
                 log
@@ -55,15 +71,15 @@ impl WatchedLog {
         Ok(live)
     }
 
-    /// Whether this broker still leads the partition, and has done so since the log is watched.
+    /// Fails unless the partition is still open in the same leader epoch, and this broker has its lease.
     pub(super) fn check(&self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Result<(), LogError> {
         self.check_open()?;
         broker.check_lease(&self.topic, self.partition.id().index, leases)
     }
 
+    /// Fails unless the partition is still open in the same leader epoch.
     pub(super) fn check_open(&self) -> Result<(), LogError> {
-        // An epoch of -1 matches any, so this only fails if the partition is not open.
-        self.partition.check_epoch(-1)?;
+        self.partition.check_epoch(ANY_LEADER_EPOCH)?;
         if self.partition.leader_epoch() == self.leader_epoch { Ok(()) } else { Err(LogError::NotLeader) }
     }
 
@@ -81,7 +97,7 @@ impl WatchedLog {
                     self.for_each_reader(|live| live.wake_next());
                 }
                 _ = checks.tick() => {
-                    let is_unregistered = self.unregister_if(broker.as_ref(), |readers| readers.is_empty());
+                    let is_unregistered = self.unregister_if(broker.as_ref(), Unregister::WithoutReaders);
                     if is_unregistered {
                         return;
                     }
@@ -90,13 +106,14 @@ impl WatchedLog {
             }
         }
 
-        self.unregister_if(broker.as_ref(), |_| true);
+        self.unregister_if(broker.as_ref(), Unregister::Always);
         self.for_each_reader(|live| live.close());
     }
 
-    /// Tells the readers if the lease is lost, or if the log start has moved away from `known_start`.
+    /// Tells the readers if the lease is lost, or if the log start offset is no longer `known_start`, which is then updated.
     fn check_lease_and_log_start(&self, broker: &dyn Broker, known_start: &mut Offset) {
-        // The states are kept: if the lease is renewed, members still hold their records.
+        // Without the lease, all fetches are woken to report the error. The readers are not closed, so that members
+        // still hold their records if the lease is renewed.
         if self.check(broker, &ConfirmedLeases::NONE).is_err() {
             self.for_each_reader(|live| live.wake_all());
         }
@@ -110,19 +127,15 @@ impl WatchedLog {
         }
     }
 
-    /// Removes the log from the broker's table if its remaining readers meet `condition`, and returns whether they do.
+    /// Forgets the readers that were dropped, and removes the log from the broker's table if `condition` holds. Returns whether it holds.
     /// A removed log gets no new readers.
-    fn unregister_if(
-        self: &Arc<Self>,
-        broker: &dyn Broker,
-        condition: impl Fn(&[Weak<LivePartition>]) -> bool,
-    ) -> bool {
+    fn unregister_if(self: &Arc<Self>, broker: &dyn Broker, condition: Unregister) -> bool {
         let id = self.partition.id();
         let mut logs = broker.leader().logs.lock();
         let mut readers = self.readers.lock();
         readers.retain(|live| live.strong_count() > 0);
 
-        if !condition(&readers) {
+        if condition == Unregister::WithoutReaders && !readers.is_empty() {
             return false;
         }
 

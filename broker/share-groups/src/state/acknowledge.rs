@@ -1,4 +1,7 @@
 //! Acknowledgements. Those of one request for one partition are checked first, and then applied together.
+//!
+//! They change the partition's *window*: the offsets from the start offset to the last delivered one, kept as *spans* of
+//! neighboring offsets in the same state.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -65,7 +68,7 @@ impl AcknowledgeError {
 impl SharePartition {
     /// Applies all acknowledgements or none. Offsets below the start offset are ignored, as in Kafka.
     ///
-    /// Success may be confirmed once the state after this call is stored, even if the call did not change it.
+    /// The caller must not tell the client of a success before the state after this call is stored, even if the call did not change it.
     pub fn acknowledge(
         &mut self,
         member: &str,
@@ -107,6 +110,7 @@ impl SharePartition {
         Ok(())
     }
 
+    /// Fails unless the member holds the lock of every acknowledged offset from the start offset on.
     fn check_holder(&self, member: &str, acknowledgement: &Acknowledgement<'_>) -> Result<(), AcknowledgeError> {
         let first = acknowledgement.first_offset.max(self.window.start());
         let last = acknowledgement.last_offset;
@@ -125,12 +129,15 @@ impl SharePartition {
     }
 }
 
+/// Checks what does not depend on the state: the order of the offsets, and the number and values of the types.
 fn check_form(acknowledgements: &[Acknowledgement<'_>]) -> Result<(), AcknowledgeError> {
-    let mut previous = -1;
+    // Starting at -1 also refuses negative offsets.
+    let mut previous_last_offset = -1;
     for &Acknowledgement { first_offset, last_offset, types } in acknowledgements {
-        if first_offset <= previous || last_offset < first_offset {
+        if first_offset <= previous_last_offset || last_offset < first_offset {
             return Err(AcknowledgeError::Order(first_offset));
         }
+        // Subtracting 1 from the count avoids an overflow when adding 1 to the client's offsets.
         let has_type_for_each_offset = types.len() as i64 - 1 == last_offset - first_offset;
         if types.len() != 1 && !has_type_for_each_offset {
             return Err(AcknowledgeError::TypeCount(first_offset));
@@ -138,7 +145,7 @@ fn check_form(acknowledgements: &[Acknowledgement<'_>]) -> Result<(), Acknowledg
         if let Some(&unknown) = types.iter().find(|id| AcknowledgeType::from_id(**id).is_none()) {
             return Err(AcknowledgeError::UnknownType(unknown));
         }
-        previous = last_offset;
+        previous_last_offset = last_offset;
     }
     Ok(())
 }

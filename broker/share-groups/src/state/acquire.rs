@@ -2,6 +2,10 @@
 //!
 //! An acquisition first plans its steps in a [`Selection`], and then applies them all. Records that have failed repeatedly
 //! are delivered in ever smaller *pieces*, so that one bad record does not use up the deliveries of its neighbors.
+//!
+//! The *window* has the offsets from the start offset to the last delivered one, as *spans* of neighbors in the same state.
+//! Offsets after the window are *new*. Three limits end an acquisition: the request's `max_records`, the *lock limit* for new
+//! records, and the size of a piece. It may *overshoot* the first two to reach the end of a batch.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -19,6 +23,7 @@ const MIN_FAILURES_FOR_PIECES: i32 = 2;
 pub enum AcquireMode {
     /// Limits are exceeded to reach the end of a batch.
     BatchOptimized,
+    /// Limits are exact, even in the middle of a batch.
     RecordLimit,
 }
 
@@ -60,8 +65,8 @@ pub struct AcquiredRange {
 impl SharePartition {
     /// The offset from which to read the log, or `None` while the limit of locks is reached. It may be beyond the log's end.
     pub fn next_offset(&self, config: &DeliveryConfig) -> Option<i64> {
-        if let Some(available) = self.window.spans().iter().find(|span| span.delivery.state == State::Available) {
-            return Some(available.offsets.start);
+        if let Some(span) = self.window.spans().iter().find(|span| span.delivery.state == State::Available) {
+            return Some(span.offsets.start);
         }
         let end = self.window.end();
         if end < lock_limit(self.window.start(), config) { Some(end) } else { None }
@@ -69,10 +74,15 @@ impl SharePartition {
 
     /// How many offsets below `readable_end` could be acquired, not counting an overshoot to the end of a batch.
     pub fn acquirable(&self, readable_end: i64, config: &DeliveryConfig) -> u64 {
-        let available = self.window.spans().iter().filter(|span| span.delivery.state == State::Available);
-        let new = self.window.end()..lock_limit(self.window.start(), config);
-        let ranges = available.map(|span| span.offsets.clone()).chain([new]);
-        ranges.map(|offsets| offsets.end.min(readable_end).saturating_sub(offsets.start).max(0) as u64).sum()
+        let available_spans = self.window.spans().iter().filter(|span| span.delivery.state == State::Available);
+        let new_offsets = self.window.end()..lock_limit(self.window.start(), config);
+
+        let mut count = 0;
+        for offsets in available_spans.map(|span| &span.offsets).chain([&new_offsets]) {
+            let end = offsets.end.min(readable_end);
+            count += end.saturating_sub(offsets.start).max(0) as u64;
+        }
+        count
     }
 
     /// Locks available records of `read` for the member, and finishes the offsets on the way that have nothing to deliver.
@@ -94,7 +104,7 @@ impl SharePartition {
         let Some(last) = steps.last() else { return Vec::new() };
         self.window.extend_to(last.offsets.end);
 
-        let mut acquired = Vec::new();
+        let mut acquired_ranges = Vec::new();
         let mut changes = Vec::with_capacity(steps.len());
         for PlannedStep { offsets, step } in steps {
             let delivery = match step {
@@ -102,23 +112,23 @@ impl SharePartition {
                     self.is_changed = true;
                     Delivery::FINISHED
                 }
-                Step::Deliver { earlier, first } => {
-                    let count = earlier.saturating_add(1);
+                Step::Deliver { earlier: earlier_deliveries, first: first_delivery } => {
+                    let count = earlier_deliveries.saturating_add(1);
                     let counters = self.counters.get_or_insert_default();
-                    if earlier > 0 {
+                    if earlier_deliveries > 0 {
                         counters.redelivered += len(&offsets) as u64;
                     }
 
                     let first_offset = offsets.start;
                     let last_offset = offsets.end - 1;
-                    acquired.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
+                    acquired_ranges.push(AcquiredRange { first_offset, last_offset, delivery_count: count });
                     Delivery {
                         state: State::Acquired {
                             member: Arc::clone(request.member),
                             until: now + config.lock_duration,
                         },
                         count,
-                        first: first.or_else(|| Some(FirstDelivery { offsets: offsets.clone(), at: now })),
+                        first: first_delivery.or_else(|| Some(FirstDelivery { offsets: offsets.clone(), at: now })),
                     }
                 }
             };
@@ -126,11 +136,11 @@ impl SharePartition {
         }
 
         self.window.change(&changes, |span, delivery| span.delivery = delivery.clone());
-        acquired
+        acquired_ranges
     }
 }
 
-/// The offset from which no record is delivered for the first time.
+/// The lock limit: new records are delivered only below this offset.
 fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
     start_offset.saturating_add(config.max_record_locks.into())
 }
@@ -139,22 +149,22 @@ fn lock_limit(start_offset: i64, config: &DeliveryConfig) -> i64 {
 ///
 /// As in Kafka, from half the delivery limit on, each delivery is half as large as the one before. The last has one record.
 fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
-    let count = i32::from(delivery.count);
+    let failed_deliveries = i32::from(delivery.count);
     let limit = i32::from(config.delivery_limit);
     let half_limit = (limit + 1) / 2;
     let threshold = half_limit.max(MIN_FAILURES_FOR_PIECES);
-    if count < threshold {
+    if failed_deliveries < threshold {
         return None;
     }
 
-    let first = delivery.first.as_ref()?;
-    let is_last_delivery = count + 1 >= limit;
+    let first_delivery = delivery.first.as_ref()?;
+    let is_last_delivery = failed_deliveries + 1 >= limit;
     if is_last_delivery {
         return Some(1);
     }
 
-    let halvings = (count - threshold + 1) as u32;
-    let size = len(&first.offsets).checked_shr(halvings).unwrap_or(0);
+    let halvings = (failed_deliveries - threshold + 1) as u32;
+    let size = len(&first_delivery.offsets).checked_shr(halvings).unwrap_or(0);
     Some(size.max(1))
 }
 
@@ -162,8 +172,13 @@ fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
 enum Step {
     /// Finishes offsets that have nothing to deliver.
     Skip,
-    /// Delivers records that have had `earlier` deliveries before.
-    Deliver { earlier: i16, first: Option<FirstDelivery> },
+    /// Delivers records.
+    Deliver {
+        /// The number of earlier deliveries.
+        earlier: i16,
+        /// The first of those deliveries, if there was one.
+        first: Option<FirstDelivery>,
+    },
 }
 
 struct PlannedStep {
@@ -194,42 +209,45 @@ struct Selection<'a> {
 impl Selection<'_> {
     /// Walks through the batches of a read and the gaps between them. Breaks when nothing more can be taken.
     fn select(&mut self, window: &Window, read: &LogRead<'_>) -> ControlFlow<()> {
+        // A read that begins after the window says nothing about the offsets in between, so it cannot be used.
         if read.offsets.start > window.end() {
             return ControlFlow::Break(());
         }
 
-        let mut next = read.offsets.start;
+        let mut next_offset = read.offsets.start;
         for batch in read.batches {
-            let offsets = batch.base_offset.max(next)..batch.last_offset.saturating_add(1).min(read.offsets.end);
+            let batch_end = batch.last_offset.saturating_add(1);
+            let offsets = batch.base_offset.max(next_offset)..batch_end.min(read.offsets.end);
             if offsets.is_empty() {
                 continue;
             }
-            let gap_before = next..offsets.start;
+            let gap_before = next_offset..offsets.start;
             self.visit(window, gap_before, Content::Nothing)?;
 
-            next = offsets.end;
+            next_offset = offsets.end;
             let content = if batch.deliverable { Content::Records } else { Content::Nothing };
             self.visit(window, offsets, content)?;
         }
-        self.visit(window, next..read.offsets.end, Content::Nothing)
+        self.visit(window, next_offset..read.offsets.end, Content::Nothing)
     }
 
-    /// Handles one batch, or the gap between two.
+    /// Plans the steps for one batch, or for the gap between two: one step for each available span that overlaps it.
     fn visit(&mut self, window: &Window, offsets: Range<i64>, content: Content) -> ControlFlow<()> {
         if offsets.is_empty() {
             return ControlFlow::Continue(());
         }
 
-        let taken_before = self.taken;
-        let never_delivered = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
-        let spans = window.spans_from(offsets.start).iter().chain([&never_delivered]);
+        let records_before_batch = self.taken;
+        // All offsets after the window are treated as one more span.
+        let new_span = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
+        let spans = window.spans_from(offsets.start).iter().chain([&new_span]);
         for span in spans.take_while(|span| span.offsets.start < offsets.end) {
             let part = span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);
             match span.delivery.state {
                 State::Available if content == Content::Records => {
                     let is_new = part.start >= window.end();
-                    let in_batch = self.taken > taken_before;
-                    self.deliver(part, &span.delivery, is_new, in_batch)?;
+                    let is_batch_begun = self.taken > records_before_batch;
+                    self.deliver(part, &span.delivery, is_new, is_batch_begun)?;
                 }
                 State::Available => {
                     self.pass(&part);
@@ -242,28 +260,36 @@ impl Selection<'_> {
         ControlFlow::Continue(())
     }
 
-    /// Moves the planned start offset past these finished offsets, if they begin at it.
+    /// Moves the planned start offset past these finished offsets, if they begin at it. That also raises the lock limit.
     fn pass(&mut self, offsets: &Range<i64>) {
         if offsets.start == self.start {
             self.start = offsets.end;
         }
     }
 
-    /// Takes as much of `part` as the limits allow. `in_batch` says that records of the same batch have been taken.
-    fn deliver(&mut self, part: Range<i64>, delivery: &Delivery, is_new: bool, in_batch: bool) -> ControlFlow<()> {
+    /// Plans to deliver as much of `part` as the limits allow, and breaks unless that is all of it.
+    /// `is_batch_begun` says that the plan has records of the same batch already.
+    fn deliver(
+        &mut self,
+        part: Range<i64>,
+        delivery: &Delivery,
+        is_new: bool,
+        is_batch_begun: bool,
+    ) -> ControlFlow<()> {
         let step = Step::Deliver { earlier: delivery.count, first: delivery.first.clone() };
         let piece = piece_size(delivery, self.config);
         if self.taken == 0 {
+            // The first records decide whether this acquisition is a piece.
             self.piece = piece;
         } else if piece.is_some() || self.piece.is_some() {
             // A piece has only records with the same delivery count and the same first delivery.
-            let previous = self.steps.iter().rev().find(|planned| planned.step != Step::Skip);
-            if previous.is_some_and(|previous| previous.step != step) {
+            let previous_delivery = self.steps.iter().rev().find(|planned| planned.step != Step::Skip);
+            if previous_delivery.is_some_and(|previous| previous.step != step) {
                 return ControlFlow::Break(());
             }
         }
 
-        let count = self.room_at(part.start, is_new, in_batch).min(len(&part));
+        let count = self.room_at(part.start, is_new, is_batch_begun).min(len(&part));
         if count > 0 {
             self.taken += count;
             self.push(part.start..part.start + count, step);
@@ -272,13 +298,17 @@ impl Selection<'_> {
     }
 
     /// How many more records the limits allow from `offset` on. `is_new` says that they were never delivered.
-    fn room_at(&self, offset: i64, is_new: bool, in_batch: bool) -> i64 {
-        let mut room = self.with_overshoot(i64::from(self.request.max_records) - self.taken, in_batch);
+    /// The result is negative if a limit is exceeded already.
+    fn room_at(&self, offset: i64, is_new: bool, is_batch_begun: bool) -> i64 {
+        let records_left = i64::from(self.request.max_records) - self.taken;
+        let mut room =
+            if records_left > 0 || is_batch_begun { self.with_overshoot(records_left) } else { records_left };
+
         if is_new {
             let free_locks = lock_limit(self.start, self.config) - offset;
             // New records need a free lock even if their batch is begun.
-            let is_begun = false;
-            room = room.min(self.with_overshoot(free_locks, is_begun));
+            let lock_room = if free_locks > 0 { self.with_overshoot(free_locks) } else { free_locks };
+            room = room.min(lock_room);
         }
         if let Some(piece) = self.piece {
             room = room.min(piece - self.taken);
@@ -286,15 +316,16 @@ impl Selection<'_> {
         room
     }
 
-    /// With `BatchOptimized`, a limit may be exceeded to finish a batch that is begun, or for which any room is left.
-    fn with_overshoot(&self, room: i64, is_begun: bool) -> i64 {
+    /// Adds the records by which the request's mode may exceed a limit to reach the end of a batch.
+    fn with_overshoot(&self, room: i64) -> i64 {
         match self.request.mode {
-            AcquireMode::BatchOptimized if room > 0 || is_begun => room + MAX_BATCH_OVERSHOOT,
-            _ => room,
+            AcquireMode::BatchOptimized => room + MAX_BATCH_OVERSHOOT,
+            AcquireMode::RecordLimit => room,
         }
     }
 
     /// Adds a step, or extends the last one if it is the same and directly before.
+    /// With `BatchOptimized`, a step of first deliveries is not extended once it has the request's `batch_size`.
     fn push(&mut self, offsets: Range<i64>, step: Step) {
         let has_size_limit =
             self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });

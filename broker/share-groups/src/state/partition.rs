@@ -1,4 +1,8 @@
 //! [`SharePartition`]: loading and storing, locks that end without an acknowledgement, dead letters, and counters.
+//!
+//! The state is a *window*: the offsets from the start offset to the last delivered one, kept as *spans* of neighbors in the same
+//! state. A *finished* record is never delivered again. A *released* record is, after a *delay* if the group has a backoff, unless
+//! it has reached the delivery limit. The [parent module](super) has a diagram of the states.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -61,6 +65,7 @@ pub struct DeadLetterRange {
 #[derive(Debug)]
 pub struct SharePartition {
     pub(crate) window: Window,
+    /// Whether the snapshot may have changed since the last [`Self::take_change`].
     pub(crate) is_changed: bool,
     /// The counters are boxed, because idle partitions have none.
     pub(crate) counters: Option<Box<Counters>>,
@@ -77,10 +82,10 @@ impl SharePartition {
             .iter()
             .take_while(|range| range.offsets.start < log.end)
             .map(|range| restore_span(range, log.end, now));
-        let is_cut = snapshot.ranges().last().is_some_and(|range| range.offsets.end > log.end);
+        let exceeds_log = snapshot.ranges().last().is_some_and(|range| range.offsets.end > log.end);
         let window = Window::new(snapshot.start_offset(), spans);
 
-        let mut partition = Self { window, is_changed: is_cut, counters: None };
+        let mut partition = Self { window, is_changed: exceeds_log, counters: None };
         partition.advance_log_start(log.start);
         partition
     }
@@ -99,7 +104,7 @@ impl SharePartition {
         Snapshot::new(self.window.start(), ranges)
     }
 
-    /// Whether the snapshot may have changed since the last call.
+    /// Returns whether the snapshot may have changed since the last call, and resets that flag.
     pub fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.is_changed)
     }
@@ -115,7 +120,7 @@ impl SharePartition {
         }
 
         self.window.extend_to(log_start);
-        self.window.change(&[(i64::MIN..log_start, ())], |span, ()| {
+        self.window.change_range(self.window.start()..log_start, |span| {
             if matches!(span.delivery.state, State::AwaitingDeadLetter(_)) {
                 self.counters.get_or_insert_default().discarded += len(&span.offsets) as u64;
             }
@@ -135,12 +140,12 @@ impl SharePartition {
 
     /// Releases the records whose locks have timed out, and makes those available whose delays have ended.
     pub fn expire(&mut self, config: &DeliveryConfig, now: Instant) {
-        let expired = self.release_if(config, now, |delivery| delivery.has_timed_out(now));
-        self.counters.get_or_insert_default().lock_timeouts += expired;
+        let timed_out_records = self.release_if(config, now, |delivery| delivery.has_timed_out(now));
+        self.counters.get_or_insert_default().lock_timeouts += timed_out_records;
 
-        let due = self.offsets_where(|delivery| delay_end(delivery, config).is_some_and(|end| end <= now));
-        if !due.is_empty() {
-            self.window.change(&due, |span, ()| span.delivery.state = State::Available);
+        let ended_delays = self.offsets_where(|delivery| delay_end(delivery, config).is_some_and(|end| end <= now));
+        if !ended_delays.is_empty() {
+            self.window.change(&ended_delays, |span, ()| span.delivery.state = State::Available);
         }
     }
 
@@ -159,6 +164,7 @@ impl SharePartition {
             .collect()
     }
 
+    /// Releases the matching records, and returns their number.
     fn release_if(&mut self, config: &DeliveryConfig, now: Instant, applies: impl Fn(&Delivery) -> bool) -> u64 {
         let changes = self.offsets_where(applies);
         if !changes.is_empty() {
@@ -185,20 +191,24 @@ impl SharePartition {
 
     /// Finishes records as [`archive`](Self::archive) does, but for those that get no dead letters after all.
     pub fn discard(&mut self, offsets: Range<i64>) {
-        let finished = self.finish_waiting(offsets);
-        self.counters.get_or_insert_default().discarded += finished;
+        let record_count = self.finish_waiting(offsets);
+        self.counters.get_or_insert_default().discarded += record_count;
     }
 
+    /// Finishes the records among `offsets` that wait for their dead letters, and returns their number.
     fn finish_waiting(&mut self, offsets: Range<i64>) -> u64 {
-        let mut finished = 0;
-        self.window.change(&[(offsets, ())], |span, ()| {
+        let mut record_count = 0;
+        self.window.change_range(offsets, |span| {
             if matches!(span.delivery.state, State::AwaitingDeadLetter(_)) {
                 span.delivery = Delivery::FINISHED;
-                finished += len(&span.offsets) as u64;
+                record_count += len(&span.offsets) as u64;
             }
         });
-        self.is_changed |= finished > 0;
-        finished
+
+        if record_count > 0 {
+            self.is_changed = true;
+        }
+        record_count
     }
 
     /// Whether no record is locked, delayed or waits for a dead letter, so that nothing happens without a request.
@@ -244,6 +254,7 @@ fn restore_span(range: &StoredRange, log_end: i64, now: Instant) -> Span {
     Span { offsets, delivery }
 }
 
+/// When delayed records become available again. `None` in any other state.
 fn delay_end(delivery: &Delivery, config: &DeliveryConfig) -> Option<Instant> {
     let State::Delayed { since } = delivery.state else { return None };
     Some(since + config.backoff.after(delivery.count))
@@ -260,7 +271,7 @@ pub(crate) fn release(span: &mut Span, config: &DeliveryConfig, counters: &mut C
     }
 }
 
-/// Ends all deliveries of records that were not processed.
+/// Stops delivering records that were rejected or have reached the delivery limit. They get dead letters, or else are discarded.
 pub(crate) fn give_up(span: &mut Span, cause: DeadLetterCause, config: &DeliveryConfig, counters: &mut Counters) {
     if config.dead_letters {
         span.delivery.state = State::AwaitingDeadLetter(cause);

@@ -113,10 +113,10 @@ impl Snapshot {
 
     /// The number of offsets in `log` that are not finished.
     pub fn lag(&self, log: Range<i64>) -> i64 {
-        let from_start = self.start_offset.max(log.start)..log.end;
-        let finished = self.ranges.iter().filter(|range| range.state == StoredState::Finished);
-        let finished_count: i64 = finished.map(|range| overlap_len(&range.offsets, &from_start)).sum();
-        overlap_len(&log, &from_start) - finished_count
+        let offsets_from_start = self.start_offset.max(log.start)..log.end;
+        let finished_ranges = self.ranges.iter().filter(|range| range.state == StoredState::Finished);
+        let finished_count: i64 = finished_ranges.map(|range| overlap_len(&range.offsets, &offsets_from_start)).sum();
+        overlap_len(&log, &offsets_from_start) - finished_count
     }
 
     /// The number of records that wait for their dead letters.

@@ -1,4 +1,5 @@
-//! The offsets from the start offset to the last delivered one, as spans of neighbors in the same state.
+//! A share partition's *window*: the offsets from the start offset to the last delivered one, kept as *spans* of neighbors in the
+//! same state. All offsets before the window are finished, and those after it were never delivered.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use crate::state::snapshot::DeadLetterCause;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Available,
+    /// A member holds the record's lock until this time.
     Acquired {
         member: Arc<str>,
         until: Instant,
@@ -22,7 +24,7 @@ pub(crate) enum State {
     Finished,
 }
 
-/// The range in which a record was first delivered, and when. Later deliveries are fractions of that range.
+/// The range in which a record was first delivered, and when. After repeated failures, deliveries are limited to a fraction of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FirstDelivery {
     pub offsets: Range<i64>,
@@ -33,6 +35,7 @@ pub(crate) struct FirstDelivery {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Delivery {
     pub state: State,
+    /// The number of deliveries so far, including one that has not ended.
     pub count: i16,
     /// `None` before the first delivery and when finished.
     pub first: Option<FirstDelivery>,
@@ -124,8 +127,15 @@ impl Window {
         }
     }
 
-    /// Calls `apply` for each part of a span that a change covers. The changes are in ascending order and do not overlap; what
-    /// they cover outside the window is ignored. It takes one pass, since a request can have a change for each offset.
+    /// Calls `apply` for each part of a span that lies within `offsets`.
+    pub(crate) fn change_range(&mut self, offsets: Range<i64>, mut apply: impl FnMut(&mut Span)) {
+        self.change(&[(offsets, ())], |span, ()| apply(span));
+    }
+
+    /// Calls `apply` for each part of a span that a change covers. A change is a range of offsets, and a value for `apply`.
+    ///
+    /// The changes are in ascending order and do not overlap; what they cover outside the window is ignored. All are applied in
+    /// one pass over the spans, because a request can have a change for each offset.
     pub(crate) fn change<T>(&mut self, changes: &[(Range<i64>, T)], mut apply: impl FnMut(&mut Span, &T)) {
         let mut changes = changes.iter().peekable();
         // The spans are built again. A change in the middle of a span adds two more.
@@ -133,6 +143,7 @@ impl Window {
         let old_spans = std::mem::replace(&mut self.spans, Vec::with_capacity(capacity));
 
         for span in old_spans {
+            // The span is cut into parts at the bounds of the changes, from left to right.
             let mut rest = Some(span);
             while let Some(mut part) = rest {
                 // Skip the changes that end before this part.

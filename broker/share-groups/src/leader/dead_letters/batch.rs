@@ -32,14 +32,19 @@ struct Original {
     record: OwnedRecord,
 }
 
-/// Builds a batch with at least one letter, and only for offsets below `end`.
-/// A record that is not in `source`, cannot be read or does not fit into a batch gets a letter without a copy.
-pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>, source: &[u8], end: i64) -> Letters {
-    let mut originals = originals(source).peekable();
+/// Builds a batch with the first letters of `due_ranges`: at least one, and only for offsets below `end_offset`.
+/// A record that is not in `source_batches`, cannot be read or does not fit into a batch gets a letter without a copy.
+pub(super) fn build(
+    settings: &BatchSettings,
+    mut due_ranges: VecDeque<DeadLetterRange>,
+    source_batches: &[u8],
+    end_offset: i64,
+) -> Letters {
+    let mut originals = originals(source_batches).peekable();
     let mut body = Vec::new();
     let mut count = 0;
-    while let Some(range) = due.front_mut()
-        && range.offsets.start < end
+    while let Some(range) = due_ranges.front_mut()
+        && range.offsets.start < end_offset
     {
         let offset = range.offsets.start;
         // The source also has records that get no letter, which are skipped.
@@ -56,6 +61,7 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
         let len_before = body.len();
         records::encode(&mut body, &RecordView { offset_delta: count, ..record.view() });
         if count > 0 && HEADER_LEN + body.len() > settings.max_bytes {
+            // The batch is full, so this letter is left for the next one.
             body.truncate(len_before);
             break;
         }
@@ -63,7 +69,7 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
         count += 1;
         range.offsets.start += 1;
         if range.offsets.is_empty() {
-            due.pop_front();
+            due_ranges.pop_front();
         }
     }
 
@@ -72,7 +78,7 @@ pub(super) fn build(settings: &BatchSettings, mut due: VecDeque<DeadLetterRange>
     header.count = count;
     header.last_offset_delta = count - 1;
     header.seal(&body);
-    Letters { batch: [&header.encode()[..], &body].concat().into(), count: count as u64, rest: due }
+    Letters { batch: [&header.encode()[..], &body].concat().into(), count: count as u64, rest: due_ranges }
 }
 
 /// The readable records that may fit into a letter, with their offsets, decompressed one by one.

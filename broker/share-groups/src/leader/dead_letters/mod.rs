@@ -1,5 +1,9 @@
-//! Writes dead letters to the leader of the dead letter topic. Unlike Kafka it retries without limit: the failed records
-//! are archived after the write, and would never be seen again without their dead letters.
+//! Writes *dead letters*: for each record that was rejected or has reached the delivery limit, one record in the group's dead
+//! letter topic. A letter names the failed record, and may carry a *copy* of its key and value.
+//!
+//! When [`write()`] returns, its caller *archives* the failed records: they are finished, and never delivered again. So, unlike in
+//! Kafka, a failed write is retried without limit. The write is cancelled if the partition's *live state* (its delivery state in
+//! memory) is closed.
 
 mod batch;
 
@@ -42,36 +46,40 @@ enum WriteError {
     Append(#[from] ResponseError),
 }
 
-/// Writes the dead letters for `due`, and returns the ranges that got none. There are such ranges only if the group has no
-/// dead letter topic any more, or if that is `topic` itself. Closing the live state drops this future.
+/// Writes the dead letters for `due_ranges`, and returns the ranges that got none. There are such ranges only if the group has no
+/// dead letter topic any more, or if that is `topic` itself.
 pub(super) async fn write(
     broker: &Arc<dyn Broker>,
     group: &str,
     topic: &Topic,
     partition: &Arc<Partition>,
-    due: &[DeadLetterRange],
+    due_ranges: &[DeadLetterRange],
 ) -> VecDeque<DeadLetterRange> {
-    let mut writer = Writer { broker, group, topic, partition, due: due.iter().cloned().collect(), halvings: 0 };
+    let mut writer = Writer { broker, group, topic, partition, due: due_ranges.iter().cloned().collect(), halvings: 0 };
     let mut backoff = DeadLetterBackoff::default();
     while !writer.due.is_empty() {
         let is_retry = backoff.failures > 0;
-        if !writer.is_state_stored(is_retry).await {
-            // The live state is closed, which drops this future. A return would archive the records.
+        let is_stored = writer.is_state_stored(is_retry).await;
+        if !is_stored {
+            // The live state is closed, so this task is about to be cancelled. It must not return, which would archive the records.
             return std::future::pending().await;
         }
 
         let mut catalog_changes = broker.parts().catalog.watch();
-        let config = broker.parts().settings.of(group, &broker.parts().catalog.image());
-        let Some(config) = config.dead_letters else { break };
+        let group_config = broker.parts().settings.of(group, &broker.parts().catalog.image());
+        let Some(config) = group_config.dead_letters else { break };
         // A group that reads its own dead letter topic would get letters about letters without end.
         if config.topic == topic.name.as_str() {
             break;
         }
 
-        let Err(error) = writer.write_batch(&config).await else {
-            backoff.failures = 0;
-            writer.halvings = 0;
-            continue;
+        let error = match writer.write_batch(&config).await {
+            Ok(()) => {
+                backoff.failures = 0;
+                writer.halvings = 0;
+                continue;
+            }
+            Err(error) => error,
         };
 
         // The dead letter topic's codec can make a batch larger than it was built, so the next attempt uses half the size.
@@ -79,29 +87,38 @@ pub(super) async fn write(
             writer.halvings += 1;
         }
         let pause = backoff.next_delay();
-        if backoff.failures > DEAD_LETTER_QUIET_FAILURES && may_warn(group, error.to_string()) {
-            let topic = topic.name.as_str();
-            let partition = partition.id().index;
-            let dead_letter_topic = &config.topic;
-            tracing::warn!(group, topic, partition, dead_letter_topic, %error, "dead letters not stored");
+        if backoff.failures > DEAD_LETTER_QUIET_FAILURES {
+            writer.warn_of_failure(&config, &error);
         }
 
-        // A corrected config ends the pause, but a busy catalog must not cause a stream of attempts.
-        let changed = async { tokio::join!(tokio::time::sleep(DeadLetterBackoff::FIRST), catalog_changes.changed()) };
-        _ = tokio::time::timeout(pause, changed).await;
+        // A change of the catalog may have corrected the config, so it ends the pause early. The shortest pause always
+        // applies, so that a busy catalog does not cause a stream of attempts.
+        let early_retry =
+            async { tokio::join!(tokio::time::sleep(DeadLetterBackoff::FIRST), catalog_changes.changed()) };
+        let _ = tokio::time::timeout(pause, early_retry).await;
     }
     writer.due
 }
 
+/// Counts a warning against the rate limit for its group and reason, and returns whether it may be logged.
 pub(super) fn may_warn(group: &str, reason: String) -> bool {
     WARNINGS.admit((group.to_owned(), reason), Instant::now()).is_some()
+}
+
+/// The failed records that a batch of dead letters can copy.
+struct SourceRecords {
+    batches: Bytes,
+    /// `batches` has all records below this offset that still exist. Letters for later offsets need another read.
+    end_offset: i64,
 }
 
 struct Writer<'a> {
     broker: &'a Arc<dyn Broker>,
     group: &'a str,
+    /// The topic and the partition of the failed records.
     topic: &'a Topic,
     partition: &'a Partition,
+    /// The records whose dead letters are not stored yet.
     due: VecDeque<DeadLetterRange>,
     /// How often the size of the next batch is halved.
     halvings: u32,
@@ -121,6 +138,17 @@ impl Writer<'_> {
         confirmation.wait().await
     }
 
+    fn warn_of_failure(&self, config: &DeadLetterConfig, error: &WriteError) {
+        let group = self.group;
+        if may_warn(group, error.to_string()) {
+            let topic = self.topic.name.as_str();
+            let partition = self.partition.id().index;
+            let dead_letter_topic = &config.topic;
+            tracing::warn!(group, topic, partition, dead_letter_topic, %error, "dead letters not stored");
+        }
+    }
+
+    /// Whether the letters may carry copies of the records. Logs a warning if not.
     fn may_copy(&self) -> bool {
         let group = self.group;
         let topic = self.topic.name.as_str();
@@ -132,34 +160,35 @@ impl Writer<'_> {
         may_copy
     }
 
-    /// Stores the first of the dead letters that are due.
+    /// Stores one batch with the first dead letters that are due, and removes them from `self.due`.
     async fn write_batch(&mut self, config: &DeadLetterConfig) -> Result<(), WriteError> {
         let broker = self.broker;
         let (target, allowed_bytes) = broker.clone().dead_letter_target(&config.topic).await?;
         let _permit = WRITES.acquire().await;
 
-        let source = self.topic.name.as_str();
+        let source_topic = self.topic.name.as_str();
         let index = self.partition.id().index;
+        let full_batch_bytes = allowed_bytes.min(DEAD_LETTER_BATCH_BYTES);
         let settings = BatchSettings {
             group: self.group.to_owned(),
-            topic: source.to_owned(),
+            topic: source_topic.to_owned(),
             partition: index,
             timestamp: broker.parts().clock.now_ms(),
-            max_bytes: allowed_bytes.min(DEAD_LETTER_BATCH_BYTES).checked_shr(self.halvings).unwrap_or(0),
+            max_bytes: full_batch_bytes.checked_shr(self.halvings).unwrap_or(0),
         };
-        let (records, end) = if config.copies_records && self.may_copy() {
+        let SourceRecords { batches, end_offset } = if config.copies_records && self.may_copy() {
             self.read(self.due[0].offsets.start).await?
         } else {
             // No records are copied, so no read limits the offsets that this batch can cover.
-            (Bytes::new(), i64::MAX)
+            SourceRecords { batches: Bytes::new(), end_offset: i64::MAX }
         };
 
-        let due = self.due.clone();
-        let built = tokio::task::spawn_blocking(move || batch::build(&settings, due, &records, end)).await;
-        let Letters { batch, count, rest } = built.map_err(|_| ResponseError::UnknownServerError)?;
+        let due_ranges = self.due.clone();
+        let build_task = tokio::task::spawn_blocking(move || batch::build(&settings, due_ranges, &batches, end_offset));
+        let Letters { batch, count, rest } = build_task.await.map_err(|_| ResponseError::UnknownServerError)?;
 
-        let sent = tokio::time::timeout(DEAD_LETTER_TIMEOUT, broker.append(&target, index % target.partitions, batch));
-        match sent.await {
+        let target_index = index % target.partitions;
+        match tokio::time::timeout(DEAD_LETTER_TIMEOUT, broker.append(&target, target_index, batch)).await {
             Ok(Ok(())) => {}
             Ok(Err(ResponseError::InvalidRecord)) => return Err(WriteError::Invalid),
             Ok(Err(code)) => return Err(WriteError::Append(code)),
@@ -169,21 +198,25 @@ impl Writer<'_> {
         self.due = rest;
         broker.parts().metrics.count_share(
             self.group,
-            source,
+            source_topic,
             ShareCounts { dead_letters: count, ..Default::default() },
         );
         Ok(())
     }
 
-    /// The batches from this offset on, and the offset up to which they have all records that still exist.
-    async fn read(&self, from: i64) -> Result<(Bytes, i64), LogError> {
+    /// Reads the partition's log from the offset `from` on.
+    async fn read(&self, from: i64) -> Result<SourceRecords, LogError> {
         let at_least_one = true;
         match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, at_least_one, IsolationLevel::ReadUncommitted).await {
-            Ok(found) => {
-                let end = found.slice.next_offset.max(from + 1);
-                Ok((read_slice(found.slice).await?, end))
+            Ok(log_read) => {
+                // Even an empty read covers one offset, so that each batch has at least one letter.
+                let end_offset = log_read.slice.next_offset.max(from + 1);
+                Ok(SourceRecords { batches: read_slice(log_read.slice).await?, end_offset })
             }
-            Err(LogError::OffsetOutOfRange { start, .. }) if start > from => Ok((Bytes::new(), start)),
+            // The records below the log start offset are deleted, so their letters get no copies.
+            Err(LogError::OffsetOutOfRange { start, .. }) if start > from => {
+                Ok(SourceRecords { batches: Bytes::new(), end_offset: start })
+            }
             Err(error) => Err(error),
         }
     }
