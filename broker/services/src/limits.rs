@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// Minimum time between two messages about one topic. Clients ask several times per second.
+/// Minimum time between two log lines about one missing topic. Clients ask for it several times per second.
 pub(crate) const MISSING_TOPIC_LOG_INTERVAL: Duration = Duration::from_secs(300);
-/// Topics that are logged in this time. Clients can invent names.
+/// The most missing topics that are logged in that interval, so that clients cannot flood the log with random names.
 pub(crate) const MISSING_TOPICS_LOGGED: usize = 100;
 
 /// Interval between checks of grace periods and of the free space, while there are deleted topics.
@@ -13,7 +13,7 @@ pub(crate) const PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) const PURGE_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Deleted topics are purged when less than this is free above the reserve: what a fast disk writes between two checks.
 pub(crate) const PURGE_HEADROOM_BYTES: u64 = 1 << 30;
-/// On a small disk, that is at most its size divided by this.
+/// On a small disk, the headroom is at most the disk's size divided by this.
 pub(crate) const PURGE_HEADROOM_DIVISOR: u64 = 20;
 
 /// Topics whose produce requests are measured for advice at a time, each with about 200 bytes.

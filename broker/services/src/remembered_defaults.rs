@@ -1,4 +1,8 @@
-//! Tells operators about the [remembered] defaults of topics: which are in force, and which topics a shorter one affects.
+//! Tells operators about [remembered] defaults of topics.
+//!
+//! The catalog *remembers* those defaults from the brokers' config files that decide how long records live, so that a file that
+//! loses a line does not cause deletions. A remembered default is *in force* while it stands in for such a missing line. This
+//! module reports those defaults, and warns when a default is shortened. A *file* here is a config file's section of topic defaults.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,7 +15,7 @@ use lockgate_common::extensions::RememberedDefault;
 
 use crate::topics::is_internal;
 
-/// Further topics get further lines, because collectors of logs cut long ones.
+/// Longer lists of topics are split over several lines, because log collectors truncate long lines.
 const TOPICS_PER_LOG_LINE: usize = 50;
 
 /// The remembered defaults that apply because one of these files lacks them.
@@ -37,14 +41,16 @@ fn is_overridden(image: &CatalogImage, config: LifetimeConfig) -> bool {
     image.broker_configs.contains_key(config.definition().broker_name)
 }
 
-/// Remembers the defaults with which a single broker starts. A failure does not end the start: on a full disk, the broker
-/// is needed to delete topics.
+/// Remembers the defaults with which a single broker starts. A failure is only logged: the broker has to start even on a full
+/// disk, so that topics can be deleted.
 pub async fn update_on_single_broker(catalog: &Catalog, file: &DefaultsSection) {
     let files = slice::from_ref(file);
     let mut log = DefaultsLog::default();
+    // Observe the catalog before and after the change, so that the second call logs the difference.
     log.observe(&catalog.image(), file);
 
-    if let Err(error) = catalog.change(|image| Ok::<_, Infallible>((remembered::records(image, files), ()))).await {
+    let change = catalog.change(|image| Ok::<_, Infallible>((remembered::records(image, files), ())));
+    if let Err(error) = change.await {
         tracing::warn!(%error, "topic defaults not remembered: the next start tries again");
     }
     log.observe(&catalog.image(), file);
@@ -55,6 +61,7 @@ pub async fn update_on_single_broker(catalog: &Catalog, file: &DefaultsSection) 
 pub struct DefaultsLog {
     /// The broker configs of the last image, which contain the remembered defaults.
     broker_configs: Arc<BTreeMap<String, String>>,
+    /// The defaults that were in force at the last call, and so have been logged.
     in_force: Vec<RememberedDefault>,
 }
 

@@ -1,4 +1,7 @@
-//! What the services need from the schema registry, which is a layer above them, and the protection of its topic.
+//! The interface to the schema registry, which lives in a crate above this one, and the protection of the registry's topic.
+//!
+//! The topic is *protected* once the catalog notes that the registry has written to it. Clients then cannot delete it, or change
+//! it in a way that would lose schemas.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -61,12 +64,12 @@ pub trait SchemaService: Send + Sync {
         None
     }
 
-    /// The subjects of the only namespace, and those outside of it that they refer to.
+    /// Takes a set of exactly one namespace. Returns the subjects inside it, and the subjects outside of it that they refer to.
     fn contents_of(&self, _namespace: &Namespaces) -> (Vec<String>, Vec<String>) {
         Default::default()
     }
 
-    /// Stores in the catalog whether the registry has written to its topic. One without a topic has nothing to store.
+    /// Notes in the catalog whether the registry has written to its topic. The default suits an implementation without a topic.
     fn update_catalog<'a>(&'a self, _: &'a Services) -> BoxFuture<'a, Result<(), SchemaLogError>> {
         Box::pin(async { Ok(()) })
     }
@@ -83,25 +86,29 @@ fn is_protected(config: &Config, image: &CatalogImage, topic: &Topic) -> bool {
     config.schema_registry.enabled && image.schema_ids.topic == Some(topic.id)
 }
 
-/// Lets the registry record its topic in the catalog, which does not know of one that an earlier release has written.
-/// This has to be called before the checks below.
+/// Brings the protection of a topic up to date; call it before [`check_unprotected`]. Earlier releases wrote schemas without a note
+/// in the catalog, so the registry may first have to read its topic and add that note.
 pub async fn update_protection(services: &Services, name: &str) -> Result<(), TopicError> {
     let image = services.cluster.catalog.image();
     let is_registry_topic = name == SCHEMAS_TOPIC && services.config.schema_registry.enabled;
-    if !is_registry_topic || image.topic(name).is_none_or(|topic| is_protected(&services.config, &image, topic)) {
+    if !is_registry_topic {
+        return Ok(());
+    }
+    let Some(topic) = image.topic(name) else { return Ok(()) };
+    if is_protected(&services.config, &image, topic) {
         return Ok(());
     }
 
     let mut reason = "timed out".to_owned();
-    let updated = tokio::time::timeout(READ_TIMEOUT, async {
+    let retry_until_updated = async {
         while let Err(error) = services.schemas.update_catalog(services).await {
             reason = error.to_string();
             tokio::time::sleep(READ_RETRY_PAUSE).await;
         }
-    })
-    .await;
+    };
+    let outcome = tokio::time::timeout(READ_TIMEOUT, retry_until_updated).await;
 
-    updated.map_err(|_| {
+    outcome.map_err(|_| {
         TopicError::Protected(format!(
             "cannot change topic '{name}' before the schema registry has read it ({reason}); try again. \
              {HOW_TO_OVERRIDE}"
@@ -121,7 +128,7 @@ pub fn check_unprotected(config: &Config, image: &CatalogImage, topic: &Topic, a
     Ok(())
 }
 
-/// Checks the configs that a topic is to get.
+/// Refuses new configs of the protected topic unless its cleanup policy stays exactly `compact`.
 pub(crate) fn check_configs(
     config: &Config,
     image: &CatalogImage,

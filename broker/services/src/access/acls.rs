@@ -20,7 +20,7 @@ pub const MAX_BINDINGS: usize = 200_000;
 
 pub type AclError = (ResponseError, String);
 
-/// Checks the bindings, and activates the features that they need.
+/// Checks the bindings, and activates the features that they need. Returns one result for each creation, in order.
 pub async fn admit(services: &Services, creations: &[AclCreation]) -> Vec<Result<AclBinding, AclError>> {
     let has_subjects = creations.iter().any(|creation| creation.resource_type == ResourceType::Subject.code());
     if has_subjects && services.config.schema_registry.enabled {
@@ -32,11 +32,12 @@ pub async fn admit(services: &Services, creations: &[AclCreation]) -> Vec<Result
     bindings
 }
 
-/// Brokers of earlier releases cannot read ACLs of subjects.
+/// Whether the cluster may store ACLs of subjects. They need a feature, because earlier releases cannot read them.
 fn supports_subject_acls(services: &Services) -> bool {
     services.cluster.membership.is_active(Feature::SubjectAcls)
 }
 
+/// Returns the binding unchanged, unless it is for a subject and the cluster does not support that yet.
 fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclError> {
     if binding.resource_type == ResourceType::Subject && !supports_subject_acls(services) {
         return Err((
@@ -47,7 +48,7 @@ fn storable(services: &Services, binding: AclBinding) -> Result<AclBinding, AclE
     Ok(binding)
 }
 
-/// The ACLs inside each namespace, by its prefix.
+/// Counts the ACLs inside each namespace. The keys are the namespaces' prefixes.
 pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'a AclBinding>) -> HashMap<&str, u64> {
     let mut counts = HashMap::new();
     for namespace in acls.filter_map(|acl| image.namespaces.of_acl(acl)) {
@@ -59,18 +60,19 @@ pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'
 /// Parses a creation. A binding that could have no effect is refused.
 pub fn binding(creation: &AclCreation) -> Result<AclBinding, AclError> {
     let invalid = |message: String| (ResponseError::InvalidRequest, message);
-    let code = |what: &str, code: i8| invalid(format!("Invalid {what} {code}."));
+    let invalid_code = |field: &str, code: i8| invalid(format!("Invalid {field} {code}."));
     let binding = AclBinding {
         resource_type: ResourceType::from_code(creation.resource_type)
-            .ok_or_else(|| code("resource type", creation.resource_type))?,
+            .ok_or_else(|| invalid_code("resource type", creation.resource_type))?,
         pattern_type: PatternType::from_code(creation.resource_pattern_type)
-            .ok_or_else(|| code("pattern type", creation.resource_pattern_type))?,
+            .ok_or_else(|| invalid_code("pattern type", creation.resource_pattern_type))?,
         resource_name: creation.resource_name.to_string(),
         principal: creation.principal.to_string(),
         host: creation.host.to_string(),
-        operation: Operation::from_code(creation.operation).ok_or_else(|| code("operation", creation.operation))?,
+        operation: Operation::from_code(creation.operation)
+            .ok_or_else(|| invalid_code("operation", creation.operation))?,
         permission: Permission::from_code(creation.permission_type)
-            .ok_or_else(|| code("permission type", creation.permission_type))?,
+            .ok_or_else(|| invalid_code("permission type", creation.permission_type))?,
     };
 
     check_resource(&binding).map_err(invalid)?;
@@ -101,7 +103,7 @@ fn check_resource(binding: &AclBinding) -> Result<(), String> {
     Err(format!("The operation {:?} does not exist on {:?}.", binding.operation, binding.resource_type))
 }
 
-/// `User` is the only type of principal in Kafka without plugins. Groups come from tokens.
+/// Accepts `User:<name>`, as Kafka does, and `Group:<name>` for a group that a client's token names.
 fn check_principal(principal: &str) -> Result<(), String> {
     match principal.split_once(':') {
         None => Err(format!(

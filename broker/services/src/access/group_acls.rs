@@ -1,6 +1,6 @@
-//! ACLs whose principal is a group of a token.
+//! ACLs whose principal is `Group:<name>`: a group of users that a client's token names, not a consumer group.
 //!
-//! They need no stored format: earlier releases read them as an Allow that matches no user.
+//! They need no new catalog format, because earlier releases read them as an Allow that matches no user.
 
 use kafka_protocol::ResponseError;
 use lockgate_auth::GROUP_TYPE;

@@ -8,7 +8,10 @@ use lockgate_catalog::quota::{EntityType, QuotaEntity, QuotaKey, QuotaValue};
 use lockgate_catalog::{CatalogImage, CatalogRecord};
 use lockgate_common::limits;
 
-/// The entity, or its error with Kafka's message.
+/// A value with at most this fractional part counts as a whole number.
+const ROUNDING_TOLERANCE: f64 = 1e-6;
+
+/// Parses the entity (user, client id or IP address) whose quotas the entry changes.
 pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
     if entry.entity.is_empty() {
         return Err("Invalid empty client quota entity".to_owned());
@@ -18,10 +21,11 @@ pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
     for part in &entry.entity {
         let kind = &*part.entity_type;
         let name = part.entity_name.as_deref();
-        let Some(known) = EntityType::parse(kind) else {
+        let Some(entity_type) = EntityType::parse(kind) else {
             return Err(format!("Unhandled client quota entity type: {kind}"));
         };
-        if entity.insert(known, name.map(str::to_owned)).is_some() {
+        let previous_name = entity.insert(entity_type, name.map(str::to_owned));
+        if previous_name.is_some() {
             return Err(format!("Invalid client quota entity, duplicate entity entry {kind}"));
         }
         match name {
@@ -49,10 +53,11 @@ pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
 
 /// The catalog records for those operations that change a quota of the entity.
 pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<CatalogRecord>, String> {
-    let mut named = BTreeSet::new();
+    let mut seen_keys = BTreeSet::new();
     let mut records = Vec::new();
     for op in ops {
-        if !named.insert(&*op.key) {
+        let is_new_key = seen_keys.insert(&*op.key);
+        if !is_new_key {
             return Err(format!("Duplicate quota key {} not updating quota for this entity {entity}", &*op.key));
         }
 
@@ -74,7 +79,12 @@ pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Re
 
 /// Addresses have only the connection quota, and other entities have the rest.
 fn applies_to(key: QuotaKey, entity: &QuotaEntity) -> bool {
-    entity.0.contains_key(&EntityType::Ip) == (key == QuotaKey::ConnectionCreationRate)
+    let QuotaEntity(parts) = entity;
+    if parts.contains_key(&EntityType::Ip) {
+        key == QuotaKey::ConnectionCreationRate
+    } else {
+        key != QuotaKey::ConnectionCreationRate
+    }
 }
 
 /// Kafka's checks: byte rates are longs, connections ints, the others doubles.
@@ -92,7 +102,7 @@ fn check_value(key: QuotaKey, value: f64) -> Result<f64, String> {
     if value.is_nan() || value > largest {
         return Err(format!("Proposed value for {name} is too large for a {kind}."));
     }
-    if kind != "DOUBLE" && value % 1.0 > 1e-6 {
+    if kind != "DOUBLE" && value % 1.0 > ROUNDING_TOLERANCE {
         return Err(format!("{name} cannot be a fractional value."));
     }
     Ok(value)

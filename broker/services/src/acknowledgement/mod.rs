@@ -1,4 +1,7 @@
 //! What acknowledges the records of a topic: its config `acknowledge`, or the setting `cluster.acknowledge`.
+//!
+//! With `bucket`, a producer gets its response when the bucket has the records. With `journal`, it gets the response as soon as
+//! other brokers (the journal's members) have a copy. With `auto`, the leader switches between the two depending on the load.
 
 pub mod advice;
 
@@ -33,7 +36,7 @@ pub fn is_journaled(config: &Config, topic: &Topic) -> bool {
     allows_journals(config) && wants_journal(&topic.configs).unwrap_or_else(|| is_journal_default(config))
 }
 
-/// Whether the topic's records may go to the bucket alone, although it counts as journaled.
+/// Whether the topic has `auto`, by its own config or by default. [`is_journaled`] treats `auto` like `journal`.
 pub(crate) fn is_auto(config: &Config, topic: &Topic) -> bool {
     match topic.configs.get(NAME) {
         Some(value) => value == AUTO,
@@ -41,8 +44,8 @@ pub(crate) fn is_auto(config: &Config, topic: &Topic) -> bool {
     }
 }
 
-/// The config file's defaults for topics. In a cluster they always include `acknowledge`: tools do not copy static
-/// broker configs to Apache Kafka, which would refuse this one.
+/// The config file's defaults for topics. In a cluster they always include `acknowledge`, so that it is shown as a static broker
+/// config. Tools that copy topics skip such configs, which matters because Apache Kafka would refuse this one.
 pub fn file_defaults(config: &Config) -> BTreeMap<String, String> {
     let mut defaults = config.topic_defaults.clone();
     if config.cluster.url.is_some() {
@@ -58,9 +61,6 @@ pub fn file_defaults(config: &Config) -> BTreeMap<String, String> {
 
 /// Replaces new topics that have `auto` with errors, if not all brokers support it.
 pub(crate) async fn admit_topics(services: &Services, topics: &mut [Result<Arc<Topic>, TopicError>]) {
-    let has_auto = |topic: &Result<Arc<Topic>, _>| {
-        topic.as_ref().is_ok_and(|topic| topic.configs.get(NAME).is_some_and(|value| value == AUTO))
-    };
     if topics.iter().any(has_auto)
         && let Err(reason) = require_auto(services).await
     {
@@ -68,6 +68,11 @@ pub(crate) async fn admit_topics(services: &Services, topics: &mut [Result<Arc<T
             *topic = Err(TopicError::Config(reason.clone()));
         }
     }
+}
+
+fn has_auto(topic: &Result<Arc<Topic>, TopicError>) -> bool {
+    let Ok(topic) = topic else { return false };
+    topic.configs.get(NAME).is_some_and(|value| value == AUTO)
 }
 
 /// Refuses changes of topics to `auto`, if not all brokers support it.
@@ -89,13 +94,14 @@ fn sets_auto(alteration: &ConfigAlteration) -> bool {
             .any(|(name, edit)| name == NAME && matches!(edit, ConfigEdit::Set(value) if value.trim() == AUTO))
 }
 
+/// Activates the cluster feature that `auto` needs, or returns the message for the client.
 async fn require_auto(services: &Services) -> Result<(), String> {
-    // Without journals the value has no effect, or is refused for that reason.
+    // Without journals the feature is not needed: a single broker ignores `auto`, and in a cluster `check_change` refuses it.
     if !allows_journals(&services.config) {
         return Ok(());
     }
-    let required = services.cluster.require_feature(Feature::AutoAcknowledge).await;
-    required.map_err(|error| format!("Invalid value {AUTO} for configuration {NAME}: {}", error.reason))
+    let activation = services.cluster.require_feature(Feature::AutoAcknowledge).await;
+    activation.map_err(|error| format!("Invalid value {AUTO} for configuration {NAME}: {}", error.reason))
 }
 
 /// Refuses a new value of `acknowledge` that would not take effect on all brokers.

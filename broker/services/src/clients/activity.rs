@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 /// The texts of an error are cut at this length, which is longer than the name of any topic.
 const ERROR_CHARACTERS: usize = 256;
+/// API keys are used as array indexes, so this has to exceed the highest one.
+const API_KEY_SLOTS: usize = 100;
 
 /// The counters of a client, in the order of [`CLIENT_COUNTS`].
 pub enum Count {
@@ -28,7 +30,7 @@ pub enum Count {
 pub struct ClientActivity {
     pub(super) counts: [AtomicU64; CLIENT_COUNTS.len()],
     /// Requests by their API key.
-    requests: [AtomicU64; 100],
+    requests: [AtomicU64; API_KEY_SLOTS],
     latest_error: Mutex<Option<LatestError>>,
 }
 
@@ -62,7 +64,8 @@ impl ClientActivity {
         self.add(Count::Received, bytes);
     }
 
-    /// The summary must name no resource. Topic and detail may be empty, and are only for viewers who may describe the topic.
+    /// Counts an error and remembers it as the latest. Every viewer sees `summary`, so it must not name a resource. `topic` and
+    /// `detail` may be empty, and are shown only to viewers who may describe the topic.
     pub fn count_error(&self, summary: String, topic: &str, detail: &str) {
         self.count_error_on(summary, ResourceType::Topic, topic, detail);
     }
@@ -89,6 +92,7 @@ impl ClientActivity {
         counts
     }
 
+    /// Describes the latest error. Its resource and detail are included only if the viewer may describe that resource.
     pub(super) fn latest_error(&self, viewer: &Access) -> Option<ClientEvent> {
         let latest = self.latest_error.lock();
         let LatestError { at, summary, resource, name, detail } = latest.as_ref()?;
@@ -104,6 +108,7 @@ impl ClientActivity {
             && !name.is_empty()
             && viewer.allows_unaudited(Operation::Describe, *resource, name)
         {
+            // An empty detail would leave a trailing colon.
             reason += format!(", {kind} {name}: {detail}").trim_end_matches(": ");
         }
         Some(ClientEvent { seconds_ago: at.elapsed().as_secs(), reason })

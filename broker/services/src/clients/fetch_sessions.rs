@@ -5,6 +5,13 @@
 //!
 //! Subscriptions do not report everything, for example a new log start offset or a lost lease. So from time to time a fetch
 //! makes a *full read* of all partitions of its session.
+//!
+//! A fetch goes through these steps:
+//!
+//! 1. [`FetchSessions::plan`] applies the request to its session. It returns a *plan*, which is a copy of the partitions to
+//!    read, and lends the session's subscriptions to the fetch.
+//! 2. When subscriptions complete, [`FetchSessions::add_changed`] adds their partitions to the plan.
+//! 3. [`FetchSessions::record_response`] copies the outcome back into the session, and returns the subscriptions to it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -30,7 +37,7 @@ use crate::usage::limit;
 
 /// Sessions that were not used for this long may be evicted for a new one (Kafka's value).
 const MIN_EVICTION_AGE: Duration = Duration::from_secs(120);
-/// Time between full reads of a session that always has records. It grows with the partitions, which bounds their cost.
+/// The time between full reads grows with the size of the session, so that large sessions do not spend their time on them.
 const FULL_READ_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
 const MIN_FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FULL_READ_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,6 +48,8 @@ const COUNT_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSIONS as u64);
 const MEMORY_LIMIT: SharedLimit = SharedLimit(limits::FETCH_SESSION_BYTES as u64);
 /// Epoch of requests that start a session.
 const INITIAL_EPOCH: i32 = 0;
+/// Epoch of the first request that continues a session. Epochs also wrap around to it.
+const FIRST_INCREMENTAL_EPOCH: i32 = 1;
 /// Epoch of requests without a session, or that end one.
 const FINAL_EPOCH: i32 = -1;
 /// The session id that tells a client that it has no session.
@@ -88,13 +97,18 @@ struct FetchSession {
     principal: Principal,
     next_epoch: i32,
     partitions: IndexMap<FetchKey, FetchPosition>,
-    /// Partitions that the next fetch reads, in an order in which none starves.
+    /// Partitions that the next fetch reads, in this order: those that the last fetch left over, then those that the client named.
     unfinished: IndexSet<FetchKey>,
     /// `None` while a fetch is using the subscriptions, or if the last fetch did not hand them back.
     subscriptions: Option<Subscriptions>,
-    /// When all partitions were last read, and the catalog's version at that time.
-    last_full_read: (Instant, u64),
+    last_full_read: FullRead,
     last_used: Instant,
+}
+
+/// When all partitions of a session were read, and the catalog's version at that time.
+struct FullRead {
+    at: Instant,
+    catalog_version: u64,
 }
 
 /// The partitions of one fetch, in the order in which they are to be read.
@@ -123,7 +137,7 @@ struct SessionTable {
 }
 
 impl FetchSessions {
-    /// The partitions that a request reads first, and the subscriptions to the others of its session.
+    /// Starts, continues or ends the request's session. Returns the partitions to read first, and the session's subscriptions.
     pub fn plan(
         &self,
         request: &FetchRequest,
@@ -131,46 +145,16 @@ impl FetchSessions {
         catalog_version: u64,
     ) -> Result<(FetchPlan, Subscriptions), ResponseError> {
         let mut sessions = self.sessions.lock();
-        let id = request.session_id;
-        let epoch = request.session_epoch;
-        if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-            sessions.end(id, principal);
-            let partitions = requested_partitions(request);
-            let session_id = if epoch == INITIAL_EPOCH {
-                sessions.start(principal, &partitions, catalog_version)
-            } else {
-                NO_SESSION
-            };
-            let plan =
-                FetchPlan { partitions, session_id, incremental: false, is_full: true, next_epoch: 1, catalog_version };
-            return Ok((plan, Subscriptions::new()));
-        }
-
-        let session = sessions.advance(request, principal)?;
-        let mut plan = FetchPlan {
-            partitions: IndexMap::new(),
-            session_id: id,
-            incremental: true,
-            is_full: false,
-            next_epoch: session.next_epoch,
-            catalog_version,
-        };
-
-        // The subscription of a forgotten partition stays until that partition changes, so all are dropped when too many pile up.
-        let subscriptions = session.subscriptions.take().filter(|kept| kept.len() <= 2 * session.partitions.len());
-        if subscriptions.is_none() {
-            for position in session.partitions.values_mut() {
-                position.is_subscribed = false;
+        match request.session_epoch {
+            FINAL_EPOCH | INITIAL_EPOCH => {
+                let plan = sessions.plan_from_scratch(request, principal, catalog_version);
+                Ok((plan, Subscriptions::new()))
+            }
+            _ => {
+                let session = sessions.advance(request, principal)?;
+                Ok(session.plan_incremental(request.session_id, catalog_version))
             }
         }
-
-        for key in &session.unfinished {
-            plan.add(key, &session.partitions);
-        }
-        if subscriptions.is_none() || session.is_full_read_due(catalog_version) {
-            session.add_all(&mut plan);
-        }
-        Ok((plan, subscriptions.unwrap_or_default()))
     }
 
     /// Adds the changed partitions to the plan. Their subscriptions have completed, so they are marked as unsubscribed.
@@ -190,23 +174,26 @@ impl FetchSessions {
         }
     }
 
+    /// Turns the plan into a full read.
     pub fn add_all(&self, plan: &mut FetchPlan) {
         if let Some(session) = self.sessions.lock().by_id.get_mut(&plan.session_id) {
             session.add_all(plan);
         }
     }
 
-    /// Continues the session of a throttled request, which gets an empty response. It starts no session. Returns the session's id, or 0.
+    /// Continues the session of a throttled request, which gets an empty response. It starts no session. Returns the session id
+    /// for the response, which is 0 without a session.
     pub fn continue_throttled(&self, request: &FetchRequest, principal: &Principal) -> Result<i32, ResponseError> {
         if matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
             self.sessions.lock().end(request.session_id, principal);
             return Ok(NO_SESSION);
         }
-        self.sessions.lock().advance(request, principal).map(|_| request.session_id)
+        self.sessions.lock().advance(request, principal)?;
+        Ok(request.session_id)
     }
 
     /// Ends the session that was created for this plan, because its response is withheld. Existing sessions continue. Returns the
-    /// session's id, or 0.
+    /// session id for the response, which is 0 without a session.
     pub fn end_if_new(&self, plan: &FetchPlan, principal: &Principal) -> i32 {
         if plan.incremental {
             return plan.session_id;
@@ -216,24 +203,24 @@ impl FetchSessions {
     }
 
     /// Records what the response tells about each partition of the plan, and which ones the next fetch reads.
-    pub fn record_response(&self, plan: &FetchPlan, unfinished: IndexSet<FetchKey>, kept: Subscriptions) {
+    pub fn record_response(&self, plan: &FetchPlan, unfinished: IndexSet<FetchKey>, subscriptions: Subscriptions) {
         let SessionTable { by_id, bytes } = &mut *self.sessions.lock();
         let Some(session) = by_id.get_mut(&plan.session_id) else { return };
 
-        // The client may have sent its next request without waiting. That one then has subscriptions of its own.
+        // If the client has already sent its next request, that request has made new subscriptions. Do not overwrite its state.
         let is_latest = session.next_epoch == plan.next_epoch;
-        for (key, sent) in &plan.partitions {
+        for (key, plan_position) in &plan.partitions {
             if let Some(position) = session.partitions.get_mut(key) {
-                position.last_sent = sent.last_sent;
+                position.last_sent = plan_position.last_sent;
                 if is_latest {
-                    position.is_subscribed = sent.is_subscribed;
+                    position.is_subscribed = plan_position.is_subscribed;
                 }
             }
         }
 
         if is_latest {
             session.unfinished = unfinished;
-            session.subscriptions = (*bytes <= MAX_SUBSCRIBED_BYTES).then_some(kept);
+            session.subscriptions = (*bytes <= MAX_SUBSCRIBED_BYTES).then_some(subscriptions);
         }
     }
 
@@ -270,22 +257,60 @@ impl FetchPlan {
 }
 
 impl FetchSession {
-    fn is_full_read_due(&self, catalog_version: u64) -> bool {
-        let (read_at, version) = self.last_full_read;
-        let interval = FULL_READ_INTERVAL_PER_PARTITION * self.partitions.len() as u32;
-        version != catalog_version
-            || read_at.elapsed() >= interval.clamp(MIN_FULL_READ_INTERVAL, MAX_FULL_READ_INTERVAL)
+    /// Plans a request that continues this session, and lends the subscriptions to it.
+    fn plan_incremental(&mut self, session_id: i32, catalog_version: u64) -> (FetchPlan, Subscriptions) {
+        let mut plan = FetchPlan {
+            partitions: IndexMap::new(),
+            session_id,
+            incremental: true,
+            is_full: false,
+            next_epoch: self.next_epoch,
+            catalog_version,
+        };
+        let subscriptions = self.take_subscriptions();
+
+        for key in &self.unfinished {
+            plan.add(key, &self.partitions);
+        }
+        // Without subscriptions, any partition may have changed unnoticed.
+        if subscriptions.is_none() || self.is_full_read_due(catalog_version) {
+            self.add_all(&mut plan);
+        }
+        (plan, subscriptions.unwrap_or_default())
     }
 
+    /// Takes the subscriptions out of the session. If there are none to reuse, marks all partitions as unsubscribed.
+    fn take_subscriptions(&mut self) -> Option<Subscriptions> {
+        // When the client removes a partition, its subscription stays until it completes. Start over if too many pile up.
+        let max_subscriptions = 2 * self.partitions.len();
+        let subscriptions = self.subscriptions.take();
+        if subscriptions.as_ref().is_some_and(|subscriptions| subscriptions.len() <= max_subscriptions) {
+            return subscriptions;
+        }
+
+        for position in self.partitions.values_mut() {
+            position.is_subscribed = false;
+        }
+        None
+    }
+
+    fn is_full_read_due(&self, catalog_version: u64) -> bool {
+        let interval = FULL_READ_INTERVAL_PER_PARTITION * self.partitions.len() as u32;
+        self.last_full_read.catalog_version != catalog_version
+            || self.last_full_read.at.elapsed() >= interval.clamp(MIN_FULL_READ_INTERVAL, MAX_FULL_READ_INTERVAL)
+    }
+
+    /// Adds all partitions to the plan, and notes the time of this full read.
     fn add_all(&mut self, plan: &mut FetchPlan) {
         plan.partitions.reserve(self.partitions.len().saturating_sub(plan.partitions.len()));
         for (key, position) in &self.partitions {
             plan.partitions.entry(key.clone()).or_insert_with(|| position.clone());
         }
         plan.is_full = true;
-        self.last_full_read = (Instant::now(), plan.catalog_version);
+        self.last_full_read = FullRead { at: Instant::now(), catalog_version: plan.catalog_version };
     }
 
+    /// Removes the partitions that the request forgets, then adds or updates those that it names.
     fn update(&mut self, request: &FetchRequest) {
         for topic in &request.forgotten_topics_data {
             for &index in &topic.partitions {
@@ -301,9 +326,9 @@ impl FetchSession {
 
         for (key, mut position) in requested_partitions(request) {
             match self.partitions.get(&key) {
-                Some(known) => {
-                    position.last_sent = known.last_sent;
-                    position.is_subscribed = known.is_subscribed;
+                Some(old_position) => {
+                    position.last_sent = old_position.last_sent;
+                    position.is_subscribed = old_position.is_subscribed;
                 }
                 None if self.partitions.len() >= limits::PARTITIONS_PER_FETCH => continue,
                 None => self.bytes += estimated_bytes(&key),
@@ -333,10 +358,32 @@ fn copy_name(name: &StrBytes) -> StrBytes {
 
 /// The approximate size of a partition's entry in its session.
 fn estimated_bytes(key: &FetchKey) -> usize {
-    size_of::<(FetchKey, FetchPosition)>() + 2 * size_of::<usize>() + key.name.len()
+    // An `IndexMap` also stores a hash and an index for each entry.
+    let map_overhead = 2 * size_of::<usize>();
+    size_of::<(FetchKey, FetchPosition)>() + map_overhead + key.name.len()
 }
 
 impl SessionTable {
+    /// Plans a request that names all its partitions. Ends the client's old session, and starts a new one if the request asks for it.
+    fn plan_from_scratch(&mut self, request: &FetchRequest, principal: &Principal, catalog_version: u64) -> FetchPlan {
+        self.end(request.session_id, principal);
+
+        let partitions = requested_partitions(request);
+        let session_id = if request.session_epoch == INITIAL_EPOCH {
+            self.start(principal, &partitions, catalog_version)
+        } else {
+            NO_SESSION
+        };
+        FetchPlan {
+            partitions,
+            session_id,
+            incremental: false,
+            is_full: true,
+            next_epoch: FIRST_INCREMENTAL_EPOCH,
+            catalog_version,
+        }
+    }
+
     /// Applies an incremental request to its session.
     fn advance(&mut self, request: &FetchRequest, principal: &Principal) -> Result<&mut FetchSession, ResponseError> {
         let id = request.session_id;
@@ -347,14 +394,15 @@ impl SessionTable {
             return Err(ResponseError::InvalidFetchSessionEpoch);
         }
 
-        session.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
+        session.next_epoch = if epoch == i32::MAX { FIRST_INCREMENTAL_EPOCH } else { epoch + 1 };
         session.last_used = Instant::now();
         self.bytes -= session.bytes;
         session.update(request);
         self.bytes += session.bytes;
 
-        if !self.has_room(principal, 0, 0) {
-            // The client continues without a session, or starts a new one when there is room.
+        let is_over_limit = !self.has_room(principal, 0, 0);
+        if is_over_limit {
+            // The lookup below then fails. On that error, the client continues without a session or starts a new one.
             self.remove(id);
         }
         self.by_id.get_mut(&id).ok_or(ResponseError::FetchSessionIdNotFound)
@@ -362,8 +410,8 @@ impl SessionTable {
 
     /// Whether the limits allow the principal this many more sessions and bytes.
     fn has_room(&self, principal: &Principal, sessions: usize, bytes: usize) -> bool {
-        let own = || self.by_id.values().filter(|session| session.principal == *principal);
-        if !COUNT_LIMIT.admits(self.by_id.len() as u64, sessions as u64, || Some(own().count() as u64)) {
+        let own_sessions = || self.by_id.values().filter(|session| session.principal == *principal);
+        if !COUNT_LIMIT.admits(self.by_id.len() as u64, sessions as u64, || Some(own_sessions().count() as u64)) {
             return false;
         }
 
@@ -371,8 +419,8 @@ impl SessionTable {
         // sessions alike, ask the limit whether it would admit the last byte of the total.
         let before_last_byte = (self.bytes + bytes).saturating_sub(1) as u64;
         MEMORY_LIMIT.admits(before_last_byte, 1, || {
-            let held: usize = own().map(|session| session.bytes).sum();
-            Some((held + bytes) as u64)
+            let own_bytes: usize = own_sessions().map(|session| session.bytes).sum();
+            Some((own_bytes + bytes) as u64)
         })
     }
 
@@ -388,8 +436,13 @@ impl SessionTable {
         }
     }
 
-    /// Starts a session if there is room or an unused session to evict. Returns its id, or 0.
-    fn start(&mut self, principal: &Principal, partitions: &IndexMap<FetchKey, FetchPosition>, version: u64) -> i32 {
+    /// Starts a session if there is room or an unused session to evict. Returns its id, or [`NO_SESSION`].
+    fn start(
+        &mut self,
+        principal: &Principal,
+        partitions: &IndexMap<FetchKey, FetchPosition>,
+        catalog_version: u64,
+    ) -> i32 {
         let bytes = partitions.keys().map(estimated_bytes).sum();
         if partitions.is_empty() || partitions.len() > limits::PARTITIONS_PER_FETCH {
             return NO_SESSION;
@@ -415,11 +468,11 @@ impl SessionTable {
         let session = FetchSession {
             bytes,
             principal: principal.clone(),
-            next_epoch: 1,
+            next_epoch: FIRST_INCREMENTAL_EPOCH,
             partitions: partitions.clone(),
             unfinished: IndexSet::new(),
             subscriptions: None,
-            last_full_read: (now, version),
+            last_full_read: FullRead { at: now, catalog_version },
             last_used: now,
         };
         self.bytes += bytes;

@@ -1,7 +1,8 @@
 //! Batches of idempotent producers that this broker has refused with a retriable error.
 //!
 //! A producer has several batches in flight. If a later batch were appended before the retry of a refused batch arrives,
-//! the refused batch could never be written, because its sequence would be too low.
+//! the refused batch could never be written, because its sequence would be too low. So the produce handler notes each refusal
+//! here, and asks before each append whether the retry of an earlier batch is still outstanding.
 //!
 //! Clients retry from their oldest batch on. So a batch whose sequence is not above the last refused sequence starts a round
 //! of retries, and no earlier batch is outstanding.
@@ -19,7 +20,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// For so long, even retries wait for an earlier batch that was refused: some clients retry each request on its own.
+/// For this long after a batch was refused, even retries of later batches wait for it. Some clients retry each request on its
+/// own, so their retries can arrive out of order.
 const REORDER_WINDOW: Duration = Duration::from_secs(10);
 /// The most entries in one generation, one for each producer and partition. Both generations take 7 MiB at most.
 const MAX_ENTRIES: usize = 50_000;
@@ -35,11 +37,21 @@ pub struct SentBatch<'a> {
     pub records: &'a [u8],
 }
 
+/// Where a batch belongs in the table.
+struct BatchKey {
+    /// The hash of producer id, producer epoch, topic name and partition.
+    key: u64,
+    /// The sequence of the batch's first record.
+    sequence: i32,
+}
+
 /// The refused batches of one producer in one partition.
 #[derive(Clone, Copy)]
 struct Refusals {
     topic_id: Uuid,
+    /// The sequence of the batch that was refused most recently.
     last_sequence: i32,
+    /// The sequence of the earliest batch whose retry is expected.
     lowest_sequence: i32,
     lowest_refused_at: Instant,
 }
@@ -54,13 +66,14 @@ impl Refusals {
     }
 }
 
-/// Sequences wrap around after `i32::MAX`.
+/// Compares sequences, which wrap around after `i32::MAX`: `later` has to be ahead by less than half of the range.
 fn is_before(earlier: i32, later: i32) -> bool {
     let distance = later.wrapping_sub(earlier) & i32::MAX;
     distance > 0 && distance <= i32::MAX / 2
 }
 
-/// Entries expire a generation at a time, so a full table still accepts new ones.
+/// The table of refusals. New entries go into `current`. When that is full or old, it replaces `previous`, whose entries thereby
+/// expire. So a full table still accepts new entries.
 #[derive(Default)]
 struct Generations {
     current: HashMap<u64, Refusals>,
@@ -77,7 +90,7 @@ impl Generations {
 #[derive(Default)]
 pub struct RefusedBatches {
     generations: Mutex<Generations>,
-    /// Spares appends the lock while nothing is refused.
+    /// Lets appends skip the lock while the table is empty.
     has_entries: AtomicBool,
     hasher: RandomState,
 }
@@ -85,12 +98,17 @@ pub struct RefusedBatches {
 impl RefusedBatches {
     /// Says whether the producer still has to retry batches that come before this one.
     pub fn earlier_than(&self, batch: SentBatch<'_>) -> EarlierBatches {
-        let Some((key, sequence)) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
-        // The client may have sent its earlier batches with the id of a deleted topic of this name.
-        let key_without_topic = self.key(SentBatch { topic: "", ..batch }).map(|(key, _)| key);
+        let Some(BatchKey { key, sequence }) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
+        // The client may have sent its earlier batches with the id of a deleted topic of this name. The broker could not resolve
+        // that id, so it has noted those refusals under an empty topic name.
+        let key_without_topic = self.key(SentBatch { topic: "", ..batch }).map(|batch_key| batch_key.key);
+
         self.update(|entries| match entries.get(key) {
-            Some(refused) if is_before(refused.last_sequence, sequence) => EarlierBatches::Pending,
-            Some(refused) if refused.awaits_lower_than(sequence, batch.topic_id) => EarlierBatches::Pending,
+            // This batch follows a refused batch, whose retry has to come first.
+            Some(refusals) if is_before(refusals.last_sequence, sequence) => EarlierBatches::Pending,
+            // This batch is a retry that has overtaken the retry of an earlier batch.
+            Some(refusals) if refusals.awaits_lower_than(sequence, batch.topic_id) => EarlierBatches::Pending,
+            // This batch starts a round of retries.
             Some(_) => EarlierBatches::Completed,
             None if key_without_topic.is_some_and(|key| entries.get(key).is_some()) => EarlierBatches::Pending,
             None => EarlierBatches::Unknown,
@@ -98,11 +116,11 @@ impl RefusedBatches {
     }
 
     pub fn note_refused(&self, batch: SentBatch<'_>) {
-        let Some((key, sequence)) = self.key(batch) else { return };
+        let Some(BatchKey { key, sequence }) = self.key(batch) else { return };
         self.update(|entries| {
             let refusals = match entries.get(key) {
-                Some(refused) if refused.awaits_lower_than(sequence, batch.topic_id) => {
-                    Refusals { last_sequence: sequence, ..refused }
+                Some(earlier_refusals) if earlier_refusals.awaits_lower_than(sequence, batch.topic_id) => {
+                    Refusals { last_sequence: sequence, ..earlier_refusals }
                 }
                 _ => Refusals {
                     topic_id: batch.topic_id,
@@ -116,7 +134,7 @@ impl RefusedBatches {
     }
 
     pub fn note_appended(&self, batch: SentBatch<'_>) {
-        if let Some((key, _)) = self.key_if_any(batch) {
+        if let Some(BatchKey { key, .. }) = self.key_if_any(batch) {
             self.update(|entries| {
                 entries.current.remove(&key);
                 entries.previous.remove(&key);
@@ -125,18 +143,18 @@ impl RefusedBatches {
     }
 
     /// Like [`Self::key`], but returns `None` without parsing the batch while the table is empty.
-    fn key_if_any(&self, batch: SentBatch<'_>) -> Option<(u64, i32)> {
+    fn key_if_any(&self, batch: SentBatch<'_>) -> Option<BatchKey> {
         if self.has_entries.load(Ordering::Acquire) { self.key(batch) } else { None }
     }
 
-    /// The key and the first sequence; `None` unless the producer is idempotent.
-    fn key(&self, batch: SentBatch<'_>) -> Option<(u64, i32)> {
+    /// Returns `None` unless the batch has a valid header from an idempotent producer.
+    fn key(&self, batch: SentBatch<'_>) -> Option<BatchKey> {
         let header = BatchHeader::parse(batch.records).ok().filter(|header| header.producer_id >= 0)?;
         let key = (header.producer_id, header.producer_epoch, batch.topic, batch.partition);
-        Some((self.hasher.hash_one(key), header.base_sequence))
+        Some(BatchKey { key: self.hasher.hash_one(key), sequence: header.base_sequence })
     }
 
-    /// Runs `change` under the lock, after starting a new generation if the current one is full or old.
+    /// Expires old entries, then runs `change` under the same lock. Lookups also go through here, so that they trigger the expiry too.
     fn update<T>(&self, change: impl FnOnce(&mut Generations) -> T) -> T {
         let entries = &mut *self.generations.lock();
         if entries.current.len() >= MAX_ENTRIES || entries.rotated_at.is_none_or(|at| at.elapsed() >= RETRY_WINDOW) {
@@ -148,6 +166,7 @@ impl RefusedBatches {
 
         let is_empty = entries.current.is_empty() && entries.previous.is_empty();
         if is_empty {
+            // Free the memory of the maps.
             *entries = Generations::default();
         }
         self.has_entries.store(!is_empty, Ordering::Release);

@@ -1,4 +1,7 @@
-//! The clients of this broker with their connections, and the commands about those of all brokers.
+//! Tracks the clients of this broker, and serves the commands that list or disconnect the clients of the whole cluster.
+//!
+//! A *client* is all connections with the same [`ClientName`]. It has *departed* when its last connection has ended, and is still
+//! listed for a while after that.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,8 +21,8 @@ use crate::usage::peers::Query;
 
 /// How long a client is listed after its last connection.
 const DEPARTED_TIME: Duration = Duration::from_secs(3_600);
-/// Clients can invent ids, so the registry is swept after this many new clients. A sweep forgets the clients that had left
-/// before the previous sweep.
+/// Departed clients are also swept out after this many new clients, or clients with random ids would fill the memory. A sweep
+/// forgets the clients that had departed before the previous sweep.
 const SWEEP_CLIENTS: usize = 2_000;
 const SHOWN_REBALANCES: usize = 10;
 
@@ -46,16 +49,21 @@ struct Client {
 }
 
 impl Clients {
-    /// Forgets the clients without connections that left before this time. With `None`, no departure is old enough.
-    fn forget_departed(&mut self, before: Option<Instant>) {
+    /// Forgets the clients that departed before `cutoff`. Without a cutoff, every departure counts as recent.
+    fn forget_departed(&mut self, cutoff: Option<Instant>) {
         self.by_name.retain(|_, client| {
-            let has_left_recently = client.left.is_some_and(|left| before.is_none_or(|before| left > before));
+            let has_left_recently = match (client.left, cutoff) {
+                (Some(left_at), Some(cutoff)) => left_at > cutoff,
+                (Some(_), None) => true,
+                (None, _) => false,
+            };
             !client.connections.is_empty() || has_left_recently
         });
     }
 }
 
 impl ClientRegistry {
+    /// Registers a connection, and returns the counters of its client. Cancelling `close` has to close the connection.
     pub fn add(&self, name: &ClientName, id: ConnectionId, close: CancellationToken) -> Arc<ClientActivity> {
         let mut clients = self.0.lock();
         if !clients.by_name.contains_key(name) {
@@ -89,7 +97,7 @@ impl ClientRegistry {
         }
     }
 
-    /// Returns a copy, so that new connections do not wait for a viewer.
+    /// Forgets the clients that departed long ago, and copies the rest. With a copy, a listing does not block new connections.
     fn snapshot(&self) -> BTreeMap<ClientName, Client> {
         let mut clients = self.0.lock();
         clients.forget_departed(Instant::now().checked_sub(DEPARTED_TIME));
@@ -98,17 +106,17 @@ impl ClientRegistry {
 }
 
 impl Services {
-    /// Carries out a request at all brokers. The caller has checked its guard.
+    /// Carries out a request on all brokers, and merges their responses. The caller has to authorize the request first.
     pub async fn all_clients(&self, access: &Access, request: ClientsRequest) -> ClientsResponse {
         if let ClientsRequest::Disconnect { principal } = &request {
             self.audit().log_change(access.session(), "DisconnectClients", Principal::parse(principal).as_str());
         }
 
         let query = Query::Clients(request.clone());
-        let (of_peers, missing_brokers) = self.ask_peers::<ClientsResponse>(access.session(), &query).await;
+        let (peer_responses, missing_brokers) = self.ask_peers::<ClientsResponse>(access.session(), &query).await;
         // This broker comes last, because the caller may be closing its own connection.
         let mut all = ClientsResponse { missing_brokers, ..self.own_clients(access, &request) };
-        for response in of_peers {
+        for response in peer_responses {
             all.clients.extend(response.clients);
             all.disconnected += response.disconnected;
             all.rebalances.extend(response.rebalances);
@@ -120,6 +128,7 @@ impl Services {
         all
     }
 
+    /// Carries out a request on this broker only.
     pub(crate) fn own_clients(&self, access: &Access, request: &ClientsRequest) -> ClientsResponse {
         let mut response = ClientsResponse::default();
         match request {

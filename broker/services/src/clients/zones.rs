@@ -21,12 +21,14 @@ pub fn replicas_without_leader(membership: &Membership, topic: &Topic, index: i3
     }
 }
 
-/// Counts the bytes that a produce request has appended. It has no rack.
+/// Counts the bytes that a produce request has appended, by the zone of the producer.
 pub fn count_produced(services: &Services, session: &Session, bytes: u64) {
     if let Some(traffic) = services.metrics.zone_traffic()
         && bytes > 0
     {
-        traffic.count_produced(&client_zone(services, traffic, session, ""), bytes);
+        // Unlike fetches, produce requests do not name the client's rack.
+        let no_rack = "";
+        traffic.count_produced(&client_zone(services, traffic, session, no_rack), bytes);
     }
 }
 
@@ -35,7 +37,7 @@ pub fn consumer_zone(services: &Services, session: &Session, rack: &str) -> Opti
     Some(client_zone(services, services.metrics.zone_traffic()?, session, rack))
 }
 
-/// The address decides before the rack, because it shows where the bytes go, also if the rack is wrong.
+/// Finds the client's zone by its IP address, or else by the rack that it claims. The address wins because a rack may be wrong.
 fn client_zone(services: &Services, traffic: &ZoneTraffic, session: &Session, rack: &str) -> ClientZone {
     let subnets = &services.config.cluster.zone_subnets;
     if let Some(zone) = ZoneSubnet::zone_of(subnets, session.host) {

@@ -1,6 +1,13 @@
 //! Activates features at their first use, so that a cluster that does not use them can still be downgraded.
 //!
-//! In a cluster, a request in the catalog makes every broker want the feature. Brokers of earlier releases never do.
+//! Activation has three steps:
+//!
+//! 1. This broker stores a *request* for the feature in the catalog. Every broker that knows the feature then *wants* it.
+//! 2. The feature becomes *active* when all brokers want it. That never happens while a broker runs an earlier release.
+//! 3. This broker withdraws the request. If the feature is active and needs a newer *format* of stored data, the same catalog
+//!    change switches the cluster to that format.
+//!
+//! With the setting `hold_features`, new features are *held*: they cannot be activated until the operator finalizes the upgrade.
 
 use std::convert::Infallible;
 
@@ -48,8 +55,9 @@ impl ClusterServices {
             return Err(invalid("cannot finalize: this is a single broker, which holds no features back".to_owned()));
         };
 
-        let held = self.held_features();
-        let changed = self.catalog.change(|image| {
+        let held_features = self.held_features();
+        let change = self.catalog.change(|image| {
+// Each broker reports how many features its release knows. All have to know as many as this broker.
             for (id, broker) in &view.brokers {
                 let report = image.broker_settings.report_of(&broker.address, broker.incarnation.0);
                 if report.is_none_or(|report| report.features < Feature::ALL.len()) {
@@ -60,34 +68,48 @@ impl ClusterServices {
             }
             Ok((vec![CatalogRecord::finalized(Feature::ALL.len())], ()))
         });
-        changed.await?;
-        Ok(held)
+        change.await?;
+        Ok(held_features)
     }
 
-    /// Returns false if a broker does not support the feature, or holds it back.
+    /// Returns whether the feature is usable afterwards. It is not if a broker does not support it, or if it is held.
     async fn activate(&self, feature: Feature) -> Result<bool, ChangeError<Infallible>> {
-        let is_active = || self.membership.is_active(feature);
-        let is_usable = || self.catalog.image().has_format(feature) || (feature.format().is_none() && is_active());
-        if is_usable() {
+        if self.is_usable(feature) {
             return Ok(true);
         }
-        if !is_active() && self.catalog.image().broker_settings.holds(feature) {
+        if !self.membership.is_active(feature) && self.catalog.image().broker_settings.holds(feature) {
             return Ok(false);
         }
 
-        if !is_active() {
-            let requested = self.catalog.change(|image| {
-                let is_wanted = !image.has_format(feature);
-                Ok((request_records(image, feature, is_wanted), ()))
-            });
-            requested.await?;
+        if !self.membership.is_active(feature) {
+            self.store_request(feature).await?;
             self.wait_for_feature(feature).await;
         }
 
         // The request is withdrawn in any case, so that a failed attempt does not activate the feature later.
-        let switched = self.catalog.change(|image| {
+        self.switch_format_and_withdraw_request(feature).await?;
+        Ok(self.is_usable(feature))
+    }
+
+    /// A feature with a format is usable once the cluster has that format. Any other feature only has to be active.
+    fn is_usable(&self, feature: Feature) -> bool {
+        self.catalog.image().has_format(feature) || (feature.format().is_none() && self.membership.is_active(feature))
+    }
+
+    async fn store_request(&self, feature: Feature) -> Result<(), ChangeError<Infallible>> {
+        let change = self.catalog.change(|image| {
+            // No request is needed if another caller has switched the format in the meantime.
+            let is_wanted = !image.has_format(feature);
+            Ok((request_records(image, feature, is_wanted), ()))
+        });
+        change.await
+    }
+
+    /// Switches the format only if the feature has become active.
+    async fn switch_format_and_withdraw_request(&self, feature: Feature) -> Result<(), ChangeError<Infallible>> {
+        let change = self.catalog.change(|image| {
             let mut records = Vec::new();
-            if is_active() && !image.has_format(feature) {
+            if self.membership.is_active(feature) && !image.has_format(feature) {
                 records.extend(CatalogRecord::format_of(feature));
             }
             let switches_format = !records.is_empty();
@@ -96,10 +118,12 @@ impl ClusterServices {
             records.extend(request_records(image, feature, is_wanted));
             Ok((records, switches_format))
         });
-        if switched.await? {
+
+        let has_switched_format = change.await?;
+        if has_switched_format {
             tracing::info!(format = feature.format(), "cluster switched format");
         }
-        Ok(is_usable())
+        Ok(())
     }
 }
 

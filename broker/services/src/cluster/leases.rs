@@ -1,7 +1,11 @@
-//! Partitions are read and coordinators answer under a lease. Without it another broker may have taken over, and this one
-//! would return stale state.
+//! Checks that this broker may still answer as the leader of a partition, or as a coordinator.
 //!
-//! On a slow bucket leases arrive late. A request then waits for them once, and passes its [`ConfirmedLeases`] to each check.
+//! A *lease* on a shard is the time in which no other broker can take the shard over. Without a lease, this broker might return
+//! stale state. So a handler reads first, and checks the lease before it responds.
+//!
+//! On a slow bucket, leases are *late*: they have expired by the time they arrive. A late lease still proves that this broker
+//! owned the shard earlier. So a request waits once for the leases that cover the moment of its arrival, and passes that proof,
+//! its [`ConfirmedLeases`], to each check.
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Topic;
@@ -13,7 +17,8 @@ use super::{ClusterServices, CoordinatorKey, is_in_other_shard};
 impl ClusterServices {
     /// Waits for the leases that cover this moment. It returns at once unless leases arrive late.
     pub async fn confirm_leases(&self) -> ConfirmedLeases {
-        self.membership.confirm(|_| true).await
+        let all_shards = |_| true;
+        self.membership.confirm(all_shards).await
     }
 
     /// Checks that this broker still leads a partition, so that clients may be told what was read from it, errors included.
@@ -28,50 +33,52 @@ impl ClusterServices {
         }
     }
 
-    /// Does [`Self::check_lease`] as of this call, after a wait if the lease arrives late.
+    /// Like [`Self::check_lease`], for callers without [`ConfirmedLeases`]: it waits for this partition's lease if that is late.
     pub async fn confirm_lease(&self, topic: &Topic, index: i32) -> Result<(), LogError> {
         let leases = self.membership.confirm(|shard| topic.shard(index) == Some(shard)).await;
         self.check_lease(topic, index, &leases)
     }
 
-    /// Whether a coordinator may answer from the state of this partition of its topic.
+    /// Whether a coordinator may answer from the state that it has loaded from this partition of its internal topic.
     pub(crate) fn has_state_lease(&self, topic: &Topic, index: i32, leases: &ConfirmedLeases) -> bool {
-        let open = self.logs.get(topic.partition_id(index));
-        let has_moved = open.is_ok_and(|partition| is_in_other_shard(&partition, topic, index));
+        let open_partition = self.logs.get(topic.partition_id(index));
+        let has_moved = open_partition.is_ok_and(|partition| is_in_other_shard(&partition, topic, index));
         !has_moved && self.check_lease(topic, index, leases).is_ok()
     }
 
-    /// Checks that this broker is the coordinator, under a lease. Returns a check of the same shard's lease, for after a read.
+    /// Checks that this broker is the coordinator of `key` and has the lease. Returns a function that repeats the check for the
+    /// same shard; call it after reading the coordinator's state.
     pub fn check_coordinator<'a>(
         &'a self,
         key: CoordinatorKey<'_>,
         leases: &'a ConfirmedLeases,
     ) -> Result<impl Fn() -> Result<(), ResponseError> + use<'a>, ResponseError> {
-        let state = if self.membership.is_single_broker() {
+        // A single broker needs no lease, so it has no partition to check.
+        let state_partition = if self.membership.is_single_broker() {
             None
         } else {
             Some(self.state_partition(key).ok_or(ResponseError::CoordinatorNotAvailable)?)
         };
 
-        let check = move || match &state {
-            Some((topic, index)) if !self.has_state_lease(topic, *index, leases) => Err(ResponseError::NotCoordinator),
-            _ => Ok(()),
+        let check = move || {
+            let Some((topic, index)) = &state_partition else { return Ok(()) };
+            if self.has_state_lease(topic, *index, leases) { Ok(()) } else { Err(ResponseError::NotCoordinator) }
         };
         check()?;
         Ok(check)
     }
 
-    /// Returns the result of a coordinator of this broker, if this broker is the coordinator before and after.
+    /// Runs `call`, and checks before and after it that this broker is the coordinator of `key`.
     /// It first waits for late leases, unless the caller has done that.
     pub async fn as_coordinator<T, E: From<ResponseError>>(
         &self,
         key: CoordinatorKey<'_>,
         leases: &ConfirmedLeases,
-        result: impl Future<Output = Result<T, E>>,
+        call: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let leases = if leases.has_waited() { leases } else { &self.confirm_leases().await };
         let check_again = self.check_coordinator(key, leases)?;
-        let result = result.await;
+        let result = call.await;
         check_again()?;
         result
     }
@@ -81,10 +88,10 @@ impl ClusterServices {
         &self,
         key: CoordinatorKey<'_>,
         leases: &ConfirmedLeases,
-        result: impl FnOnce() -> Result<T, E>,
+        call: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
         let check_again = self.check_coordinator(key, leases)?;
-        let result = result();
+        let result = call();
         check_again()?;
         result
     }

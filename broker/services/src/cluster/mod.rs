@@ -1,4 +1,7 @@
 //! Which broker leads a partition or coordinates a group or transaction: this one, another one, or none at the moment.
+//!
+//! Each partition is stored in a *shard*, and the broker that owns the shard leads the partition. A *move* takes a partition to
+//! another shard. The coordinator of a group or transaction is the leader of the internal partition that stores its state.
 
 mod features;
 mod leases;
@@ -19,6 +22,8 @@ use crate::peers::PeerBrokers;
 /// How long a request waits for a feature. It is twice the time of a failover, which may come in between.
 const FEATURE_TIMEOUT: Duration = Duration::from_secs(12);
 const FEATURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Kafka's value for a leader epoch that is not known.
+const UNKNOWN_LEADER_EPOCH: i32 = -1;
 
 /// The cluster as this broker knows it, and the logs of the partitions that this broker leads.
 #[derive(Clone)]
@@ -65,7 +70,8 @@ pub enum LeaderLocation {
 }
 
 impl ClusterServices {
-    /// Waits for a limited time. A new controller activates features only when all brokers have had the time to register.
+    /// Waits until the feature is active, or until [`FEATURE_TIMEOUT`]; the caller has to check which. It can take that long because
+    /// a new controller first gives all brokers the time to register.
     pub(crate) async fn wait_for_feature(&self, feature: Feature) {
         let activated = async {
             while !self.membership.is_active(feature) {
@@ -84,25 +90,26 @@ impl ClusterServices {
         }
         match self.logs.get(topic.partition_id(index)) {
             Err(LogError::UnknownPartition) if !self.membership.is_single_broker() => Err(LogError::NotLeader),
-            // A move has come between the caller's catalog and the partition: the wrong lease would be checked.
+            // The partition has moved, and `topic` names another shard than the open log. The caller would check the wrong lease.
             Ok(partition) if is_in_other_shard(&partition, topic, index) => Err(LogError::NotLeader),
-            found => found,
+            result => result,
         }
     }
 
     /// Finds the partition's leader by the newest catalog, because `topic` may be from before a move.
     pub fn leader_of(&self, topic: &Topic, index: i32) -> Option<Leader> {
         let id = topic.partition_id(index);
-        let Some(placed) = self.catalog.image().moves.placed(id) else {
+        let Some(placement) = self.catalog.image().moves.placed(id) else {
+            // The partition has never moved, so its leader epoch is the epoch of its shard.
             let epoch = self.partition(topic, index).ok().map(|partition| partition.leader_epoch());
             return self.membership.leader_of(topic.shard(index), epoch);
         };
 
         // A moved partition adds an offset to the epoch of its shard, so that its leader epoch never goes back.
-        let open = self.logs.get(id).ok().filter(|partition| partition.shard() == Some(placed.shard));
-        let writer_epoch = open.map(|partition| partition.leader_epoch() - placed.epoch_offset);
-        let owner = self.membership.leader_of(Some(placed.shard), writer_epoch)?;
-        Some(Leader { epoch: owner.epoch.checked_add(placed.epoch_offset)?, ..owner })
+        let open_partition = self.logs.get(id).ok().filter(|partition| partition.shard() == Some(placement.shard));
+        let writer_epoch = open_partition.map(|partition| partition.leader_epoch() - placement.epoch_offset);
+        let owner = self.membership.leader_of(Some(placement.shard), writer_epoch)?;
+        Some(Leader { epoch: owner.epoch.checked_add(placement.epoch_offset)?, ..owner })
     }
 
     pub fn leader_location(&self, topic: &Topic, index: i32) -> LeaderLocation {
@@ -119,7 +126,7 @@ impl ClusterServices {
     /// names itself, because it opens the partition again.
     pub fn leader_hint(&self, topic: &Topic, index: i32) -> Option<Leader> {
         if self.membership.is_single_broker() {
-            return Some(Leader { id: self.membership.id(), epoch: -1 });
+            return Some(Leader { id: self.membership.id(), epoch: UNKNOWN_LEADER_EPOCH });
         }
         self.leader_of(topic, index).filter(|leader| leader.id != self.membership.id())
     }
@@ -142,6 +149,7 @@ impl ClusterServices {
         }
     }
 
+    /// The internal topic and the index of the partition that store the state of `key`. `None` until that topic exists.
     fn state_partition(&self, key: CoordinatorKey<'_>) -> Option<(Arc<Topic>, i32)> {
         let (kind, name) = key.parts();
         let topic = self.catalog.image().topic(kind.topic().name).cloned()?;
@@ -170,6 +178,7 @@ impl ClusterServices {
     }
 }
 
+/// Whether the open partition is in another shard than `topic` says, which happens around a move.
 fn is_in_other_shard(partition: &Partition, topic: &Topic, index: i32) -> bool {
     partition.shard().is_some_and(|shard| topic.shard(index) != Some(shard))
 }

@@ -1,4 +1,7 @@
 //! Starts moves of partitions. Any broker can store their intent in the catalog; the controller does the rest.
+//!
+//! A *move* takes a partition from one shard to another, and thereby to the broker that owns the new shard. A broker without a
+//! shard has to get one first: see [`ClusterServices::provide_shards`]. The *view* lists the brokers and the owner of each shard.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -78,8 +81,8 @@ impl ClusterServices {
         &self,
         ids: Vec<PartitionId>,
     ) -> impl Fn(&mut MovePlan, &MoveRequest) -> Result<(), MoveRefusal> {
-        let damaged = self.logs.immovable(ids).await;
-        move |plan, request| match damaged.get(&request.partition) {
+        let damage_by_partition = self.logs.immovable(ids).await;
+        move |plan, request| match damage_by_partition.get(&request.partition) {
             Some(reason) => Err(MoveRefusal::Damaged(reason.clone())),
             None => plan.start(request),
         }
@@ -94,7 +97,7 @@ impl ClusterServices {
     ) -> Result<T, MoveError> {
         self.can_move_partitions()?;
 
-        let changed = self.catalog.change(|image| {
+        let change = self.catalog.change(|image| {
             let mut plan = MovePlan::new(image, now_ms);
             let result = decide(image, &mut plan);
             let records = plan.into_records();
@@ -103,11 +106,11 @@ impl ClusterServices {
             Ok::<_, Infallible>((records, Planned { result, switches_format }))
         });
 
-        let planned = changed.await.map_err(|ChangeError::Catalog(error)| error)?;
-        if planned.switches_format {
+        let outcome = change.await.map_err(|ChangeError::Catalog(error)| error)?;
+        if outcome.switches_format {
             tracing::info!(format = Feature::PartitionMoves.format(), "cluster switched format");
         }
-        Ok(planned.result)
+        Ok(outcome.result)
     }
 
     /// Adds data shards until each of these brokers has one, or the time is up. Returns the last view.
@@ -131,9 +134,8 @@ impl ClusterServices {
                 let new_shards =
                     brokers_without_shard.iter().map(|id| shards_to_add(&view, *id, is_overdue)).max().unwrap_or(0);
                 if new_shards > 0 {
-                    self.catalog
-                        .add_data_shards((shard_count + new_shards).min(lockgate_common::limits::SHARDS))
-                        .await?;
+                    let total_shards = (shard_count + new_shards).min(lockgate_common::limits::SHARDS);
+                    self.catalog.add_data_shards(total_shards).await?;
                     has_added_shards = true;
                 }
             }

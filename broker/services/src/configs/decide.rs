@@ -1,4 +1,7 @@
 //! Validates the edits of one resource's configs, and turns them into catalog records.
+//!
+//! Each kind of resource has a `change_*` function with the same steps: apply the edits to a copy of the stored configs, validate
+//! the result as a whole, and return records for what differs. With `replace`, the edits start from an empty set of configs.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +14,7 @@ use lockgate_config::{Config, kafka_configs};
 use super::{ConfigAlteration, ConfigEdit, ConfigsError, Resource, TOPIC, find_resource, group_limit};
 use crate::{acknowledgement, dead_letters, mirrors, namespaces, schemas, topics};
 
-/// `kafka-reassign-partitions` deletes these after every reassignment, also where they cannot have been set.
+/// Deleting these configs has to succeed although they cannot be set: `kafka-reassign-partitions` deletes them after every run.
 pub(super) const BROKER_THROTTLES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
@@ -19,6 +22,13 @@ pub(super) const BROKER_THROTTLES: [&str; 3] = [
 ];
 pub(super) const TOPIC_THROTTLES: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+/// The result of looking up a config by the name in a request.
+struct KnownConfig {
+    definition: &'static ConfigDefinition,
+    /// The key under which the resource stores it, such as `retention.ms` for a topic and `log.retention.ms` for brokers.
+    stored_name: &'static str,
+}
 
 /// The catalog records of an alteration.
 pub(super) fn decide_change(
@@ -65,10 +75,10 @@ fn change_topic(
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let defaults = image.config_defaults(&config.topic_defaults);
     let current = if replace { &BTreeMap::new() } else { &topic.configs };
-    let in_effect = |config: &ConfigDefinition| {
-        topic.configs.get(config.name).map_or_else(|| defaults.value_of(config), String::as_str)
+    let effective_value = |definition: &ConfigDefinition| {
+        topic.configs.get(definition.name).map_or_else(|| defaults.value_of(definition), String::as_str)
     };
-    let configs = apply_edits(current, edits, known_topic_config, in_effect, ResponseError::InvalidConfig)?;
+    let configs = apply_edits(current, edits, known_topic_config, effective_value, ResponseError::InvalidConfig)?;
 
     topic_config::validate_together(&configs, &defaults).map_err(invalid)?;
     acknowledgement::check_change(config, image, &topic.configs, &configs)?;
@@ -91,16 +101,17 @@ fn change_broker_defaults(
     let defaults = image.config_defaults(&config.topic_defaults);
     let mut current = BTreeMap::clone(&image.broker_configs);
     if replace {
-        // Values that the broker stores for itself are no configs of clients, and survive a replacement.
+        // Clear only what clients can set. The map also has values that brokers store for themselves.
         current.retain(|name, _| find_dynamic(name).is_none());
     }
-    let in_effect = |config: &ConfigDefinition| defaults.value_of(config);
-    let configs = apply_edits(&current, edits, dynamic, in_effect, ResponseError::InvalidRequest)?;
+    let effective_value = |definition: &ConfigDefinition| defaults.value_of(definition);
+    let configs = apply_edits(&current, edits, dynamic, effective_value, ResponseError::InvalidRequest)?;
 
-    let next = TopicDefaults { dynamic: &configs, ..defaults };
-    topic_config::validate_together(&BTreeMap::new(), &next).map_err(invalid)?;
+    let new_defaults = TopicDefaults { dynamic: &configs, ..defaults };
+    let no_topic_configs = BTreeMap::new();
+    topic_config::validate_together(&no_topic_configs, &new_defaults).map_err(invalid)?;
     group_config::validate_streams_defaults(&configs, image, config.groups.session_timeouts()).map_err(invalid)?;
-    namespaces::check_new_defaults(image, &defaults, &next)?;
+    namespaces::check_new_defaults(image, &defaults, &new_defaults)?;
 
     Ok(changed_records(&image.broker_configs, &configs, |name, value| CatalogRecord::BrokerConfig { name, value }))
 }
@@ -114,21 +125,24 @@ fn change_group(
     replace: bool,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let defaults = image.config_defaults(&config.topic_defaults);
-    let none = BTreeMap::new();
-    let own = image.group_configs.get(group).unwrap_or(&none);
-    let current = if replace { &none } else { own };
-    let in_effect =
-        |config: &ConfigDefinition| current.get(config.name).map_or_else(|| defaults.value_of(config), String::as_str);
-    let mut configs = apply_edits(current, edits, known_group_config, in_effect, ResponseError::InvalidConfig)?;
+    let no_configs = BTreeMap::new();
+    let old_configs = image.group_configs.get(group).unwrap_or(&no_configs);
+    let current = if replace { &no_configs } else { old_configs };
+    let effective_value = |definition: &ConfigDefinition| {
+        current.get(definition.name).map_or_else(|| defaults.value_of(definition), String::as_str)
+    };
+    let mut configs = apply_edits(current, edits, known_group_config, effective_value, ResponseError::InvalidConfig)?;
 
-    let defaults = config.groups.consumer_times();
+    let default_times = config.groups.consumer_times();
     let session_timeouts = config.groups.session_timeouts();
-    group_config::validate_together(&configs, defaults, image, session_timeouts).map_err(invalid)?;
-    config.share_groups.validate_change(own, &configs).map_err(invalid)?;
-    dead_letters::admit(image, access, edits, &mut configs)?;
-    group_limit::admit(image, access, own, &mut configs)?;
+    group_config::validate_together(&configs, default_times, image, session_timeouts).map_err(invalid)?;
+    config.share_groups.validate_change(old_configs, &configs).map_err(invalid)?;
 
-    Ok(changed_records(own, &configs, |name, value| CatalogRecord::GroupConfig {
+    // These two checks also update hidden configs that the broker keeps for the group.
+    dead_letters::admit(image, access, edits, &mut configs)?;
+    group_limit::admit(image, access, old_configs, &mut configs)?;
+
+    Ok(changed_records(old_configs, &configs, |name, value| CatalogRecord::GroupConfig {
         group: group.to_owned(),
         name,
         value,
@@ -146,26 +160,27 @@ fn invalid(message: String) -> ConfigsError {
     (ResponseError::InvalidConfig, message)
 }
 
-fn known_topic_config(name: &str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError> {
-    let config = topic_config::find(name).ok_or_else(|| invalid(format!("Unknown topic config name: {name}")))?;
-    Ok((config, config.name))
+fn known_topic_config(name: &str) -> Result<KnownConfig, ConfigsError> {
+    let definition = topic_config::find(name).ok_or_else(|| invalid(format!("Unknown topic config name: {name}")))?;
+    Ok(KnownConfig { definition, stored_name: definition.name })
 }
 
-fn known_group_config(name: &str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError> {
-    let config = group_config::find(name).ok_or_else(|| invalid(format!("Unknown group config name: {name}")))?;
-    Ok((config, config.name))
+fn known_group_config(name: &str) -> Result<KnownConfig, ConfigsError> {
+    let definition = group_config::find(name).ok_or_else(|| invalid(format!("Unknown group config name: {name}")))?;
+    Ok(KnownConfig { definition, stored_name: definition.name })
 }
 
-/// A broker config of share groups, or the config of topics or streams groups for which a broker config is the default.
+/// Finds a *dynamic* broker config, one that clients may change: a config of share groups, or a default for topics or streams groups.
 fn find_dynamic(name: &str) -> Option<&'static ConfigDefinition> {
     share_config::find_broker_config(name)
         .or_else(|| topic_config::find_by_broker_name(name))
         .or_else(|| streams_config::definitions().find(|config| config.broker_name == name))
 }
 
-fn dynamic(name: &str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError> {
-    if let Some(config) = find_dynamic(name) {
-        return Ok((config, config.broker_name));
+/// Like [`find_dynamic`], with an error that tells the user what to change instead.
+fn dynamic(name: &str) -> Result<KnownConfig, ConfigsError> {
+    if let Some(definition) = find_dynamic(name) {
+        return Ok(KnownConfig { definition, stored_name: definition.broker_name });
     }
 
     if kafka_configs::is_fixed(name) {
@@ -195,54 +210,62 @@ fn changed_records(
     deleted.chain(set).map(|(name, value)| record(name.clone(), value.cloned())).collect()
 }
 
-/// Applies edits to a set of configs. `known` finds a config and its name in this set, `in_effect` returns the value that list items are
-/// appended to, and `bad_value` is the error for invalid values.
+/// Returns `current` with the edits applied. `effective_value` gives the value, own or default, that an append or subtract
+/// starts from.
 fn apply_edits<'a>(
     current: &BTreeMap<String, String>,
     edits: &[(String, ConfigEdit)],
-    known: impl Fn(&str) -> Result<(&'static ConfigDefinition, &'static str), ConfigsError>,
-    in_effect: impl Fn(&ConfigDefinition) -> &'a str,
-    bad_value: ResponseError,
+    look_up: impl Fn(&str) -> Result<KnownConfig, ConfigsError>,
+    effective_value: impl Fn(&ConfigDefinition) -> &'a str,
+    invalid_value_code: ResponseError,
 ) -> Result<BTreeMap<String, String>, ConfigsError> {
     let mut configs = current.clone();
-    for (at, (name, edit)) in edits.iter().enumerate() {
-        if edits[..at].iter().any(|(earlier, _)| earlier == name) {
+    for (index, (name, edit)) in edits.iter().enumerate() {
+        if edits[..index].iter().any(|(earlier_name, _)| earlier_name == name) {
             return Err((ResponseError::InvalidRequest, format!("Error due to duplicate config keys: {name}")));
         }
-        let (config, own_name) = match known(name) {
-            // An unknown config cannot have been set.
+        let KnownConfig { definition, stored_name } = match look_up(name) {
+            Ok(config) => config,
+            // An unknown config cannot have been set, so there is nothing to delete.
             Err((ResponseError::InvalidConfig, _)) if *edit == ConfigEdit::Delete => continue,
-            known => known?,
+            Err(error) => return Err(error),
         };
 
         let value = match edit {
             ConfigEdit::Delete => {
-                configs.remove(own_name);
+                configs.remove(stored_name);
                 continue;
             }
-            ConfigEdit::Set(value) => topic_config::normalize(config.kind, value),
-            ConfigEdit::Append(_) | ConfigEdit::Subtract(_) if config.kind != ConfigType::List => {
+            ConfigEdit::Set(value) => topic_config::normalize(definition.kind, value),
+            ConfigEdit::Append(_) | ConfigEdit::Subtract(_) if definition.kind != ConfigType::List => {
                 let verb = if matches!(edit, ConfigEdit::Append(_)) { "append" } else { "subtract" };
                 return Err(invalid(format!("Config value {verb} is not allowed for config key: {name}")));
             }
-            ConfigEdit::Append(more) => {
-                let mut items: Vec<_> = topic_config::list_items(in_effect(config)).collect();
-                for item in topic_config::list_items(more) {
-                    if !items.contains(&item) {
-                        items.push(item);
-                    }
-                }
-                items.join(",")
-            }
-            ConfigEdit::Subtract(less) => {
-                let less: Vec<_> = topic_config::list_items(less).collect();
-                let left = topic_config::list_items(in_effect(config)).filter(|item| !less.contains(item));
-                left.collect::<Vec<_>>().join(",")
-            }
+            ConfigEdit::Append(items) => append_items(effective_value(definition), items),
+            ConfigEdit::Subtract(items) => subtract_items(effective_value(definition), items),
         };
 
-        topic_config::check_value(name, config.kind, config.valid, &value).map_err(|why| (bad_value, why))?;
-        configs.insert(own_name.to_owned(), value);
+        topic_config::check_value(name, definition.kind, definition.valid, &value)
+            .map_err(|reason| (invalid_value_code, reason))?;
+        configs.insert(stored_name.to_owned(), value);
     }
     Ok(configs)
+}
+
+/// Adds items to a comma-separated list, except those that it already has.
+fn append_items(list: &str, new_items: &str) -> String {
+    let mut items: Vec<_> = topic_config::list_items(list).collect();
+    for item in topic_config::list_items(new_items) {
+        if !items.contains(&item) {
+            items.push(item);
+        }
+    }
+    items.join(",")
+}
+
+/// Removes items from a comma-separated list.
+fn subtract_items(list: &str, unwanted_items: &str) -> String {
+    let unwanted_items: Vec<_> = topic_config::list_items(unwanted_items).collect();
+    let items: Vec<_> = topic_config::list_items(list).filter(|item| !unwanted_items.contains(item)).collect();
+    items.join(",")
 }

@@ -1,8 +1,12 @@
-//! Limits the configs of groups that do not exist. They stay in the catalog until they are deleted.
+//! Limits how many groups have configs. Clients can set configs for any group name, and the catalog keeps them until they are deleted.
+//!
+//! There are two limits. [`check`] runs before the catalog change and enforces the soft limit, from which existing groups are
+//! exempt. [`admit`] runs inside the change and enforces the hard limit.
 //!
 //! A group's *holder* is the principal that gave it its first config. The group counts against that principal's share of the limit.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::LazyLock;
 
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
@@ -13,11 +17,11 @@ use lockgate_common::holdings::SharedLimit;
 use super::{ConfigAlteration, ConfigEdit, ConfigsError, GROUP};
 use crate::Services;
 
-/// Once this many groups have configs, only groups that exist get their first ones.
+/// The soft limit: once this many groups have configs, a group has to exist to get its first config.
 const GROUPS_WITH_CONFIGS: usize = 20_000;
-/// Beyond this number no group gets any. It is needed because a group can be deleted after it got its configs.
+/// The hard limit. The soft one is not enough, because a client could create a group, give it configs, delete it, and repeat.
 const MAX_GROUPS_WITH_CONFIGS: usize = 250_000;
-/// This config names the principal that gave a group its first config, once there are many. No request shows or changes it.
+/// The hidden config that stores a group's holder. No request shows or changes it.
 const HOLDER_CONFIG: &str = "lockgate.holder";
 
 type Configs = BTreeMap<String, String>;
@@ -32,14 +36,14 @@ pub(crate) fn holder_of(configs: &Configs) -> Option<&str> {
 
 /// Counts the groups of each holder.
 pub(crate) fn by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
-    let mut held = HashMap::new();
+    let mut group_counts = HashMap::new();
     for holder in image.group_configs.values().filter_map(holder_of) {
-        *held.entry(holder).or_default() += 1;
+        *group_counts.entry(holder).or_default() += 1;
     }
-    held
+    group_counts
 }
 
-/// Refuses alterations that give a missing group its first configs beyond the limit.
+/// Replaces an alteration's edits with an error if they would exceed the soft limit, and the group does not exist.
 pub(crate) async fn check(
     services: &Services,
     access: &Access,
@@ -49,18 +53,16 @@ pub(crate) async fn check(
     let image = access.image();
     let principal = access.session().principal.as_str();
     let mut added_groups = 0;
-    // Counting what the principal holds reads all configs, so it is done once, and only beyond the limit.
-    let mut held_groups = None;
+    // Counting the principal's groups reads all configs, so it is done at most once, and only if the limit asks for the count.
+    let held_groups = LazyLock::new(|| by_holder(image).get(principal).copied().unwrap_or(0));
 
     for alteration in alterations {
         if !sets_first_configs(image, alteration) {
             continue;
         }
 
-        let is_within_limit = limit().admits(image.group_configs.len() as u64 + added_groups, 1, || {
-            let held = held_groups.get_or_insert_with(|| by_holder(image).get(principal).copied().unwrap_or(0));
-            Some(*held + added_groups)
-        });
+        let total_groups = image.group_configs.len() as u64 + added_groups;
+        let is_within_limit = limit().admits(total_groups, 1, || Some(*held_groups + added_groups));
         if is_within_limit {
             added_groups += 1;
             continue;
@@ -99,13 +101,13 @@ pub(crate) fn admit(
         return Err(refusal(max_groups, "further groups"));
     }
 
-    // While only a few groups have configs, no holders are recorded.
+    // A group keeps its holder. A new group gets one only if so many groups have configs that the principals' shares matter.
     let holder = if before.is_empty() && groups >= limit().little() {
         Some(access.session().principal.as_str())
     } else {
         holder_of(before)
     };
-    // The holder alone must not keep the group in the catalog.
+    // A group whose last real config is deleted loses its holder too, so that its entry leaves the catalog.
     if let Some(holder) = holder
         && !after.is_empty()
     {

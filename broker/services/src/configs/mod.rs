@@ -1,4 +1,7 @@
 //! Configs of topics, brokers and consumer groups: finds resources, and validates and applies changes.
+//!
+//! An *edit* changes one config, and an *alteration* is all edits of one resource. [`alter`] runs the asynchronous checks, stores
+//! the valid alterations in one catalog change, writes the audit log, and passes the new configs to the open partitions.
 
 mod decide;
 pub(crate) mod group_limit;
@@ -85,7 +88,7 @@ pub enum ConfigEdit {
 pub struct ConfigAlteration {
     pub resource_type: i8,
     pub resource_name: StrBytes,
-    /// The edits, or the error for which this alteration is refused already.
+    /// The edits by config name. A check that refuses the alteration replaces them with its error.
     pub edits: Result<Vec<(String, ConfigEdit)>, ConfigsError>,
     /// Whether the configs that are not named return to their defaults.
     pub replace: bool,
@@ -103,7 +106,7 @@ pub async fn alter(
     refuse_duplicates(&mut alterations);
     check_before_change(services, access, leases, &mut alterations, validate_only).await;
 
-    let changed = services.cluster.catalog.change(|image| {
+    let change = services.cluster.catalog.change(|image| {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(alterations.len());
         for alteration in &alterations {
@@ -121,7 +124,7 @@ pub async fn alter(
         }
         Ok::<_, Infallible>((records, results))
     });
-    let results: Vec<Result<(), ConfigsError>> = match changed.await {
+    let results: Vec<Result<(), ConfigsError>> = match change.await {
         Ok(results) => results,
         Err(ChangeError::Catalog(error)) => {
             vec![Err((error.code(), error.to_string())); alterations.len()]
@@ -151,13 +154,15 @@ async fn check_before_change(
     alterations: &mut [ConfigAlteration],
     validate_only: bool,
 ) {
-    for alteration in alterations.iter_mut().filter(|one| one.resource_type == TOPIC && one.edits.is_ok()) {
+    for alteration in
+        alterations.iter_mut().filter(|alteration| alteration.resource_type == TOPIC && alteration.edits.is_ok())
+    {
         if let Err(error) = schemas::update_protection(services, &alteration.resource_name).await {
             alteration.edits = Err(error.into());
         }
     }
 
-    for alteration in alterations.iter_mut().filter(|one| one.resource_type == GROUP) {
+    for alteration in alterations.iter_mut().filter(|alteration| alteration.resource_type == GROUP) {
         if dead_letters::chooses_copies(access.image(), alteration)
             && let Err(error) = services.check_copied_topics(access, leases, &alteration.resource_name).await
         {
@@ -189,7 +194,7 @@ pub(crate) fn warn_of_tiered_storage(cluster: &ClusterServices, topic: &str, con
 
 /// Describes an alteration for the audit log. Values are left out if it was refused: Lockgate has no secret configs, but a client
 /// may have tried to set one of Kafka's passwords.
-fn audit_text(alteration: &ConfigAlteration, is_made: bool) -> String {
+fn audit_text(alteration: &ConfigAlteration, has_succeeded: bool) -> String {
     let name = alteration.resource_name.as_str();
     let mut text = match alteration.resource_type {
         TOPIC => format!("Topic:{name}"),
@@ -199,7 +204,7 @@ fn audit_text(alteration: &ConfigAlteration, is_made: bool) -> String {
 
     for (name, edit) in alteration.edits.as_deref().unwrap_or_default() {
         text += &match edit {
-            _ if !is_made => format!(" {name}"),
+            _ if !has_succeeded => format!(" {name}"),
             ConfigEdit::Set(value) => format!(" {name}={value}"),
             ConfigEdit::Append(value) => format!(" {name}+={value}"),
             ConfigEdit::Subtract(value) => format!(" {name}-={value}"),
@@ -217,7 +222,8 @@ fn refuse_duplicates(alterations: &mut [ConfigAlteration]) {
     let mut duplicates = HashSet::new();
     for alteration in alterations.iter() {
         let resource = (alteration.resource_type, alteration.resource_name.clone());
-        if !seen.insert(resource.clone()) {
+        let is_first_mention = seen.insert(resource.clone());
+        if !is_first_mention {
             duplicates.insert(resource);
         }
     }

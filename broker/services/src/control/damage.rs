@@ -21,13 +21,14 @@ pub async fn respond(
         audit.log_read(&session, "CheckCluster");
     }
 
-    let audit = Box::new(move |resource: &str| audit.log_change(&session, "RepairShard", resource));
-    services.admin.control.check_or_repair(request, audit).await
+    let audit_repair = Box::new(move |resource: &str| audit.log_change(&session, "RepairShard", resource));
+    services.admin.control.check_or_repair(request, audit_repair).await
 }
 
 /// The shards that are offline because they are damaged, with the reasons.
 pub async fn offline_shards(services: &Services, view: &View) -> BTreeMap<u32, String> {
-    if view.shards.len() >= services.cluster.catalog.image().data_shards as usize {
+    let all_shards_have_owners = view.shards.len() >= services.cluster.catalog.image().data_shards as usize;
+    if all_shards_have_owners {
         return BTreeMap::new();
     }
 

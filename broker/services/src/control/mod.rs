@@ -49,7 +49,7 @@ pub trait ClusterControl: Send + Sync + 'static {
     fn status(&self) -> BoxFuture<'_, Result<Bytes, ControlError>>;
     /// Drains a broker: it releases its shards and gets none. With `false` it gets shards again.
     fn drain(&self, broker: BrokerId, drain: bool) -> BoxFuture<'_, Result<(), ControlError>>;
-    /// Declares the broker at an address lost, with the writes that only its memory had.
+    /// Declares the broker at an address lost for good, and gives up the writes that existed only in its memory.
     fn forget_broker(&self, address: &str) -> BoxFuture<'_, Result<(), ControlError>>;
     /// Plans moves of partitions, and starts them unless it is a dry run. Returns the plan as JSON.
     fn rebalance(&self, dry_run: bool) -> BoxFuture<'_, Result<Bytes, ControlError>>;

@@ -25,7 +25,7 @@ pub async fn respond(
     let audit = services.clients.authorizer.audit().clone();
     let session = session.clone();
     // A change is finished and audited even if its client disconnects.
-    let running = services.admin.running_changes.spawn(async move {
+    let task = services.admin.running_changes.spawn(async move {
         let points = control.restore_points(request.clone()).await?;
         match (request, points.first()) {
             (BackupRequest::Create { .. }, Some(point)) => {
@@ -40,5 +40,5 @@ pub async fn respond(
     });
 
     let reason = "outcome unknown; check before retrying".to_owned();
-    running.await.map_err(|_| ControlError { code: ResponseError::UnknownServerError, reason })?
+    task.await.map_err(|_| ControlError { code: ResponseError::UnknownServerError, reason })?
 }

@@ -6,7 +6,7 @@ use lockgate_monitoring::logs::LogReader;
 
 use super::{ControlError, invalid};
 
-/// A single broker has no reader.
+/// Reads one page of the brokers' log lines. `reader` is `None` on a single broker, which refuses the query.
 pub async fn read_page(reader: Option<&LogReader>, query: LogQuery) -> Result<LogPage, ControlError> {
     let reader = reader.ok_or_else(|| {
         invalid(

@@ -1,9 +1,10 @@
 //! Which topics may take dead letters, and who may send a share group's dead letters there.
 //!
-//! The broker writes dead letters with its own rights, so the rights of the user who sets the configs are checked instead. That user is
-//! stored with them, because the group can subscribe to more topics later.
+//! A *dead letter* is a record that the broker writes to report a record that a share group has given up on. *Copies* are dead
+//! letters that contain the original record. Their *author* is the user who switched them on in the group's configs.
 //!
-//! *Copies* are dead letters that contain the original record. Their *author* is the user who switched them on.
+//! The broker writes dead letters with its own rights, so it checks the rights of the user who sets the configs instead. The
+//! author is stored in a hidden config, so that the author's rights can also be checked on topics that the group subscribes to later.
 
 mod sources;
 mod status;
@@ -56,7 +57,7 @@ impl CopyAuthor {
 /// Why a topic takes no dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DeadLetterTopicError {
-    /// A topic with this name could take them.
+    /// The name is acceptable, but the topic has to be created first.
     #[error("the dead letter topic does not exist; create it with {ACCEPTS_DEAD_LETTERS}=true")]
     Missing,
     #[error("{0}")]
@@ -77,8 +78,9 @@ impl Services {
 
         let topic = image.topic(name).ok_or(DeadLetterTopicError::Missing)?;
         let default = self.config.topic_defaults.get(ACCEPTS_DEAD_LETTERS);
-        let accepts = topic.configs.get(ACCEPTS_DEAD_LETTERS).or(default);
-        if !accepts.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        let config_value = topic.configs.get(ACCEPTS_DEAD_LETTERS).or(default);
+        let accepts_dead_letters = config_value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+        if !accepts_dead_letters {
             return Err(DeadLetterTopicError::Refused(format!(
                 "topic '{name}' does not accept dead letters; set its config {ACCEPTS_DEAD_LETTERS}=true"
             )));
@@ -89,9 +91,12 @@ impl Services {
     /// Whether the user who has switched on the group's copies may read this topic, by the current ACLs.
     pub fn may_copy_dead_letters(&self, group: &str, source_topic: &str) -> bool {
         let image = self.cluster.catalog.image();
-        let stored = image.group_configs.get(group).and_then(|configs| configs.get(AUTHOR_CONFIG));
-        let Some(author) = stored.and_then(|json| serde_json::from_str::<CopyAuthor>(json).ok()) else { return false };
+        let author_json = image.group_configs.get(group).and_then(|configs| configs.get(AUTHOR_CONFIG));
+        let Some(author) = author_json.and_then(|json| serde_json::from_str::<CopyAuthor>(json).ok()) else {
+            return false;
+        };
 
+        // The author may have left a group of users since, so rights from owning a namespace through such a group do not count.
         let access = self.access(&Arc::new(author.into_session())).without_ownership_through_groups();
         access.allows(Operation::Read, ResourceType::Topic, source_topic)
     }
@@ -105,7 +110,7 @@ pub(crate) fn new_topic_configs() -> BTreeMap<String, String> {
     ])
 }
 
-/// Refuses topics whose records only the broker may choose.
+/// Refuses invalid names, and topics that clients must not write to: internal ones, the schema registry's, and mirrored ones.
 fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
     if name.starts_with("__") {
         return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
@@ -122,7 +127,8 @@ fn check_writable(image: &CatalogImage, name: &str) -> Result<(), String> {
     Err(format!("{DEAD_LETTER_TOPIC}: topic '{name}' {reason}; choose another topic"))
 }
 
-/// Whether the edits choose the topic or switch on copies, even if they repeat the stored values.
+/// Whether the edits set the dead letter topic or switch on copies, even if they repeat the stored values.
+/// `config` is the group's state after the edits.
 fn is_chosen(edits: &[(String, ConfigEdit)], config: &DeadLetterConfig) -> bool {
     let is_set = |wanted: &str| edits.iter().any(|(name, edit)| name == wanted && matches!(edit, ConfigEdit::Set(_)));
     is_set(DEAD_LETTER_TOPIC) || (config.copies_records && is_set(DEAD_LETTER_COPIES))
@@ -131,8 +137,10 @@ fn is_chosen(edits: &[(String, ConfigEdit)], config: &DeadLetterConfig) -> bool 
 /// Whether an alteration of a group switches on copies, or chooses their topic.
 pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration) -> bool {
     let Ok(edits) = &alteration.edits else { return false };
+
+    // Work out the configs after the edits. The dead letter configs are not lists, so list edits need not be applied.
     let mut configs = match image.group_configs.get(alteration.resource_name.as_str()) {
-        Some(stored) if !alteration.replace => stored.clone(),
+        Some(stored_configs) if !alteration.replace => stored_configs.clone(),
         _ => BTreeMap::new(),
     };
     for (name, edit) in edits {
@@ -145,7 +153,8 @@ pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration
     DeadLetterConfig::of(&configs).is_some_and(|config| config.copies_records && is_chosen(edits, &config))
 }
 
-/// Checks the dead letter topic in the `configs` that a group has after the edits, and adds the author of its copies.
+/// Checks that the user may send dead letters to the topic that the edits choose. `configs` are the group's configs after the
+/// edits; the author of copies is added to them, or removed if copies are off.
 pub fn admit(
     image: &CatalogImage,
     access: &Access,
@@ -153,10 +162,14 @@ pub fn admit(
     configs: &mut BTreeMap<String, String>,
 ) -> Result<(), ConfigsError> {
     let config = DeadLetterConfig::of(configs);
-    if !config.as_ref().is_some_and(|config| config.copies_records) {
+    let has_copies = config.as_ref().is_some_and(|config| config.copies_records);
+    if !has_copies {
         configs.remove(AUTHOR_CONFIG);
     }
-    let Some(config) = config.filter(|config| is_chosen(edits, config)) else { return Ok(()) };
+    let Some(config) = config else { return Ok(()) };
+    if !is_chosen(edits, &config) {
+        return Ok(());
+    }
 
     if !access.allows(Operation::Write, ResourceType::Topic, &config.topic) {
         let message =

@@ -1,5 +1,7 @@
-//! Refuses copies of records in dead letters if the user may not read the topics that the group has. Only the group's coordinator knows
-//! them. Later topics are checked when their records are copied, see [`Services::may_copy_dead_letters`].
+//! Checks that a user who lets dead letters contain the original records may read the share group's topics.
+//!
+//! Only the group's coordinator knows those topics, so the check may run on another broker. Topics that the group subscribes to
+//! later are checked when their records are copied, see [`Services::may_copy_dead_letters`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ impl Services {
         leases: &ConfirmedLeases,
         group: &str,
     ) -> Result<(), ConfigsError> {
+        // Before this format, no share group exists.
         if !self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());
         }
@@ -58,7 +61,7 @@ impl Services {
     pub(crate) async fn answer_copied_topics(&self, request: RelayedRequest) -> Result<Bytes, String> {
         let group = std::str::from_utf8(&request.body).map_err(|_| "the group id is not UTF-8")?;
         let access = self.access(&Arc::new(request.session));
-        // Clients can relay this request themselves.
+        // A client can also send this query, through a broker's relay, so its right on the group is checked here too.
         let is_allowed = access.allows(Operation::AlterConfigs, ResourceType::Group, group)
             && self.may_read_topics_of(&access, &ConfirmedLeases::NONE, group).await?;
         Ok(if is_allowed { Bytes::from_static(MAY_READ) } else { Bytes::new() })

@@ -1,4 +1,7 @@
 //! Tells administrators which dead letters wait and why, and warns them of changes that would make letters wait.
+//!
+//! A *dead letter* reports a record that a share group has given up on. It *waits*, and stalls its partition, until the group's
+//! dead letter topic has stored it. A [`DeadLetterCheck`] describes a planned change, which is tried on a copy of the catalog.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use crate::control::{ControlError, to_json};
 use crate::peers::{PeerApi, RelayedRequest};
 use crate::topics::TopicAdmission;
 
-/// The reason that is given when the catalog shows none. The coordinator does not know what the leaders are doing.
+/// The reason that is given when the catalog shows no problem. It is vague because only the partition's leader knows more.
 const OTHER_REASON: &str = "they are being written, or wait for a worker's first fetch after a restart or failover; \
                             otherwise the partition's leader logs \"dead letters not stored\"";
 
@@ -48,11 +51,11 @@ fn affected_groups(access: &Access, check: &DeadLetterCheck) -> Vec<String> {
     }
 }
 
-fn groups_sending_to(image: &CatalogImage, is_changed: impl Fn(&String) -> bool) -> Vec<String> {
+fn groups_sending_to(image: &CatalogImage, is_affected_topic: impl Fn(&String) -> bool) -> Vec<String> {
     image
         .group_configs
         .iter()
-        .filter(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(&is_changed))
+        .filter(|(_, configs)| configs.get(DEAD_LETTER_TOPIC).is_some_and(&is_affected_topic))
         .map(|(group, _)| group.clone())
         .collect()
 }
@@ -93,19 +96,15 @@ fn image_after(image: &CatalogImage, check: DeadLetterCheck) -> CatalogImage {
 }
 
 impl Services {
-    /// What in the catalog keeps all or some of the group's dead letters from being stored.
+    /// Describes a missing or misconfigured dead letter topic of the group. `None` if the topic is fine, or the group has none.
     pub fn dead_letter_problem(&self, image: &CatalogImage, group: &str) -> Option<String> {
         let name = dead_letter_topic_of(image, group)?;
         match self.dead_letter_topic(image, &name) {
             Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(image) => {
-                let partitions = self.config.default_partitions.unsigned_abs().into();
-                let is_final = false;
-                let mut admission = TopicAdmission::new(self, image, is_final);
-                let error = admission.admit_to_namespace(&name, partitions, Some(&new_topic_configs())).err()?;
-                Some(format!("the dead letter topic cannot be created: {error}"))
+                self.topic_creation_problem(image, &name)
             }
             Err(error) => Some(error.to_string()),
-            Ok(topic) if log_config(&topic.configs, &self.topic_defaults(image), false).cleanup.compact => Some(
+            Ok(topic) if self.is_compacted(image, &topic) => Some(
                 "the dead letter topic is compacted, so it refuses letters without a key; set its config \
                  cleanup.policy=delete"
                     .to_owned(),
@@ -114,6 +113,23 @@ impl Services {
         }
     }
 
+    /// Says why its namespace would refuse the automatic creation of this dead letter topic, if it would.
+    fn topic_creation_problem(&self, image: &CatalogImage, name: &str) -> Option<String> {
+        let partitions = self.config.default_partitions.unsigned_abs().into();
+        let is_final = false;
+        let mut admission = TopicAdmission::new(self, image, is_final);
+        match admission.admit_to_namespace(name, partitions, Some(&new_topic_configs())) {
+            Ok(()) => None,
+            Err(error) => Some(format!("the dead letter topic cannot be created: {error}")),
+        }
+    }
+
+    fn is_compacted(&self, image: &CatalogImage, topic: &Topic) -> bool {
+        let is_internal = false;
+        log_config(&topic.configs, &self.topic_defaults(image), is_internal).cleanup.compact
+    }
+
+    /// Returns a warning for each group whose dead letters would wait after the planned change, sorted and without duplicates.
     pub fn dead_letter_warnings(&self, access: &Access, check: DeadLetterCheck) -> Vec<String> {
         let groups = affected_groups(access, &check);
         if groups.is_empty() {
@@ -137,6 +153,7 @@ impl Services {
         ))
     }
 
+    /// Asks the group's coordinator which partitions have waiting dead letters.
     pub async fn waiting_letters(
         &self,
         access: &Access,
@@ -167,7 +184,7 @@ impl Services {
     pub(crate) async fn answer_waiting_letters(&self, request: RelayedRequest) -> Result<Bytes, String> {
         let group = std::str::from_utf8(&request.body).map_err(|_| "the group id is not UTF-8")?;
         let access = self.access(&Arc::new(request.session));
-        // Clients can relay this request themselves.
+        // A client can also send this query, through a broker's relay, so its right on the group is checked here too.
         if !access.allows(Operation::Describe, ResourceType::Group, group) {
             return Err("this request needs Describe on the group".to_owned());
         }
@@ -175,6 +192,7 @@ impl Services {
         Ok(to_json(&self.stored_waiting_letters(&access, &ConfirmedLeases::NONE, group).await?))
     }
 
+    /// Lists the waiting dead letters from the group's stored state. Fails unless this broker is the coordinator.
     async fn stored_waiting_letters(
         &self,
         access: &Access,
@@ -191,7 +209,7 @@ impl Services {
             _ => self.dead_letter_problem(image, group),
         };
 
-        let mut waiting = Vec::new();
+        let mut letters = Vec::new();
         for offset in offsets.map_err(|code| code.to_string())? {
             let Some(snapshot) = offset.snapshot else { continue };
             let records = snapshot.awaiting_dead_letter();
@@ -200,9 +218,9 @@ impl Services {
                 && access.sees_topic(topic.as_str())
             {
                 let reason = reason.as_deref().unwrap_or(OTHER_REASON).to_owned();
-                waiting.push(WaitingLetters { topic: topic.to_string(), partition: offset.partition, records, reason });
+                letters.push(WaitingLetters { topic: topic.to_string(), partition: offset.partition, records, reason });
             }
         }
-        Ok(waiting)
+        Ok(letters)
     }
 }

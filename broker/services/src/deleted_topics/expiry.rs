@@ -1,4 +1,6 @@
 //! Purges deleted topics: at the end of their grace period, and before a single broker's disk is full.
+//!
+//! A deleted topic is *retained* with its records during its grace period, so that it can be restored. A *purge* removes it for good.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
     let mut changes = catalog.watch();
     loop {
         if catalog.image().retained.is_empty() {
+            // Sleep until the catalog changes.
             if changes.changed().await.is_err() {
                 return;
             }
@@ -47,19 +50,26 @@ async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), Control
         }
     }
 
-    if !cluster.membership.is_single_broker() {
+    if cluster.membership.is_single_broker() {
+        purge_for_disk_space(cluster, services.config.reserve_bytes).await?;
+    }
+    Ok(())
+}
+
+/// Purges topics before the end of their grace period if the disk is almost full.
+async fn purge_for_disk_space(cluster: &ClusterServices, reserve_bytes: u64) -> Result<(), ControlError> {
+    let bytes_to_free = missing_bytes(cluster.logs.space(), reserve_bytes);
+    if bytes_to_free == 0 {
         return Ok(());
     }
-    let missing = missing_bytes(cluster.logs.space(), services.config.reserve_bytes);
-    if missing > 0 {
-        let mut sizes = HashMap::new();
-        for (id, bytes) in cluster.logs.sizes() {
-            *sizes.entry(id.topic).or_default() += bytes;
-        }
-        for retained in oldest_with(&cluster.catalog.image(), &sizes, missing) {
-            finish(&services.cluster, retained, "disk space").await?;
-            tracing::warn!(topic = %retained.topic.name, "deleted topic purged early: the data volume is almost full");
-        }
+
+    let mut sizes = HashMap::new();
+    for (id, bytes) in cluster.logs.sizes() {
+        *sizes.entry(id.topic).or_default() += bytes;
+    }
+    for retained in oldest_with(&cluster.catalog.image(), &sizes, bytes_to_free) {
+        finish(cluster, retained, "disk space").await?;
+        tracing::warn!(topic = %retained.topic.name, "deleted topic purged early: the data volume is almost full");
     }
     Ok(())
 }
@@ -71,14 +81,23 @@ async fn finish(cluster: &ClusterServices, retained: &RetainedTopic, cause: &'st
     let id = retained.topic.id;
     let deletion = retained.deletion.clone();
 
-    let purged = async move { purge(&cluster, id, cause, |current| current.deletion == deletion).await.map(drop) };
-    logs.run_to_completion(purged).await.unwrap_or(Ok(()))
+    let purge_task = async move {
+        purge(&cluster, id, cause, |current| current.deletion == deletion).await?;
+        Ok(())
+    };
+    logs.run_to_completion(purge_task).await.unwrap_or(Ok(()))
 }
 
-/// Bytes to free, so that producers do not reach the reserve before the next check. A total of 0 means unknown.
+/// Bytes to free, so that the free space does not fall to `reserve_bytes` before the next check.
 fn missing_bytes(space: StorageSpace, reserve_bytes: u64) -> u64 {
+    let is_disk_size_unknown = space.total == 0;
+    if is_disk_size_unknown {
+        return 0;
+    }
+
     let headroom = PURGE_HEADROOM_BYTES.min(space.total / PURGE_HEADROOM_DIVISOR);
-    if space.total == 0 { 0 } else { reserve_bytes.saturating_add(headroom).saturating_sub(space.free) }
+    let wanted_free_bytes = reserve_bytes.saturating_add(headroom);
+    wanted_free_bytes.saturating_sub(space.free)
 }
 
 /// Returns the earliest deleted topics that together free `bytes_to_free`. Empty topics are left out.
@@ -101,27 +120,29 @@ fn oldest_with<'a>(
     chosen
 }
 
-/// Ends the grace period of a topic, if `is_meant` accepts it. In a cluster, the owners of its shards then delete its partitions.
+/// Removes a deleted topic from the catalog, and returns it. In a cluster, the owners of its shards then delete its partitions.
+/// `is_same_deletion` guards against a topic that was restored and deleted again since the caller looked at it.
 pub(super) async fn purge(
     cluster: &ClusterServices,
     id: Uuid,
     cause: &'static str,
-    is_meant: impl Fn(&RetainedTopic) -> bool + Sync,
+    is_same_deletion: impl Fn(&RetainedTopic) -> bool + Sync,
 ) -> Result<RetainedTopic, ControlError> {
-    let changed = cluster.catalog.change(|image| {
+    let change = cluster.catalog.change(|image| {
         let retained = find(image, id)?;
-        if !is_meant(retained) {
+        if !is_same_deletion(retained) {
             return Err(super::invalid("the topic was restored and deleted again".to_owned()));
         }
         Ok((vec![CatalogRecord::TopicDeleted { id }], retained.clone()))
     });
-    let purged = changed.await?;
+    let entry = change.await?;
 
     if cluster.membership.is_single_broker() {
-        topics::delete_partitions(cluster, &purged.topic, 0).await;
+        let first_partition = 0;
+        topics::delete_partitions(cluster, &entry.topic, first_partition).await;
     }
-    tracing::info!(topic = %purged.topic.name, %id, cause, "deleted topic purged");
-    Ok(purged)
+    tracing::info!(topic = %entry.topic.name, %id, cause, "deleted topic purged");
+    Ok(entry)
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! Lists, restores and purges deleted topics in their grace period, in a tagged field of DescribeCluster.
+//!
+//! During that period a topic is *retained* with its records. A *restore* brings it back, and a *purge* removes it for good.
+//! Both need Alter on the cluster, except that owners of a namespace have limited rights on its topics: see [`authorize`].
 
 mod expiry;
 
@@ -10,9 +13,11 @@ use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::retained::RetainedTopic;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
 use lockgate_common::extensions::{DeletedTopicStatus, DeletedTopicsRequest};
+use lockgate_config::Config;
 use uuid::Uuid;
 
 pub use self::expiry::purge_deleted_topics;
+use crate::cluster::ClusterServices;
 use crate::control::{ControlError, invalid};
 use crate::topics::{self, TopicError};
 use crate::{Services, configs};
@@ -48,15 +53,17 @@ fn list(services: &Services, access: &Access) -> Vec<DeletedTopicStatus> {
 
 async fn purge(services: &Services, access: &Access, id: &str) -> Result<DeletedTopicStatus, ControlError> {
     let id = parse_id(id)?;
-    let name = authorize(access, access.image(), id, Operation::Delete, None)?.topic.name.clone();
+    let new_name = None;
+    let name = authorize(access, access.image(), id, Operation::Delete, new_name)?.topic.name.clone();
 
     let cluster = services.cluster.clone();
     let access = access.clone();
     finish(services, async move {
-        let purged = status(&expiry::purge(&cluster, id, "request", |retained| retained.topic.name == name).await?);
-        let resource = format!("Topic:{} with id {}", purged.name, purged.id);
+        let entry = expiry::purge(&cluster, id, "request", |retained| retained.topic.name == name).await?;
+        let purged_topic = status(&entry);
+        let resource = format!("Topic:{} with id {}", purged_topic.name, purged_topic.id);
         access.audit().log_change(access.session(), "PurgeTopic", &resource);
-        Ok(purged)
+        Ok(purged_topic)
     })
     .await
 }
@@ -65,41 +72,51 @@ async fn restore(
     services: &Services,
     access: &Access,
     id: &str,
-    name: Option<&str>,
+    new_name: Option<&str>,
 ) -> Result<DeletedTopicStatus, ControlError> {
     let id = parse_id(id)?;
-    let name = name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
+    let new_name = new_name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
 
     let image = services.cluster.catalog.image();
-    let deleted = &authorize(access, &image, id, Operation::Create, name.as_ref())?.topic;
-    if let Some(name) = &name
-        && *name != deleted.name
+    let deleted_topic = &authorize(access, &image, id, Operation::Create, new_name.as_ref())?.topic;
+    if let Some(new_name) = &new_name
+        && *new_name != deleted_topic.name
     {
-        let renamed = Topic { name: name.clone(), ..Topic::clone(deleted) };
+        let renamed_topic = Topic { name: new_name.clone(), ..Topic::clone(deleted_topic) };
         let is_final = true;
-        topics::TopicAdmission::new(services, &image, is_final).admit_renamed(&renamed, deleted.name.as_str())?;
+        let mut admission = topics::TopicAdmission::new(services, &image, is_final);
+        admission.admit_renamed(&renamed_topic, deleted_topic.name.as_str())?;
     }
 
     let cluster = services.cluster.clone();
     let access = access.clone();
     let config = services.config.clone();
-    finish(services, async move {
-        let changed = cluster.catalog.change(|image| {
-            let retained = authorize(&access, image, id, Operation::Create, name.as_ref())?;
-            let name = name.clone().unwrap_or_else(|| retained.topic.name.clone());
-            topics::check_name_is_free(image, &name)?;
-            let topic = Topic { name: name.clone(), ..Topic::clone(&retained.topic) };
-            Ok::<_, ControlError>((vec![CatalogRecord::Topic(topic)], (status(retained), name)))
-        });
-        let (deleted, name) = changed.await?;
+    finish(services, async move { restore_and_audit(&cluster, &config, &access, id, new_name).await }).await
+}
 
-        configs::configure_stored_topic(&cluster, &config, id);
-        let resource = format!("Topic:{} with id {} as {name}", deleted.name, deleted.id);
-        access.audit().log_change(access.session(), "RestoreTopic", &resource);
-        tracing::info!(topic = %name, %id, "deleted topic restored");
-        Ok(DeletedTopicStatus { name: name.to_string(), ..deleted })
-    })
-    .await
+/// Puts the topic back into the catalog, under its old name unless there is a `new_name`.
+async fn restore_and_audit(
+    cluster: &ClusterServices,
+    config: &Config,
+    access: &Access,
+    id: Uuid,
+    new_name: Option<TopicName>,
+) -> Result<DeletedTopicStatus, ControlError> {
+    let change = cluster.catalog.change(|image| {
+        // Authorize again, because the catalog may have changed since the caller's check.
+        let retained = authorize(access, image, id, Operation::Create, new_name.as_ref())?;
+        let name = new_name.clone().unwrap_or_else(|| retained.topic.name.clone());
+        topics::check_name_is_free(image, &name)?;
+        let topic = Topic { name: name.clone(), ..Topic::clone(&retained.topic) };
+        Ok::<_, ControlError>((vec![CatalogRecord::Topic(topic)], (status(retained), name)))
+    });
+    let (old_status, name) = change.await?;
+
+    configs::configure_stored_topic(cluster, config, id);
+    let resource = format!("Topic:{} with id {} as {name}", old_status.name, old_status.id);
+    access.audit().log_change(access.session(), "RestoreTopic", &resource);
+    tracing::info!(topic = %name, %id, "deleted topic restored");
+    Ok(DeletedTopicStatus { name: name.to_string(), ..old_status })
 }
 
 /// Finds a deleted topic that the session may restore (Create) or purge (Delete). The owner of a namespace gets the same error
@@ -115,9 +132,10 @@ fn authorize<'a>(
         return find(image, id);
     }
 
+    // An unknown id gets the empty name, which is in no namespace.
     let name = image.retained.get(&id).map_or("", |retained| retained.topic.name.as_str());
-    let may_purge = image.namespaces.of(ResourceType::Topic, name).is_some_and(|it| it.owners_may_purge);
-    let what = if !access.allows_as_owner(operation, &[(ResourceType::Topic, name)]) {
+    let may_purge = image.namespaces.of(ResourceType::Topic, name).is_some_and(|namespace| namespace.owners_may_purge);
+    let refused_case = if !access.allows_as_owner(operation, &[(ResourceType::Topic, name)]) {
         "a topic with a Deny, or outside of your namespaces,"
     } else if new_name.is_some_and(|new| new.as_str() != name) {
         "another name"
@@ -130,7 +148,7 @@ fn authorize<'a>(
     access.log_denied(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     Err(ControlError {
         code: ResponseError::ClusterAuthorizationFailed,
-        reason: format!("{what} needs Alter on the cluster"),
+        reason: format!("{refused_case} needs Alter on the cluster"),
     })
 }
 

@@ -11,7 +11,7 @@ use lockgate_coordinator::group::GroupError;
 use crate::Services;
 use crate::cluster::{CoordinatorKey, LeaderLocation};
 
-/// librdkafka remembers a coordinator for 15 minutes after its last use.
+/// How long a client may still use the address of an old coordinator: librdkafka's 15 minutes, plus a margin.
 const REMEMBERED_COORDINATOR: Duration = Duration::from_secs(20 * 60);
 /// A transaction counts as stalled after this many checks in a row.
 const STALL_CHECKS: u32 = 3;
@@ -22,9 +22,10 @@ impl Services {
         self.cluster.coordinator_location(CoordinatorKey::Group(group))
     }
 
-    /// Returns when a client that has sent AddOffsetsToTxn may be stuck: a broker has left the cluster lately, and the group has
-    /// a coordinator. librdkafka looks up a new coordinator only when one of its connections opens or closes, and otherwise waits
-    /// for the old one for ever.
+    /// Waits until a client that has sent AddOffsetsToTxn looks stuck, which may be never. The caller can then close its connection.
+    ///
+    /// librdkafka waits forever for a coordinator that has left, and looks up the new one only when a connection opens or closes.
+    /// So a client looks stuck if, for several checks in a row, a broker has left lately and the group has a coordinator again.
     pub async fn wait_for_stalled_offset_commit(&self, group: &str) {
         let mut checks = 0;
         while checks < STALL_CHECKS {
@@ -35,8 +36,8 @@ impl Services {
         }
     }
 
-    /// Switches to format 8 before a request that may create a share group. That rules out a downgrade,
-    /// so a request for another kind of group, or at the wrong broker, does not switch to it.
+    /// Activates share groups before a request that may create one. Their format rules out a downgrade, so this first checks that
+    /// this broker is the coordinator, and that the id does not belong to another kind of group.
     pub async fn prepare_share_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<(), GroupError> {
         if self.cluster.catalog.image().has_format(Feature::ShareGroups) {
             return Ok(());

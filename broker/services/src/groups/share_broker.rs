@@ -1,4 +1,5 @@
-//! Connects the leader of share partitions with this broker, and with coordinators and dead letter topics on others.
+//! Implements [`Broker`], through which the [`ShareLeader`] reaches partitions, group coordinators and dead letter topics.
+//! A request for a coordinator or a dead letter topic is served here if this broker is responsible, and sent to a peer otherwise.
 
 use std::sync::Arc;
 
@@ -18,6 +19,9 @@ use crate::Services;
 use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::dead_letters::{DeadLetterTopicError, new_topic_configs};
 use crate::topics::{NewTopic, create_topics};
+
+/// As in CreateTopics, this partition count or replication factor asks for the broker's default.
+const USE_DEFAULT: i16 = -1;
 
 impl Broker for Services {
     fn leader(&self) -> &ShareLeader {
@@ -59,7 +63,8 @@ impl Broker for Services {
     fn dead_letter_target(self: Arc<Self>, name: &str) -> BoxFuture<'_, Result<(Arc<Topic>, usize), TopicRefusal>> {
         Box::pin(async move {
             let topic = self.find_or_create_dead_letter_topic(name).await?;
-            let config = log_config(&topic.configs, &self.topic_defaults(&self.cluster.catalog.image()), false);
+            let is_internal = false;
+            let config = log_config(&topic.configs, &self.topic_defaults(&self.cluster.catalog.image()), is_internal);
             Ok((topic, config.max_message_bytes))
         })
     }
@@ -92,13 +97,13 @@ impl Services {
             match request {
                 SharePeerRequest::Load { group, loads } => {
                     let load = self.groups.load_share_states(&group, &loads);
-                    let loaded = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, load).await;
-                    loaded.map(SharePeerResponse::Loaded)
+                    let states = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, load).await?;
+                    Ok(SharePeerResponse::Loaded(states))
                 }
                 SharePeerRequest::Write { group, writes } => {
                     let write = self.groups.write_share_states(&group, writes);
-                    let written = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, write).await;
-                    written.map(SharePeerResponse::Written)
+                    let results = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, write).await?;
+                    Ok(SharePeerResponse::Written(results))
                 }
                 SharePeerRequest::DeadLetters { partition, batch } => {
                     self.append_dead_letters(partition, batch).await.map(|()| SharePeerResponse::DeadLettersStored)
@@ -110,33 +115,45 @@ impl Services {
     async fn find_or_create_dead_letter_topic(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
         let image = self.cluster.catalog.image();
         match self.dead_letter_topic(&image, name) {
-            Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(&image) => {}
-            found => return Ok(found?),
+            Ok(topic) => Ok(topic),
+            Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(&image) => {
+                self.create_dead_letter_topic(name).await
+            }
+            Err(error) => Err(error.into()),
         }
+    }
 
-        let wanted =
-            NewTopic { name: name.to_owned(), partitions: -1, replication_factor: -1, configs: new_topic_configs() };
-        // It runs in a task of its own, because a creation must not be cancelled halfway.
+    async fn create_dead_letter_topic(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
+        let new_topic = NewTopic {
+            name: name.to_owned(),
+            partitions: USE_DEFAULT.into(),
+            replication_factor: USE_DEFAULT,
+            configs: new_topic_configs(),
+        };
         let services = Arc::clone(self);
         let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
         let validate_only = false;
-        let create = async move { create_topics(&services, &session, vec![wanted], validate_only).await.pop() };
+        let create = async move { create_topics(&services, &session, vec![new_topic], validate_only).await };
 
-        let Ok(Some(created)) = self.admin.running_changes.spawn(create).await else {
-            return Err(DeadLetterTopicError::Missing.into());
-        };
-        created.map_err(|error| format!("cannot create the topic: {error}").into())
+        // The creation runs in a task of its own, because it must not be cancelled halfway.
+        let mut results = self.admin.running_changes.spawn(create).await.unwrap_or_default();
+        match results.pop() {
+            Some(result) => result.map_err(|error| format!("cannot create the topic: {error}").into()),
+            // The task has failed.
+            None => Err(DeadLetterTopicError::Missing.into()),
+        }
     }
 
     /// Stores a batch in a partition that this broker leads, as a producer with `acks=all` would.
     async fn append_dead_letters(&self, id: PartitionId, batch: Bytes) -> Result<(), ResponseError> {
         let image = self.cluster.catalog.image();
         let topic = image.topic_by_id(id.topic).ok_or(ResponseError::UnknownTopicId)?;
+        // Check that the topic still accepts dead letters.
         self.dead_letter_topic(&image, topic.name.as_str()).map_err(|_| ResponseError::InvalidTopicException)?;
 
         let partition = self.cluster.partition(topic, id.index).map_err(|error| error.code())?;
-        if let Some(turn) = partition.throttle(batch.len()) {
-            turn.await;
+        if let Some(delay) = partition.throttle(batch.len()) {
+            delay.await;
         }
 
         let bytes = batch.len() as u64;

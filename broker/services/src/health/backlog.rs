@@ -1,4 +1,8 @@
-//! Finds the age of the record at a consumer's offset. The partition's leader reads it once, and remembers its timestamp.
+//! Finds out how far consumers are behind, in time.
+//!
+//! A *position* is a consumer's offset in a partition. Its *backlog* says how long the next record there has waited, and how
+//! close retention is to deleting it. Positions are sent to their partitions' leaders, which read each record once and cache
+//! its timestamp.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,14 +22,17 @@ use crate::Services;
 use crate::cluster::LeaderLocation;
 use crate::control::{ControlError, invalid};
 
-/// A leader answers with what it has read in this time. A repeated query gets further, because it finds that in the cache.
+/// A leader stops reading after this time. Repeating the query gets further, because the earlier reads are then cached.
 const READ_TIME: Duration = Duration::from_secs(2);
+/// Leaves a peer its [`READ_TIME`], and as much again for the network.
+const PEER_TIMEOUT: Duration = READ_TIME.saturating_mul(2);
 const CONCURRENT_READS: usize = 16;
 /// The cache is emptied at this size, which is about 7 MiB.
 const MAX_CACHED: usize = 100_000;
 
 pub(super) type TimestampCache = Mutex<HashMap<(PartitionId, Offset), NextRecord>>;
 
+/// The first record that a consumer would get from some offset on.
 #[derive(Clone, Copy)]
 pub(super) enum NextRecord {
     Found {
@@ -62,9 +69,10 @@ impl Arrivals {
 impl Services {
     /// Called at regular intervals. Records count as new until the second call after their arrival.
     pub fn note_arrivals(&self) {
-        let now = Watermarks { at: Instant::now(), ends: self.cluster.logs.high_watermarks() };
+        let sample = Watermarks { at: Instant::now(), ends: self.cluster.logs.high_watermarks() };
         let mut arrivals = self.admin.health.arrivals.lock();
-        arrivals.earlier = arrivals.later.replace(now);
+        arrivals.earlier = arrivals.later.take();
+        arrivals.later = Some(sample);
     }
 
     pub async fn visible_backlogs(
@@ -100,14 +108,14 @@ impl Services {
         }
 
         let queries = by_leader.into_iter().map(|(peer, indexes)| async move {
-            let wanted = indexes.iter().map(|index| positions[*index].clone()).collect();
-            let found = match peer {
+            let leader_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
+            let leader_backlogs = match peer {
                 Some(address) => {
-                    self.ask_health(address, &Query::Backlogs(wanted), 2 * READ_TIME).await.unwrap_or_default()
+                    self.ask_health(address, &Query::Backlogs(leader_positions), PEER_TIMEOUT).await.unwrap_or_default()
                 }
-                None => self.own_backlogs(wanted).await,
+                None => self.own_backlogs(leader_positions).await,
             };
-            indexes.into_iter().zip(found)
+            indexes.into_iter().zip(leader_backlogs)
         });
 
         let mut backlogs = vec![None; positions.len()];
@@ -123,17 +131,25 @@ impl Services {
         reads.take_until(tokio::time::sleep(READ_TIME)).collect().boxed().await
     }
 
+    /// Returns `None` if this broker does not lead the partition, or cannot read it.
     async fn own_backlog(&self, position: ReadPosition) -> Option<Backlog> {
         let image = self.cluster.catalog.image();
         let partition = self.cluster.partition(image.topic(&position.topic)?, position.partition).ok()?;
         let log_start = partition.bounds().log_start;
         let (offset, timestamp) = match self.next_record(&partition, position.offset.max(log_start)).await? {
             NextRecord::Found { offset, timestamp } => (offset, timestamp),
-            NextRecord::NoneBelow(end) => {
-                return Some(Backlog { log_start, seconds: Some(0), retention_used: 0.0, next_offset: Some(end) });
+            NextRecord::NoneBelow(high_watermark) => {
+                // The consumer has caught up.
+                return Some(Backlog {
+                    log_start,
+                    seconds: Some(0),
+                    retention_used: 0.0,
+                    next_offset: Some(high_watermark),
+                });
             }
         };
 
+        // A negative timestamp means that the record has none.
         let age_ms = if timestamp < 0 { None } else { Some((self.clock.now_ms() - timestamp).max(0) as u64) };
         let longest_wait =
             self.admin.health.arrivals.lock().longest_wait(partition.id(), offset).unwrap_or(Duration::MAX);
@@ -145,12 +161,14 @@ impl Services {
         })
     }
 
+    /// Finds the next record in the cache, or else in the log. Returns `None` if the read fails.
     async fn next_record(&self, partition: &Partition, from: Offset) -> Option<NextRecord> {
         let bounds = partition.bounds();
         let key = (partition.id(), from);
         let cached = self.admin.health.timestamps.lock().get(&key).copied();
         match cached {
             Some(NextRecord::Found { .. }) => return cached,
+            // "No record" is valid only until the high watermark moves.
             Some(NextRecord::NoneBelow(end)) if end == bounds.high_watermark => return cached,
             Some(NextRecord::NoneBelow(_)) | None => {}
         }

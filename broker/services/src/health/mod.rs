@@ -31,7 +31,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// Why this broker cannot use the bucket. The text is as public as `/readyz`.
+    /// Why this broker cannot use the bucket, if so. Any client may see the text, because `/readyz` shows it too.
     pub fn bucket_problem(&self) -> Option<String> {
         self.problems
             .lock()
@@ -64,7 +64,7 @@ impl Services {
             None => error,
         })?;
 
-        // It is not read into its type, which would drop the fields that a controller of a later release adds.
+        // Keep the status as untyped JSON: parsing it into a struct would drop the fields that a newer controller adds.
         let mut status: Value = serde_json::from_slice(&status).unwrap_or_default();
         if let Some(Value::Array(brokers)) = status.get_mut("brokers") {
             join_all(brokers.iter_mut().map(|broker| self.add_problems(broker))).await;
@@ -72,6 +72,7 @@ impl Services {
         Ok(to_json(&status))
     }
 
+    /// Fills in the field `problems` of one broker's entry in the status.
     async fn add_problems(&self, broker: &mut Value) {
         let problems = match broker["address"].as_str() {
             Some(address) if broker["id"] != self.cluster.membership.id() => {
@@ -86,15 +87,22 @@ impl Services {
     }
 
     /// Returns `None` if the broker does not answer, and an empty list if its release does not know the query.
-    async fn ask_health<T: DeserializeOwned>(&self, to: Address, query: &Query, limit: Duration) -> Option<Vec<T>> {
-        match timeout(limit, self.cluster.ask_peer(to, &own_session(), query)).await.ok()? {
+    async fn ask_health<T: DeserializeOwned>(
+        &self,
+        peer: Address,
+        query: &Query,
+        time_limit: Duration,
+    ) -> Option<Vec<T>> {
+        let answer = timeout(time_limit, self.cluster.ask_peer(peer, &own_session(), query)).await.ok()?;
+        match answer {
+            Ok(items) => Some(items),
             Err(PeerFailure::Refused(_)) => Some(Vec::new()),
-            answer => answer.ok(),
+            Err(_) => None,
         }
     }
 
     pub(crate) async fn answer_health_query(&self, request: RelayedRequest) -> Result<Bytes, String> {
-        // Brokers of 0.3.0 relay this key for any client, with that client's principal.
+        // Brokers of release 0.3.0 would relay this query for any client. It then has the client's principal, and is refused here.
         if request.session.principal != own_session().principal {
             return Err("only brokers may send this query".to_owned());
         }

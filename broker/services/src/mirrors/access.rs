@@ -1,5 +1,7 @@
-//! ACLs, quotas and users for mirrors: a copy gets the checks of the request that would create it, and a source gives out its
-//! credentials.
+//! Supports mirrors that copy ACLs, quotas and users from a source cluster.
+//!
+//! In the destination cluster, the `checked_*` functions validate each copied item like a client's request to create it.
+//! In the source cluster, [`credentials`] gives out the users' SCRAM credentials.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,12 +25,14 @@ use crate::access::users::{MAX_ITERATIONS, MAX_NAME, MAX_SALT, MAX_USERS, MIN_IT
 use crate::control::ControlError;
 
 pub async fn checked_acls(services: &Services, acls: &[AclCreation]) -> Vec<Result<AclBinding, String>> {
-    admit(services, acls).await.into_iter().map(|checked| checked.map_err(|(_, reason)| reason)).collect()
+    admit(services, acls).await.into_iter().map(|result| result.map_err(|(_code, reason)| reason)).collect()
 }
 
 /// Checks a quota, and returns its records in the form of [`AccessItem::records`].
 pub fn checked_quota(entry: &EntryData) -> Result<(QuotaEntity, Vec<CatalogRecord>), String> {
     let entity = quotas::entity(entry)?;
+
+    // Apply the quota to an empty catalog and read it back, so that the records look like those of a stored quota.
     let mut image = CatalogImage::default();
     for record in &quotas::records(&image, &entity, &entry.ops)? {
         image.apply(record);
@@ -65,25 +69,28 @@ pub fn checked_user(
     Ok(records)
 }
 
+/// Refuses records that would take the cluster beyond its limits of ACLs, quotas or users.
 pub fn check_limits(image: &CatalogImage, records: &[CatalogRecord]) -> Result<(), String> {
     let mut after = image.clone();
     for record in records {
         after.apply(record);
     }
 
-    // A cluster that is beyond a limit already may still get changes that add nothing.
-    let check = |kind: &str, before: usize, after: usize, limit: usize| {
-        if after > before.max(limit) {
-            return Err(format!("{kind} limit reached: the limit is {limit}, so not all are copied"));
-        }
-        Ok(())
-    };
-    check("ACL", image.acls.len(), after.acls.len(), MAX_BINDINGS)?;
-    check("quota", image.quotas.len(), after.quotas.len(), QUOTA_ENTITIES)?;
-    check("user", image.users.len(), after.users.len(), MAX_USERS)
+    check_count("ACL", image.acls.len(), after.acls.len(), MAX_BINDINGS)?;
+    check_count("quota", image.quotas.len(), after.quotas.len(), QUOTA_ENTITIES)?;
+    check_count("user", image.users.len(), after.users.len(), MAX_USERS)
 }
 
-/// Gives a mirror the users' credentials, unless it has them already. The first users are left out: each cluster has its own.
+fn check_count(kind: &str, old_count: usize, new_count: usize, limit: usize) -> Result<(), String> {
+    // A cluster that is beyond a limit already may still get changes that add nothing.
+    if new_count > limit && new_count > old_count {
+        return Err(format!("{kind} limit reached: the limit is {limit}, so not all are copied"));
+    }
+    Ok(())
+}
+
+/// Gives a mirror the users' credentials, or only their fingerprint if the query shows that the mirror has them already.
+/// [`FIRST_USERS`] are left out, because each cluster creates its own.
 pub fn credentials(
     services: &Services,
     access: &Access,
@@ -97,15 +104,22 @@ pub fn credentials(
         return Err(ControlError { code: ResponseError::PolicyViolation, reason });
     }
 
-    let users = access.image().users.iter().filter(|(name, _)| !FIRST_USERS.contains(&name.as_str()));
-    let users = serde_json::json!(BTreeMap::from_iter(users.map(|(name, credentials)| (name, &**credentials))));
+    let users: BTreeMap<_, _> = access
+        .image()
+        .users
+        .iter()
+        .filter(|(name, _)| !FIRST_USERS.contains(&name.as_str()))
+        .map(|(name, credentials)| (name, &**credentials))
+        .collect();
+    let users_json = serde_json::json!(users);
+
     let mut hasher = DefaultHasher::new();
-    users.to_string().hash(&mut hasher);
+    users_json.to_string().hash(&mut hasher);
     let fingerprint = hasher.finish();
     if query.known == Some(fingerprint) {
         return Ok(Credentials { fingerprint, users: None });
     }
 
     services.clients.authorizer.audit().log_read(session, "ReadCredentials");
-    Ok(Credentials { fingerprint, users: Some(users) })
+    Ok(Credentials { fingerprint, users: Some(users_json) })
 }

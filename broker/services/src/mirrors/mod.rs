@@ -1,5 +1,7 @@
-//! What the services need from mirrors, which are a layer above them; what mirrors need to change topics; and the protection
-//! of mirrored topics.
+//! Connects the services with *mirrors*, which copy topics from another cluster and live in a crate above this one.
+//!
+//! The services call mirrors through [`MirrorService`], and mirrors create and change their topics with the functions here.
+//! The `check_*` functions at the end keep clients from changing a topic while a mirror fills it.
 
 pub mod access;
 mod offsets;
@@ -20,7 +22,7 @@ use crate::topics::{self, NewTopic, TopicError};
 use crate::{Services, configs};
 
 pub trait MirrorService: Send + Sync {
-    /// Carries out a request for which the caller has the right on the cluster.
+    /// Carries out a request. The caller has already checked the client's right on the cluster.
     fn respond<'a>(
         &'a self,
         access: &'a Access,
@@ -34,12 +36,13 @@ pub trait MirrorService: Send + Sync {
 /// Creates topics that refuse producers from the start. An error of one topic does not affect the others.
 pub async fn create_mirrored_topics(
     services: &Services,
-    wanted: Vec<(NewTopic, TopicMirror)>,
+    new_topics: Vec<(NewTopic, TopicMirror)>,
     validate_only: bool,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let session = mirror_session(wanted.first().map_or("", |(_, origin)| &origin.mirror_name));
-    let wanted = wanted.into_iter().map(|(topic, origin)| (topic, Some(origin))).collect();
-    topics::create_with_origins(services, &session, wanted, validate_only).await
+    let mirror_name = new_topics.first().map_or("", |(_, origin)| &origin.mirror_name);
+    let session = mirror_session(mirror_name);
+    let topics_with_origins = new_topics.into_iter().map(|(topic, origin)| (topic, Some(origin))).collect();
+    topics::create_with_origins(services, &session, topics_with_origins, validate_only).await
 }
 
 /// Adds partitions to a mirrored topic, up to `count`.
@@ -71,7 +74,7 @@ impl Services {
         &self,
         mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
-        let changed = self.cluster.catalog.change(|image| {
+        let change = self.cluster.catalog.change(|image| {
             let (records, result) = decide(image)?;
             let mut changed_topics = Vec::new();
             for record in &records {
@@ -83,7 +86,7 @@ impl Services {
             }
             Ok((records, (result, changed_topics)))
         });
-        let (result, changed_topics) = changed.await?;
+        let (result, changed_topics) = change.await?;
 
         for id in changed_topics {
             configs::configure_stored_topic(&self.cluster, &self.config, id);
@@ -104,17 +107,18 @@ pub fn check_own_records(topic: &Topic) -> Result<(), TopicError> {
     refuse(topic, "delete records of", "delete them at the source with `follow_retention`, or promote the topic first")
 }
 
-/// A topic that is being mirrored cannot be deleted, because it would come back at once. Deleting a stopped one is the way to
-/// start over. One that is failing over can be deleted too, because with a damaged partition that would never end.
+/// Refuses to delete a topic that is being mirrored, because the mirror would recreate it at once.
 pub(crate) fn check_deletion(topic: &Topic) -> Result<(), TopicError> {
     match topic.mirror.as_ref().map(|origin| &origin.state) {
-        Some(TopicMirrorState::Stopped { .. } | TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }) => {
-            Ok(())
-        }
+        // Deleting a stopped topic is the way to copy it again from the start.
+        Some(TopicMirrorState::Stopped { .. }) => Ok(()),
+        // The topic is failing over. With a damaged partition that never ends, so deletion has to stay possible.
+        Some(TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }) => Ok(()),
         _ => refuse(topic, "delete", "end that first with `lockgate mirror failover` for this topic"),
     }
 }
 
+/// Refuses the action if a mirror fills the topic, and allows it otherwise.
 fn refuse(topic: &Topic, action: &str, advice: &str) -> Result<(), TopicError> {
     let Some(origin) = topic.active_mirror() else { return Ok(()) };
     Err(TopicError::Protected(format!(

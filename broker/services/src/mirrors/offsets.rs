@@ -10,7 +10,8 @@ use crate::Services;
 use crate::cluster::CoordinatorKey;
 
 impl Services {
-    /// Stores copied offsets if this broker is the group's coordinator. False if the group has committed here.
+    /// Stores copied offsets, as the group's coordinator. Returns false, and stores nothing, if the group has committed offsets of
+    /// its own in this cluster.
     pub async fn store_mirrored_offsets(
         &self,
         group: &Arc<str>,
@@ -21,7 +22,7 @@ impl Services {
         self.cluster.as_coordinator(CoordinatorKey::Group(group), &ConfirmedLeases::NONE, store).await
     }
 
-    /// Like [`Self::store_mirrored_offsets`], for the start offsets of a share group. False if the group is in use here.
+    /// Like [`Self::store_mirrored_offsets`], for the start offsets of a share group. Returns false if the group is in use in this cluster.
     pub async fn store_mirrored_share_offsets(
         &self,
         group: &Arc<str>,
@@ -31,7 +32,8 @@ impl Services {
         match self.prepare_share_group(group, &ConfirmedLeases::NONE).await.map_err(|error| error.code) {
             // The id belongs to another kind of group.
             Err(ResponseError::GroupIdNotFound) => return Ok(false),
-            prepared => prepared?,
+            Err(code) => return Err(code),
+            Ok(()) => {}
         }
 
         let store = self.groups.store_mirrored_share_offsets(group, mirror_created_ms, offsets);

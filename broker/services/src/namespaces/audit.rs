@@ -1,4 +1,4 @@
-//! What a change of a namespace has added and removed. A whole namespace can be longer than an entry of the audit log.
+//! Describes a change of a namespace line by line for the audit log, because a whole namespace may not fit into one entry.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +17,10 @@ pub(super) fn differences(Changed { before, after }: &Changed) -> Vec<String> {
     removed.chain(added).collect()
 }
 
-fn settings_of(stored: Option<&StoredNamespace>) -> BTreeSet<String> {
-    match stored {
-        Some(stored) => settings("", &json!(status(stored).namespace)),
+fn settings_of(namespace: Option<&StoredNamespace>) -> BTreeSet<String> {
+    let root_path = "";
+    match namespace {
+        Some(namespace) => settings(root_path, &json!(status(namespace).namespace)),
         None => BTreeSet::new(),
     }
 }

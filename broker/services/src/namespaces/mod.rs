@@ -1,4 +1,7 @@
 //! Lists, creates, changes and deletes namespaces, and tells callers who they are.
+//!
+//! A *namespace* is a name prefix with owners, limits, and rules for topics. The resources whose names have the prefix are *inside*
+//! it, and its owners manage them. A *violation* is an exceeded limit, or an existing topic that breaks a rule.
 
 mod audit;
 mod rules;
@@ -73,34 +76,60 @@ pub async fn respond(
     };
 
     let Changed { before, after } = if dry_run {
-        let (_, planned) = decide(&services.config, &services.cluster.catalog.image(), &change)?;
-        planned
+        let (_records, outcome) = decide(&services.config, &services.cluster.catalog.image(), &change)?;
+        outcome
     } else {
         store_and_audit(services, access, &change).await?
     };
 
     let image = services.cluster.catalog.image();
-    let Some(after) = after else {
-        let deleted =
-            before.map(|before| NamespaceStatus { remaining_acls: acls_inside(&image, &before), ..status(&before) });
-        return Ok(Vec::from_iter(deleted));
-    };
+    Ok(match (before, after) {
+        (None, Some(after)) => vec![status_after_create(services, &image, &after).await],
+        (Some(before), Some(after)) => vec![status_after_update(services, &image, &before, &after)],
+        (Some(before), None) => vec![status_after_delete(&image, &before)],
+        (None, None) => Vec::new(),
+    })
+}
 
-    let mut status = NamespaceStatus { violations: violations(services, &image, &after), ..status(&after) };
-    status.warnings = Rules::new(&after).warnings(&services.topic_defaults(&image));
-    for owner in after.spec.owners.iter().filter(|owner| !validate::is_known_owner(&services.config, &image, owner)) {
-        status.warnings.push(format!("owner {owner} does not exist yet, unless it logs in without a password"));
+async fn status_after_create(
+    services: &Services,
+    image: &CatalogImage,
+    namespace: &StoredNamespace,
+) -> NamespaceStatus {
+    let mut status = status_with_warnings(services, image, namespace);
+    status.taken_over = taken_over(services, image, namespace).await;
+    status
+}
+
+fn status_after_update(
+    services: &Services,
+    image: &CatalogImage,
+    before: &StoredNamespace,
+    after: &StoredNamespace,
+) -> NamespaceStatus {
+    let mut status = status_with_warnings(services, image, after);
+    let has_lost_owner = !before.spec.owners.is_subset(&after.spec.owners);
+    if has_lost_owner {
+        // The ACLs that the former owner created stay in force. ACLs do not record their creator, so list all for review.
+        status.remaining_acls = acls_inside(image, after);
     }
+    status
+}
 
-    match before {
-        None => status.taken_over = taken_over(services, &image, &after).await,
-        // An owner was removed. No ACL says who has created it, so all of them are listed.
-        Some(before) if !before.spec.owners.is_subset(&after.spec.owners) => {
-            status.remaining_acls = acls_inside(&image, &after);
+fn status_after_delete(image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
+    NamespaceStatus { remaining_acls: acls_inside(image, namespace), ..status(namespace) }
+}
+
+/// The status with the namespace's violations, and with warnings about its rules and its unknown owners.
+fn status_with_warnings(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
+    let mut status = NamespaceStatus { violations: violations(services, image, namespace), ..status(namespace) };
+    status.warnings = Rules::new(namespace).warnings(&services.topic_defaults(image));
+    for owner in &namespace.spec.owners {
+        if !validate::is_known_owner(&services.config, image, owner) {
+            status.warnings.push(format!("owner {owner} does not exist yet, unless it logs in without a password"));
         }
-        Some(_) => {}
     }
-    Ok(vec![status])
+    status
 }
 
 fn rules_text(namespace: &Namespace) -> serde_json::Value {
@@ -109,25 +138,26 @@ fn rules_text(namespace: &Namespace) -> serde_json::Value {
 
 async fn store_and_audit(services: &Services, access: &Access, change: &Change) -> Result<Changed, ControlError> {
     let entry = services.audit().begin(access.session(), change.audit_operation(), change.audit_resource());
-    let changed = store(services, change).await;
-    entry.end(changed.as_ref().err().map(|error| error.code));
-    let changed = changed?;
+    let result = store(services, change).await;
+    entry.end(result.as_ref().err().map(|error| error.code));
+    let outcome = result?;
 
-    for difference in audit::differences(&changed) {
+    for difference in audit::differences(&outcome) {
         let resource = format!("Namespace:{} {difference}", change.prefix());
         services.audit().log_change(access.session(), change.audit_operation(), &resource);
     }
-    Ok(changed)
+    Ok(outcome)
 }
 
 async fn store(services: &Services, change: &Change) -> Result<Changed, ControlError> {
     let catalog = &services.cluster.catalog;
-    // A change that is refused must not activate the feature, which rules out a downgrade.
+    // Validate first, so that an invalid change does not activate the feature: that would rule out a downgrade.
     decide(&services.config, &catalog.image(), change)?;
     services.cluster.require_feature(Feature::Namespaces).await?;
     Ok(catalog.change(|image| decide(&services.config, image, change)).await?)
 }
 
+/// Validates the change, and returns its catalog records and its outcome. Stores nothing.
 fn decide(
     config: &Config,
     image: &CatalogImage,
@@ -170,16 +200,16 @@ fn list(
     let image = access.image();
     let sees_all = access.allows_on_cluster(Operation::Describe);
 
-    let mut found = Vec::new();
+    let mut statuses = Vec::new();
     for namespace in image.namespaces.iter() {
         let is_visible = sees_all || access.owns(namespace);
         if is_visible && prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix) {
             let violations = if with_violations { violations(services, image, namespace) } else { Vec::new() };
-            found.push(NamespaceStatus { violations, ..status(namespace) });
+            statuses.push(NamespaceStatus { violations, ..status(namespace) });
         }
     }
 
-    if found.is_empty() {
+    if statuses.is_empty() {
         if !sees_all {
             return Err(crate::usage::denial(access, "namespaces"));
         }
@@ -187,7 +217,7 @@ fn list(
             return Err(not_found(&prefix));
         }
     }
-    Ok(found)
+    Ok(statuses)
 }
 
 fn status(StoredNamespace { spec, dead_letter_prefix, owners_may_purge }: &StoredNamespace) -> NamespaceStatus {
@@ -195,44 +225,48 @@ fn status(StoredNamespace { spec, dead_letter_prefix, owners_may_purge }: &Store
     NamespaceStatus { namespace, dead_letter_prefix: dead_letter_prefix.clone(), ..Default::default() }
 }
 
-/// A set with only this namespace, which tells what is inside it even if it is not stored.
+/// Builds a set with only this namespace. Its lookups show what is inside a namespace that the catalog does not (yet) have.
 fn alone(namespace: &StoredNamespace) -> Namespaces {
-    let mut alone = Namespaces::default();
-    alone.insert(namespace);
-    alone
+    let mut namespaces = Namespaces::default();
+    namespaces.insert(namespace);
+    namespaces
 }
 
+/// Keeps the first [`LISTED_LINES`] lines, and replaces the rest with their count.
 fn limited(mut lines: impl Iterator<Item = String>) -> Vec<String> {
-    let mut listed: Vec<_> = lines.by_ref().take(LISTED_LINES).collect();
+    let mut first_lines: Vec<_> = lines.by_ref().take(LISTED_LINES).collect();
     let more = lines.count();
     if more > 0 {
-        listed.push(format!("and {more} more"));
+        first_lines.push(format!("and {more} more"));
     }
-    listed
+    first_lines
 }
 
 fn acls_inside(image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
-    let alone = alone(namespace);
-    limited(image.acls.iter().filter(|acl| alone.of_acl(acl).is_some()).map(|acl| AclBinding::to_string(acl)))
+    let namespaces = alone(namespace);
+    let acls = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some());
+    limited(acls.map(|acl| AclBinding::to_string(acl)))
 }
 
 fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
     let rules = Rules::new(namespace);
     let defaults = services.topic_defaults(image);
 
-    let exceeded = services
-        .namespace_limits(namespace, namespace.partitions(image), 0)
+    // ACLs are not counted here, so their limit is never reported as exceeded.
+    let acl_count = 0;
+    let exceeded_limits = services
+        .namespace_limits(namespace, namespace.partitions(image), acl_count)
         .into_iter()
         .filter(|limit| limit.max.is_some_and(|max| limit.used > max))
         .map(|limit| format!("{}: {}", limit.name, limit.text()));
-    let of_topics =
+    let broken_rules =
         namespace.topics(image).flat_map(|topic| rules.of_topic(topic.name.as_str(), &topic.configs, &defaults));
-    limited(exceeded.chain(of_topics))
+    limited(exceeded_limits.chain(broken_rules))
 }
 
 /// Describes what exists already inside a new namespace, and so comes under the control of its owners.
 async fn taken_over(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
-    let (subjects, referenced) = services.schemas.contents_of(&alone(namespace));
+    let (subjects, outside_references) = services.schemas.contents_of(&alone(namespace));
     let counts = services.count_prefix(&namespace.spec.prefix).await;
     let topics = namespace.topics(image).map(|topic| topic.name.to_string()).collect();
 
@@ -241,7 +275,7 @@ async fn taken_over(services: &Services, image: &CatalogImage, namespace: &Store
         ("topics", topics),
         ("deleted topics", namespace.deleted_topics(image).map(|topic| topic.name.to_string()).collect()),
         ("subjects", subjects),
-        ("references to subjects outside, for which readers now need rights of their own", referenced),
+        ("references to subjects outside, for which readers now need rights of their own", outside_references),
     ] {
         if !names.is_empty() {
             let first = names[..names.len().min(NAMES_IN_LINE)].join(", ");

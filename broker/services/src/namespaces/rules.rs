@@ -1,4 +1,7 @@
 //! A namespace's rules for the names and configs of its topics.
+//!
+//! A *violation* is a sentence that describes a broken rule, and [`enforce`] turns violations into an error. A new topic has to
+//! meet all rules. An existing topic may be older than the rules, so it may keep a wrong value or bring it closer to its rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,12 +40,14 @@ struct Deviation {
 
 pub(crate) struct Rules<'a> {
     namespace: &'a StoredNamespace,
+    /// The pattern that topic names have to match.
     name: Option<Regex>,
+    /// No rule applies to a topic whose name matches one of these patterns.
     exempt: Vec<Regex>,
 }
 
 impl<'a> Rules<'a> {
-    /// The patterns were checked before they were stored.
+    /// Compiles the namespace's patterns. Errors are ignored, because the patterns were checked before they were stored.
     pub(crate) fn new(namespace: &'a StoredNamespace) -> Self {
         let topics = &namespace.spec.topics;
         let compile = |pattern: &String| compile_whole(pattern).ok();
@@ -52,21 +57,22 @@ impl<'a> Rules<'a> {
 
     /// Returns all violations of a topic.
     pub(crate) fn of_topic(&self, name: &str, configs: &Configs, defaults: &TopicDefaults<'_>) -> Vec<String> {
-        let Some(own_name) = self.subject_to_rules(name) else { return Vec::new() };
+        let Some(name_to_check) = self.subject_to_rules(name) else { return Vec::new() };
         let mut violations = Vec::new();
         if let Some(pattern) = &self.namespace.spec.topics.name_pattern
-            && self.name.as_ref().is_some_and(|regex| !regex.is_match(own_name))
+            && self.name.as_ref().is_some_and(|regex| !regex.is_match(name_to_check))
         {
             violations.push(format!("topic '{name}': the name does not match {pattern}"));
         }
-        violations.extend(self.of_configs(name, None, Effective { own: configs, defaults }));
+        violations.extend(self.of_new_configs(name, Effective { own: configs, defaults }));
         violations
     }
 
     /// Describes the rules that every new topic violates, unless it has configs of its own.
     pub(super) fn warnings(&self, defaults: &TopicDefaults<'_>) -> Vec<String> {
         let prefix = &self.namespace.spec.prefix;
-        let mut warnings = self.of_configs(&format!("{prefix}*"), None, Effective { own: &Configs::new(), defaults });
+        let only_defaults = Effective { own: &Configs::new(), defaults };
+        let mut warnings = self.of_new_configs(&format!("{prefix}*"), only_defaults);
         if let Some(pattern) = &self.name
             && excludes_prefix(pattern, prefix) == Some(true)
         {
@@ -95,13 +101,23 @@ impl<'a> Rules<'a> {
     /// In the namespace `shop.`, the dead letter topic `dlq.shop.orders` is checked as `shop.orders`.
     fn subject_to_rules<'n>(&self, name: &'n str) -> Option<&'n str> {
         let StoredNamespace { spec, dead_letter_prefix, .. } = self.namespace;
-        let own_name = match dead_letter_prefix {
-            Some(prefix) if name.starts_with(prefix) => &name[prefix.len() - spec.prefix.len()..],
+        let name_to_check = match dead_letter_prefix {
+            Some(prefix) if name.starts_with(prefix) => {
+                // `prefix` is `dlq.shop.` in the example. Strip only the part before the namespace's own prefix.
+                let marker_length = prefix.len() - spec.prefix.len();
+                &name[marker_length..]
+            }
             _ => name,
         };
 
-        let is_exempt = self.exempt.iter().any(|regex| regex.is_match(name) || regex.is_match(own_name));
-        if is_exempt { None } else { Some(own_name) }
+        let is_exempt = self.exempt.iter().any(|regex| regex.is_match(name) || regex.is_match(name_to_check));
+        if is_exempt { None } else { Some(name_to_check) }
+    }
+
+    /// Returns the violations of the rules for configs, without an allowance for earlier values.
+    fn of_new_configs(&self, topic: &str, configs: Effective<'_>) -> Vec<String> {
+        let before = None;
+        self.of_configs(topic, before, configs)
     }
 
     /// Returns the violations of the rules for configs. A value that was wrong `before` may stay, or come closer to its rule.
@@ -131,12 +147,12 @@ impl<'a> Rules<'a> {
 
 /// Returns `None` if the value complies with the rule.
 fn deviation(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Option<Deviation> {
-    let items = |text: &str| topic_config::list_items(text).map(str::to_ascii_lowercase).collect::<BTreeSet<_>>();
-    if !one_of.is_empty() && !one_of.iter().any(|allowed| items(allowed) == items(value)) {
+    let is_allowed_value = one_of.is_empty() || one_of.iter().any(|allowed| item_set(allowed) == item_set(value));
+    if !is_allowed_value {
         return Some(Deviation { distance: u64::MAX, expected: format!("one of {:?}", Vec::from_iter(one_of)) });
     }
 
-    // In Kafka's configs, -1 means unlimited.
+    // Only numbers have a range. In Kafka's configs, -1 means unlimited.
     let number = match value.parse().ok()? {
         -1 => i64::MAX,
         number => number,
@@ -150,6 +166,11 @@ fn deviation(ConfigRule { min, max, one_of }: &ConfigRule, value: &str) -> Optio
         }
         _ => None,
     }
+}
+
+/// The items of a comma-separated value, for a comparison that ignores order and case.
+fn item_set(value: &str) -> BTreeSet<String> {
+    topic_config::list_items(value).map(str::to_ascii_lowercase).collect()
 }
 
 /// Turns violations into an error. A namespace with `report_only` logs them instead, but only if `is_final` says that the change

@@ -16,6 +16,7 @@ const MAX_PREFIX_BYTES: usize = 200;
 const MAX_NAMESPACE_BYTES: usize = 32 << 10;
 const MAX_EXEMPT_PATTERNS: usize = 20;
 
+/// Checks `spec` and converts it to the stored form. `before` is the namespace that it replaces, if any.
 pub(super) fn to_store(
     config: &Config,
     image: &CatalogImage,
@@ -28,13 +29,16 @@ pub(super) fn to_store(
         return Err(ControlError { code: ResponseError::PolicyViolation, reason });
     }
 
-    let start = config.share_groups.dead_letter_prefix(image);
+    // The namespace `shop.` also gets its dead letter topics, such as `dlq.shop.*`. That prefix is fixed at creation.
+    let cluster_prefix = config.share_groups.dead_letter_prefix(image);
     let dead_letter_prefix = match before {
         Some(before) => before.dead_letter_prefix.clone(),
-        // Names that begin with `_` are those of the broker and the registry.
-        None if start.is_empty() || start.starts_with('_') => None,
-        None => Some(format!("{start}{}", spec.prefix)),
+        // Names that begin with `_` are reserved for the broker and the schema registry, so no namespace gets them.
+        None if cluster_prefix.is_empty() || cluster_prefix.starts_with('_') => None,
+        None => Some(format!("{cluster_prefix}{}", spec.prefix)),
     };
+
+    // An update that omits `owners_may_purge` keeps its value. It is stored beside the spec, not in it.
     let owners_may_purge = spec.owners_may_purge.unwrap_or(before.is_some_and(|before| before.owners_may_purge));
     let namespace = StoredNamespace {
         spec: Namespace { owners_may_purge: None, ..spec.clone() },
@@ -49,16 +53,19 @@ pub(super) fn to_store(
 }
 
 fn check_no_overlap(namespace: &StoredNamespace, other: &StoredNamespace) -> Result<(), String> {
-    for own in namespace.topic_prefixes() {
-        if let Some(its) = other.topic_prefixes().find(|its| overlap(own, its)) {
-            let other = &other.spec.prefix;
-            return Err(format!("'{own}' overlaps with '{its}' of namespace '{other}'; choose another prefix"));
+    for prefix in namespace.topic_prefixes() {
+        if let Some(other_prefix) = other.topic_prefixes().find(|other_prefix| overlap(prefix, other_prefix)) {
+            let other_name = &other.spec.prefix;
+            return Err(format!(
+                "'{prefix}' overlaps with '{other_prefix}' of namespace '{other_name}'; choose another prefix"
+            ));
         }
     }
     Ok(())
 }
 
-/// Whether the cluster has a password for this owner, or an issuer whose prefix it has. It cannot know other users.
+/// Whether the owner has a password in this cluster, or a name that begins with the prefix of a token issuer.
+/// Users who log in by other means may exist too, but the cluster cannot know them in advance.
 pub(super) fn is_known_owner(config: &Config, image: &CatalogImage, owner: &str) -> bool {
     let (kind, name) = owner.split_once(':').unwrap_or_default();
     let mut issuers = config.issuers.iter().filter(|issuer| name.starts_with(&issuer.prefix));
@@ -68,7 +75,7 @@ pub(super) fn is_known_owner(config: &Config, image: &CatalogImage, owner: &str)
     image.users.contains_key(name) || issuers.any(|issuer| !issuer.prefix.is_empty())
 }
 
-/// `.` and `_` count as the same, because topics may not differ only in these.
+/// Whether one prefix begins with the other. `.` and `_` count as the same, because topic names may not differ only in these.
 fn overlap(a: &str, b: &str) -> bool {
     a.bytes().zip(b.bytes()).all(|(a, b)| a == b || matches!((a, b), (b'.' | b'_', b'.' | b'_')))
 }

@@ -13,6 +13,7 @@ use crate::Services;
 use crate::cluster::ClusterServices;
 use crate::control::to_json;
 
+/// Defines [`PeerApi`] from rows of the form `Name = key;` or `Name = key open_to_clients;`.
 macro_rules! peer_apis {
     (@open) => { false };
     (@open open_to_clients) => { true };
@@ -36,8 +37,11 @@ macro_rules! peer_apis {
     };
 }
 
-// A client can have a query relayed only if its row says `open_to_clients`; its answer then has to check the session's ACLs.
-// Brokers of 0.3.0 relay every key but 10009 and 10017, so a new query without that check has to wait for a feature.
+// Clients can ask a broker to relay a request to another broker. Of these queries, that is allowed only for the rows that say
+// `open_to_clients`, so the code that answers those has to check the session's ACLs.
+//
+// Brokers of release 0.3.0 relay every key except 10009 and 10017. So a new query has to check its session too, or stay
+// disabled until a cluster feature shows that no such broker is left.
 peer_apis! {
     /// Metrics, alerts or records of one broker, for a page of the console.
     Console = 10_006 open_to_clients;
@@ -61,7 +65,7 @@ impl PeerApi {
         Self::ALL.iter().copied().find(|api| *api as i16 == key)
     }
 
-    /// Whether a client may have a request with this key relayed. The broker that gets one of Kafka's checks it by its own table.
+    /// Whether a client may have a request with this key relayed. Kafka's keys all pass here: the receiving broker checks those.
     pub fn may_be_relayed(key: i16) -> bool {
         key < Self::FIRST_KEY || Self::from_key(key).is_some_and(Self::is_open_to_clients)
     }

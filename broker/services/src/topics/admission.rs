@@ -1,6 +1,10 @@
 //! Whether new topics and partitions are within the limit of the cluster, and the limits and rules of their namespaces.
+//!
+//! A topic's *holder* is the principal that created it. Beyond the cluster's limit there is a small *reserve* for holders with few
+//! partitions, so that one principal cannot lock out all others.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::OnceLock;
 
 use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::{CatalogImage, Topic};
@@ -11,107 +15,125 @@ use super::TopicError;
 use crate::Services;
 use crate::namespaces::{NAMES_IN_LINE, Rules, enforce};
 
-/// The limit of partitions in the cluster, which still holds when one broker fails.
+/// The limit of partitions in the cluster: as many as the remaining brokers can serve when one broker fails.
 pub(crate) fn partition_limit(brokers: usize) -> SharedLimit {
-    SharedLimit::fixed(PARTITIONS_PER_BROKER as usize * brokers.saturating_sub(1).max(1))
+    let remaining_brokers = brokers.saturating_sub(1).max(1);
+    SharedLimit::fixed(PARTITIONS_PER_BROKER as usize * remaining_brokers)
 }
 
 /// Counts the partitions of each holder, which is the principal that created the topic.
 pub(crate) fn partitions_by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
-    let mut held = HashMap::new();
+    let mut counts = HashMap::new();
     for topic in image.stored_topics() {
         if let Some(holder) = topic.holder.as_deref() {
-            *held.entry(holder).or_default() += u64::from(topic.partitions.unsigned_abs());
+            *counts.entry(holder).or_default() += u64::from(topic.partitions.unsigned_abs());
         }
     }
-    held
+    counts
 }
 
 /// Decides on the topics of one request, each as if the previous ones existed.
 pub(crate) struct TopicAdmission<'a> {
     services: &'a Services,
     image: &'a CatalogImage,
-    /// The change is about to be stored, so violations that are only reported are logged.
+    /// Whether this is the last check before the change is stored. Only that check logs violations in `report_only` namespaces.
     is_final: bool,
     /// The partitions that were admitted so far, which `image` does not have.
     added: u64,
-    /// The partitions of each principal. They are counted only when the limit is reached.
-    held: Option<HashMap<&'a str, u64>>,
-    /// The rules of each namespace and the number of its partitions, by its prefix.
-    namespaces: HashMap<&'a str, (Rules<'a>, u64)>,
+    /// The number of partitions of each holder. It is counted only when the limit is reached.
+    held: OnceLock<HashMap<&'a str, u64>>,
+    /// The namespaces that the request has touched so far, by prefix.
+    namespaces: HashMap<&'a str, NamespaceState<'a>>,
+}
+
+struct NamespaceState<'a> {
+    rules: Rules<'a>,
+    /// Includes the partitions that were admitted so far.
+    partition_count: u64,
 }
 
 impl<'a> TopicAdmission<'a> {
     pub(crate) fn new(services: &'a Services, image: &'a CatalogImage, is_final: bool) -> Self {
-        Self { services, image, is_final, added: 0, held: None, namespaces: HashMap::new() }
+        Self { services, image, is_final, added: 0, held: OnceLock::new(), namespaces: HashMap::new() }
     }
 
     pub(crate) fn admit_topic(&mut self, topic: &Topic) -> Result<(), TopicError> {
         self.admit(topic, topic.partitions, Some(&topic.configs))
     }
 
-    pub(crate) fn admit_partitions(&mut self, grown: &Topic, more: i32) -> Result<(), TopicError> {
-        self.admit(grown, more, None)
+    /// Admits further partitions of an existing topic.
+    pub(crate) fn admit_partitions(&mut self, topic: &Topic, new_partitions: i32) -> Result<(), TopicError> {
+        let configs_to_check = None;
+        self.admit(topic, new_partitions, configs_to_check)
     }
 
     /// Admits a deleted topic that is restored under another name. Its partitions kept counting while it was deleted, so they
     /// are added only if the new name is in another namespace.
     pub(crate) fn admit_renamed(&mut self, topic: &Topic, old_name: &str) -> Result<(), TopicError> {
-        let old = self.image.namespaces.of(ResourceType::Topic, old_name);
-        let new = self.image.namespaces.of(ResourceType::Topic, topic.name.as_str());
-        let more = if old == new { 0 } else { topic.partitions.unsigned_abs() };
-        self.admit_to_namespace(topic.name.as_str(), more.into(), Some(&topic.configs))
+        let old_namespace = self.image.namespaces.of(ResourceType::Topic, old_name);
+        let new_namespace = self.image.namespaces.of(ResourceType::Topic, topic.name.as_str());
+        let new_partitions = if old_namespace == new_namespace { 0 } else { topic.partitions.unsigned_abs() };
+        self.admit_to_namespace(topic.name.as_str(), new_partitions.into(), Some(&topic.configs))
     }
 
     fn admit(
         &mut self,
         topic: &Topic,
-        more: i32,
+        new_partitions: i32,
         configs: Option<&BTreeMap<String, String>>,
     ) -> Result<(), TopicError> {
         let image = self.image;
-        let more = u64::from(more.unsigned_abs());
-        let used = image.partitions.unsigned_abs() + self.added;
+        let new_partitions = u64::from(new_partitions.unsigned_abs());
+        let partition_count = image.partitions.unsigned_abs() + self.added;
         let limit = partition_limit(self.services.cluster.membership.ids().len());
+        let SharedLimit(max_partitions) = limit;
 
-        if used + more > limit.0 && !self.has_reserve(topic, limit, used, more) {
+        let exceeds_limit = partition_count + new_partitions > max_partitions;
+        if exceeds_limit && !self.has_reserve(topic, limit, partition_count, new_partitions) {
             let remedy = if image.retained.is_empty() {
                 "delete topics first"
             } else {
                 "deleted topics count until they are purged, see `lockgate topic list --deleted`"
             };
             return Err(TopicError::Partitions(format!(
-                "partition limit reached: cannot add {more} to the existing {used} partitions, the limit is {}; {remedy}",
-                limit.0
+                "partition limit reached: cannot add {new_partitions} to the existing {partition_count} partitions, \
+                 the limit is {max_partitions}; {remedy}"
             )));
         }
 
-        self.admit_to_namespace(topic.name.as_str(), more, configs)?;
-        self.added += more;
+        self.admit_to_namespace(topic.name.as_str(), new_partitions, configs)?;
+        self.added += new_partitions;
         Ok(())
     }
 
     /// Whether the topic's holder may add partitions although the cluster is at its limit.
-    fn has_reserve(&mut self, topic: &Topic, limit: SharedLimit, used: u64, more: u64) -> bool {
+    fn has_reserve(&self, topic: &Topic, limit: SharedLimit, partition_count: u64, new_partitions: u64) -> bool {
         let Some(holder) = topic.holder.as_deref() else { return false };
-        let by_holder = self.held.get_or_insert_with(|| partitions_by_holder(self.image));
-        let held = by_holder.get(holder).copied().unwrap_or(0);
-        limit.admits(used, more, || Some(held + self.added))
-            || limit.admits_after_failover(by_holder.values().copied(), held, self.added + more)
+        let by_holder = self.held.get_or_init(|| partitions_by_holder(self.image));
+        let own_partitions = by_holder.get(holder).copied().unwrap_or(0);
+        if limit.admits(partition_count, new_partitions, || Some(own_partitions + self.added)) {
+            return true;
+        }
+
+        // The limit shrinks when a broker leaves, so the cluster may be beyond the reserve although nobody has used it.
+        limit.admits_after_failover(by_holder.values().copied(), own_partitions, self.added + new_partitions)
     }
 
-    /// Checks that the topic's namespace has room for `more` partitions. For a new topic, its name and `configs` are also checked
+    /// Checks that the topic's namespace has room for the new partitions. For a new topic, its name and `configs` are also checked
     /// against the namespace's rules. For a topic that only grows, `configs` is `None`.
     pub(crate) fn admit_to_namespace(
         &mut self,
         name: &str,
-        more: u64,
+        new_partitions: u64,
         configs: Option<&BTreeMap<String, String>>,
     ) -> Result<(), TopicError> {
         let image = self.image;
         let Some(namespace) = image.namespaces.of(ResourceType::Topic, name) else { return Ok(()) };
-        let known = self.namespaces.entry(&namespace.spec.prefix);
-        let (rules, used) = known.or_insert_with(|| (Rules::new(namespace), namespace.partitions(image)));
+        let NamespaceState { rules, partition_count } =
+            self.namespaces.entry(&namespace.spec.prefix).or_insert_with(|| NamespaceState {
+                rules: Rules::new(namespace),
+                partition_count: namespace.partitions(image),
+            });
 
         let defaults = self.services.topic_defaults(image);
         let mut violations = match configs {
@@ -119,20 +141,24 @@ impl<'a> TopicAdmission<'a> {
             None => Vec::new(),
         };
         if let Some(limit) = namespace.spec.limits.partitions
-            && more > 0
-            && *used + more > limit
+            && new_partitions > 0
+            && *partition_count + new_partitions > limit
         {
-            violations.push(format!("topic '{name}': cannot add {more} partitions to {used}; the limit is {limit}"));
-            let mut deleted = Vec::from_iter(namespace.deleted_topics(image));
-            deleted.sort_by_key(|topic| -topic.partitions);
-            for topic in deleted.iter().take(NAMES_IN_LINE) {
+            violations.push(format!(
+                "topic '{name}': cannot add {new_partitions} partitions to {partition_count}; the limit is {limit}"
+            ));
+
+            // Name the largest deleted topics, because purging them would make room.
+            let mut deleted_topics = Vec::from_iter(namespace.deleted_topics(image));
+            deleted_topics.sort_by_key(|topic| -topic.partitions);
+            for topic in deleted_topics.iter().take(NAMES_IN_LINE) {
                 violations
                     .push(format!("deleted topic '{}' holds {} until it is purged", topic.name, topic.partitions));
             }
         }
 
         enforce(namespace, violations, self.is_final)?;
-        *used += more;
+        *partition_count += new_partitions;
         Ok(())
     }
 }

@@ -1,10 +1,13 @@
 //! Creates topics: validates them, creates the partitions of a single broker, and adds the topics to the catalog.
+//!
+//! The steps pass on a list with one result for each requested topic. A step that refuses a topic replaces it with an error, and
+//! the later steps skip it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use futures_util::{StreamExt, future, stream};
+use futures_util::{StreamExt, stream};
 use lockgate_auth::Session;
 use lockgate_catalog::mirrors::TopicMirror;
 use lockgate_catalog::topic_config;
@@ -18,25 +21,31 @@ use super::{
 };
 use crate::{Services, acknowledgement};
 
+/// Kafka's values for "let the broker choose".
+const DEFAULT_PARTITIONS: i32 = -1;
+const DEFAULT_REPLICATION_FACTOR: i16 = -1;
+const FIRST_PARTITION: i32 = 0;
+
 /// Creates topics for a session, with audit entries. An error of one topic does not affect the others.
 pub async fn create_topics(
     services: &Services,
     session: &Session,
-    wanted: Vec<NewTopic>,
+    new_topics: Vec<NewTopic>,
     validate_only: bool,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
-    create_with_origins(services, session, wanted.into_iter().map(|topic| (topic, None)).collect(), validate_only).await
+    let without_origins = new_topics.into_iter().map(|topic| (topic, None)).collect();
+    create_with_origins(services, session, without_origins, validate_only).await
 }
 
 /// Like [`create_topics`]. A topic's origin names the mirror that fills it, if there is one.
 pub(crate) async fn create_with_origins(
     services: &Services,
     session: &Session,
-    wanted: Vec<(NewTopic, Option<TopicMirror>)>,
+    new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
     validate_only: bool,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let names: Vec<_> = wanted.iter().map(|(topic, _)| topic.name.clone()).collect();
-    let results = create(services, session.principal.as_str(), wanted, validate_only).await;
+    let names: Vec<_> = new_topics.iter().map(|(topic, _)| topic.name.clone()).collect();
+    let results = create(services, session.principal.as_str(), new_topics, validate_only).await;
     if validate_only {
         return results;
     }
@@ -55,77 +64,86 @@ pub(crate) async fn create_with_origins(
 async fn create(
     services: &Services,
     holder: &str,
-    wanted: Vec<(NewTopic, Option<TopicMirror>)>,
+    new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
     validate_only: bool,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
     let _lock = lock_topic_changes(services).await;
-    let mut topics = validate_topics(services, holder, wanted);
+    let mut topics = validate_topics(services, holder, new_topics);
     if validate_only {
         return topics;
     }
 
     acknowledgement::admit_topics(services, &mut topics).await;
     if services.cluster.membership.is_single_broker() {
-        for (position, error) in create_partitions(services, &topics).await {
-            // Several partitions of a topic may fail. Only the first failure finds the topic here, and cleans up.
-            let previous = std::mem::replace(&mut topics[position], Err(TopicError::Log(error)));
-            if let Ok(topic) = previous {
-                delete_partitions(&services.cluster, &topic, 0).await;
-            }
-        }
-        return record_topics(services, topics).await;
+        create_on_disk(services, &mut topics).await;
+        record_topics(services, topics).await
+    } else {
+        let results = record_topics(services, topics).await;
+        wait_for_own_partitions(&services.cluster, results.iter().flatten()).await;
+        results
     }
+}
 
-    let created = record_topics(services, topics).await;
-    wait_for_own_partitions(&services.cluster, created.iter().flatten()).await;
-    created
+/// Creates the partitions of a single broker. If one fails, its topic is replaced with the error and loses all its partitions.
+async fn create_on_disk(services: &Services, topics: &mut [Result<Arc<Topic>, TopicError>]) {
+    for (position, error) in create_partitions(services, topics).await {
+        // Several partitions of a topic may fail. Only the first failure finds the topic here, and cleans up.
+        let previous = std::mem::replace(&mut topics[position], Err(TopicError::Log(error)));
+        if let Ok(topic) = previous {
+            delete_partitions(&services.cluster, &topic, FIRST_PARTITION).await;
+        }
+    }
 }
 
 /// Validates each topic as if the previous ones existed.
 fn validate_topics(
     services: &Services,
     holder: &str,
-    wanted: Vec<(NewTopic, Option<TopicMirror>)>,
+    new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let before = services.cluster.catalog.image();
-    let mut image = CatalogImage::clone(&before);
+    let stored_image = services.cluster.catalog.image();
+    // This working copy also gets the topics that have passed so far.
+    let mut image = CatalogImage::clone(&stored_image);
     let is_final = false;
-    let mut admission = TopicAdmission::new(services, &before, is_final);
-    let mut collision_keys = CollisionKeys::new(&image, wanted.iter().map(|(topic, _)| topic.name.as_str()));
+    let mut admission = TopicAdmission::new(services, &stored_image, is_final);
+    let mut collision_keys = CollisionKeys::new(&image, new_topics.iter().map(|(topic, _)| topic.name.as_str()));
 
-    let mut topics = Vec::with_capacity(wanted.len());
-    for (topic, origin) in wanted {
-        let topic = validate_topic(services, &image, &collision_keys, topic, origin).and_then(|mut topic| {
+    let mut topics = Vec::with_capacity(new_topics.len());
+    for (new_topic, origin) in new_topics {
+        let result = validate_topic(services, &image, &collision_keys, new_topic, origin).and_then(|mut topic| {
             topic.holder = Some(holder.into());
             admission.admit_topic(&topic)?;
-
-            // A recreated topic gets the shards of its deleted predecessor, and new ones only for further partitions.
-            let former_shards = services.admin.former_shards.get(&topic.name, topic.partitions);
-            let new_shards =
-                assign_shards(services, &image, &former_shards, topic.partitions - former_shards.len() as i32)?;
-            topic.shards = [former_shards, new_shards].concat();
+            topic.shards = choose_shards(services, &image, &topic)?;
             Ok(Arc::new(topic))
         });
 
-        if let Ok(topic) = &topic {
+        if let Ok(topic) = &result {
             collision_keys.add(&topic.name);
             image.apply(&CatalogRecord::Topic(Topic::clone(topic)));
         }
-        topics.push(topic);
+        topics.push(result);
     }
     topics
 }
 
-/// Adds topics to the catalog in one change. Partitions of topics that are refused by now are deleted again.
+/// Chooses a shard for each partition. A recreated topic first gets the shards of its deleted predecessor.
+fn choose_shards(services: &Services, image: &CatalogImage, topic: &Topic) -> Result<Vec<u32>, TopicError> {
+    let former_shards = services.admin.former_shards.get(&topic.name, topic.partitions);
+    let further_partitions = topic.partitions - former_shards.len() as i32;
+    let new_shards = assign_shards(services, image, &former_shards, further_partitions)?;
+    Ok([former_shards, new_shards].concat())
+}
+
+/// Adds the valid topics to the catalog in one change. If that change refuses a topic, a single broker deletes its partitions again.
 async fn record_topics(
     services: &Services,
     topics: Vec<Result<Arc<Topic>, TopicError>>,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let created: Vec<_> = topics.iter().flatten().cloned().collect();
-    let changed =
-        services.cluster.catalog.change(|image| Ok::<_, Infallible>(decide_records(services, image, &created)));
-    let mut refused = match changed.await {
-        Ok(refused) => refused,
+    let valid_topics: Vec<_> = topics.iter().flatten().cloned().collect();
+    let change =
+        services.cluster.catalog.change(|image| Ok::<_, Infallible>(decide_records(services, image, &valid_topics)));
+    let mut errors_by_id = match change.await {
+        Ok(errors_by_id) => errors_by_id,
         // The result of the change is unknown, so the partitions stay. The next start sets them aside if their topics do not exist.
         Err(ChangeError::Catalog(error)) => {
             return topics
@@ -142,10 +160,10 @@ async fn record_topics(
             continue;
         };
 
-        match refused.remove(&topic.id) {
+        match errors_by_id.remove(&topic.id) {
             Some(error) => {
                 if services.cluster.membership.is_single_broker() {
-                    delete_partitions(&services.cluster, topic, 0).await;
+                    delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
                 }
                 results.push(Err(error));
             }
@@ -166,26 +184,26 @@ async fn record_topics(
 fn decide_records(
     services: &Services,
     image: &CatalogImage,
-    created: &[Arc<Topic>],
+    topics: &[Arc<Topic>],
 ) -> (Vec<CatalogRecord>, HashMap<Uuid, TopicError>) {
-    let collision_keys = CollisionKeys::new(image, created.iter().map(|topic| topic.name.as_str()));
+    let collision_keys = CollisionKeys::new(image, topics.iter().map(|topic| topic.name.as_str()));
     let is_final = true;
     let mut admission = TopicAdmission::new(services, image, is_final);
 
     let mut records = Vec::new();
-    let mut refused = HashMap::new();
-    for topic in created {
+    let mut errors_by_id = HashMap::new();
+    for topic in topics {
         if image.topics.contains_key(&topic.name) || collision_keys.colliding(&topic.name).is_some() {
-            refused.insert(topic.id, TopicError::Exists(topic.name.clone()));
+            errors_by_id.insert(topic.id, TopicError::Exists(topic.name.clone()));
         } else if topic.mirror.is_some() && image.fetching_mirror(topic).is_none() {
-            refused.insert(topic.id, TopicError::Protected("its mirror is not running".to_owned()));
+            errors_by_id.insert(topic.id, TopicError::Protected("its mirror is not running".to_owned()));
         } else if let Err(error) = admission.admit_topic(topic) {
-            refused.insert(topic.id, error);
+            errors_by_id.insert(topic.id, error);
         } else {
             records.push(CatalogRecord::Topic(Topic::clone(topic)));
         }
     }
-    (records, refused)
+    (records, errors_by_id)
 }
 
 pub(crate) fn check_name_is_free(image: &CatalogImage, name: &TopicName) -> Result<(), TopicError> {
@@ -209,28 +227,29 @@ fn validate_topic(
     services: &Services,
     image: &CatalogImage,
     collision_keys: &CollisionKeys,
-    mut wanted: NewTopic,
+    mut request: NewTopic,
     origin: Option<TopicMirror>,
 ) -> Result<Topic, TopicError> {
-    let name = TopicName::parse(&wanted.name)?;
+    let name = TopicName::parse(&request.name)?;
     check_name(image, collision_keys, &name)?;
 
-    let partitions = match wanted.partitions {
-        -1 => services.config.default_partitions,
+    let partitions = match request.partitions {
+        DEFAULT_PARTITIONS => services.config.default_partitions,
         count => check_topic_partitions(count)?,
     };
-    let replication_factor = match wanted.replication_factor {
-        -1 => 1,
+    let replication_factor = match request.replication_factor {
+        DEFAULT_REPLICATION_FACTOR => 1,
         factor if factor >= 1 => factor,
         factor => return Err(TopicError::ReplicationFactor(factor)),
     };
 
-    for (key, value) in &mut wanted.configs {
+    for (key, value) in &mut request.configs {
         topic_config::validate(key, value).map_err(TopicError::Config)?;
         *value = topic_config::find(key).map_or_else(String::new, |config| topic_config::normalize(config.kind, value));
     }
-    topic_config::validate_together(&wanted.configs, &services.topic_defaults(image)).map_err(TopicError::Config)?;
-    acknowledgement::check_change(&services.config, image, &BTreeMap::new(), &wanted.configs)?;
+    topic_config::validate_together(&request.configs, &services.topic_defaults(image)).map_err(TopicError::Config)?;
+    let previous_configs = BTreeMap::new();
+    acknowledgement::check_change(&services.config, image, &previous_configs, &request.configs)?;
 
     let id = Uuid::new_v4();
     let mirror = origin.map(Box::new);
@@ -239,7 +258,7 @@ fn validate_topic(
         name,
         partitions,
         replication_factor,
-        configs: wanted.configs,
+        configs: request.configs,
         shards: Vec::new(),
         holder: None,
         mirror,
@@ -252,8 +271,8 @@ fn validate_topic(
 pub(super) struct CollisionKeys(HashMap<String, TopicName>);
 
 impl CollisionKeys {
-    pub(super) fn new<'a>(image: &CatalogImage, mut wanted: impl Iterator<Item = &'a str>) -> Self {
-        if !wanted.any(may_collide) {
+    pub(super) fn new<'a>(image: &CatalogImage, mut new_names: impl Iterator<Item = &'a str>) -> Self {
+        if !new_names.any(may_collide) {
             return Self::default();
         }
         let names = image.topics.keys().filter(|name| may_collide(name.as_str()));
@@ -276,21 +295,30 @@ fn may_collide(name: &str) -> bool {
     name.contains(['.', '_'])
 }
 
-/// Creates the partitions of all topics concurrently, because each waits for the disk. Returns the positions of topics that failed.
+/// Creates the partitions of all topics concurrently, because each waits for the disk. For each partition that fails, returns the
+/// position of its topic in `topics`, and the error.
 async fn create_partitions(services: &Services, topics: &[Result<Arc<Topic>, TopicError>]) -> Vec<(usize, LogError)> {
-    let mut ids = Vec::new();
+    let mut partitions = Vec::new();
     for (position, topic) in topics.iter().enumerate() {
         if let Ok(topic) = topic {
-            ids.extend(partitions_from(services, topic, 0).map(|(id, config)| (position, id, config)));
+            partitions
+                .extend(partitions_from(services, topic, FIRST_PARTITION).map(|(id, config)| (position, id, config)));
         }
     }
 
     let may_create = true;
-    let created =
-        stream::iter(ids)
-            .map(|(position, id, config)| async move {
-                (position, services.cluster.logs.open(id, config, may_create).await)
-            })
-            .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
-    created.filter_map(|(position, opened)| future::ready(opened.err().map(|error| (position, error)))).collect().await
+    let mut openings = stream::iter(partitions)
+        .map(|(position, id, config)| async move {
+            let result = services.cluster.logs.open(id, config, may_create).await;
+            (position, result)
+        })
+        .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
+
+    let mut failures = Vec::new();
+    while let Some((position, result)) = openings.next().await {
+        if let Err(error) = result {
+            failures.push((position, error));
+        }
+    }
+    failures
 }

@@ -1,4 +1,4 @@
-//! Deletes topics, at once or with a grace period.
+//! Deletes topics, at once or with a *grace period*, during which the catalog retains a topic so that it can be restored.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -18,8 +18,7 @@ use crate::{Services, mirrors, schemas};
 /// Topics that are deleted with one change of the catalog, and so share its flush.
 const TOPICS_PER_CHANGE: usize = 256;
 
-/// Removes distinct topics from the catalog, and returns a result for each. Without a grace period, a single broker also deletes
-/// their partitions.
+/// Removes topics from the catalog, and returns a result for each. `ids` must not have duplicates.
 pub async fn delete_topics(
     services: &Services,
     ids: &[Uuid],
@@ -27,32 +26,41 @@ pub async fn delete_topics(
 ) -> HashMap<Uuid, Result<(), TopicError>> {
     let grace_ms = deletion_grace_ms(services);
     let mut results = HashMap::new();
-    let mut prepared = Vec::new();
+    let mut prepared_ids = Vec::new();
     for &id in ids {
         match prepare_deletion(services, id, grace_ms).await {
-            Ok(()) => prepared.push(id),
+            Ok(()) => prepared_ids.push(id),
             Err(error) => {
                 results.insert(id, Err(error));
             }
         }
     }
 
-    for ids in prepared.chunks(TOPICS_PER_CHANGE) {
+    for ids in prepared_ids.chunks(TOPICS_PER_CHANGE) {
         let _lock = lock_topic_changes(services).await;
-        for (id, removed) in ids.iter().zip(remove_from_catalog(services, ids, session, grace_ms).await) {
-            if let Ok(topic) = &removed {
-                if !services.cluster.membership.is_single_broker() {
-                    services.admin.former_shards.add(&topic.name, &topic.shards);
-                } else if grace_ms == 0 {
-                    delete_partitions(&services.cluster, topic, 0).await;
-                }
+        let removals = remove_from_catalog(services, ids, session, grace_ms).await;
+        for (id, removal) in ids.iter().zip(removals) {
+            if let Ok(topic) = &removal {
+                clean_up(services, topic, grace_ms).await;
             }
-            results.insert(*id, removed.map(drop));
+            results.insert(*id, removal.map(|_topic| ()));
         }
     }
     results
 }
 
+/// Does this broker's part after a topic has left the catalog.
+async fn clean_up(services: &Services, topic: &Topic, grace_ms: u64) {
+    if !services.cluster.membership.is_single_broker() {
+        // The owners of the shards delete the partitions. Only remember the shards, in case the topic is recreated.
+        services.admin.former_shards.add(&topic.name, &topic.shards);
+    } else if grace_ms == 0 {
+        let first_partition = 0;
+        delete_partitions(&services.cluster, topic, first_partition).await;
+    }
+}
+
+/// Runs the asynchronous steps, which cannot be part of the catalog change.
 async fn prepare_deletion(services: &Services, id: Uuid, grace_ms: u64) -> Result<(), TopicError> {
     let topic = services.cluster.catalog.image().topic_by_id(id).cloned();
     if let Some(topic) = &topic {
@@ -60,7 +68,8 @@ async fn prepare_deletion(services: &Services, id: Uuid, grace_ms: u64) -> Resul
     }
 
     if grace_ms > 0 {
-        // A deletion that is refused must not rule out a downgrade.
+        // Retained topics share their feature with mirrors. Activating it rules out a downgrade, so first check that the topic
+        // may be deleted.
         deletable_topic(services, &services.cluster.catalog.image(), id)?;
         services.cluster.require_feature(Feature::Mirrors).await.map_err(TopicError::NotRetained)?;
     }
@@ -83,7 +92,7 @@ async fn remove_from_catalog(
     session: &Session,
     grace_ms: u64,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let changed = services.cluster.catalog.change(|image| {
+    let change = services.cluster.catalog.change(|image| {
         let topics: Vec<_> = ids.iter().map(|id| deletable_topic(services, image, *id)).collect();
         let mut records = Vec::new();
         for topic in topics.iter().flatten() {
@@ -96,16 +105,16 @@ async fn remove_from_catalog(
         Ok::<_, Infallible>((records, topics))
     });
 
-    match changed.await {
+    match change.await {
         Ok(topics) => topics,
         Err(ChangeError::Catalog(error)) => ids.iter().map(|_| Err(TopicError::Catalog(error.clone()))).collect(),
     }
 }
 
-/// The time for which a deleted topic can be restored. It is the longest that any broker has.
+/// The time for which a deleted topic can be restored. If the brokers' settings differ, the longest one counts.
 pub fn deletion_grace_ms(services: &Services) -> u64 {
-    let own = services.config.topic_deletion_grace_ms;
-    services.cluster.catalog.image().broker_settings.longest(Retention::DeletedTopics, own)
+    let own_grace_ms = services.config.topic_deletion_grace_ms;
+    services.cluster.catalog.image().broker_settings.longest(Retention::DeletedTopics, own_grace_ms)
 }
 
 fn retention_record(services: &Services, topic: &Topic, session: &Session, grace_ms: u64) -> CatalogRecord {
@@ -116,12 +125,12 @@ fn retention_record(services: &Services, topic: &Topic, session: &Session, grace
         purge_ms: deleted_ms.saturating_add_unsigned(grace_ms),
     };
 
-    // The mirror of a stopped topic starts over in a new one, so this one comes back as an ordinary topic.
+    // Unlink the topic from its mirror, which will start over in a new topic. A restore then brings back an ordinary topic.
     let mirror = if topic.active_mirror().is_some() { None } else { topic.mirror.clone() };
     CatalogRecord::TopicRetained { topic: Topic { mirror, ..topic.clone() }, deletion }
 }
 
-/// Deletes partitions that are not in the catalog.
+/// Deletes the topic's partitions from index `first` on. The catalog must not have them. A failure is only logged.
 pub(crate) async fn delete_partitions(cluster: &ClusterServices, topic: &Topic, first: i32) {
     let ids: Vec<_> = (first..topic.partitions).map(|index| topic.partition_id(index)).collect();
     if let Err(error) = cluster.logs.delete(&ids).await {

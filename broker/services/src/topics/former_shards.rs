@@ -12,7 +12,8 @@ use tokio::time::Instant;
 const KEEP_TIME: Duration = Duration::from_secs(15 * 60);
 const MAX_TOPICS: usize = 1_000;
 
-/// They are kept only in the memory of the broker that took the deletion, because clients send both requests to the controller.
+/// The list is only in the memory of the broker that handled the deletion. That is enough, because clients send both DeleteTopics
+/// and CreateTopics to the controller.
 #[derive(Default)]
 pub struct FormerShards(Mutex<VecDeque<DeletedTopic>>);
 

@@ -1,4 +1,7 @@
 //! Adds partitions to topics.
+//!
+//! The request is validated, a single broker creates the partitions on its disk, and then the catalog change validates again and
+//! stores the new count. `holder` is the principal against whose share of the partition limit a topic counts.
 
 use std::sync::Arc;
 
@@ -12,7 +15,7 @@ use super::{
 };
 use crate::{Services, configs, mirrors, schemas};
 
-/// Adds partitions to a topic, up to `count`.
+/// Adds partitions for a client, until the topic has `count`. Mirrored topics are refused.
 pub async fn add_partitions(
     services: &Services,
     session: &Session,
@@ -26,6 +29,7 @@ pub async fn add_partitions(
     grow_topic(services, session, name, count, validate_only).await
 }
 
+/// Like [`add_partitions`], but also for mirrored topics. Writes the audit entry.
 pub(crate) async fn grow_topic(
     services: &Services,
     session: &Session,
@@ -33,12 +37,17 @@ pub(crate) async fn grow_topic(
     count: i32,
     validate_only: bool,
 ) -> Result<(), TopicError> {
-    let grown = grow(services, session.principal.as_str(), name, count, validate_only).await;
+    let result = grow(services, session.principal.as_str(), name, count, validate_only).await;
     if !validate_only {
         let resource = format!("Topic:{name} partitions={count}");
-        services.audit().log_result(session, "CreatePartitions", &resource, grown.as_ref().err().map(TopicError::code));
+        services.audit().log_result(
+            session,
+            "CreatePartitions",
+            &resource,
+            result.as_ref().err().map(TopicError::code),
+        );
     }
-    grown
+    result
 }
 
 async fn grow(
@@ -53,32 +62,32 @@ async fn grow(
 
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
-    let wanted = topic_with_partitions(services, &image, &topic, holder, count)?;
+    let planned_topic = topic_with_partitions(services, &image, &topic, holder, count)?;
     let is_final = false;
-    TopicAdmission::new(services, &image, is_final).admit_partitions(&wanted, count - topic.partitions)?;
+    TopicAdmission::new(services, &image, is_final).admit_partitions(&planned_topic, count - topic.partitions)?;
     if validate_only {
         return Ok(());
     }
 
     if services.cluster.membership.is_single_broker() {
-        create_new_partitions(services, &wanted, topic.partitions).await?;
+        create_new_partitions(services, &planned_topic, topic.partitions).await?;
     }
 
-    let changed = services.cluster.catalog.change(|image| {
-        // Configs may have changed meanwhile. If partitions were added, this change fails.
+    let change = services.cluster.catalog.change(|image| {
+        // Start again from the current topic, which another request may have changed in the meantime.
         let current = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
-        let grown = Arc::new(topic_with_partitions(services, image, current, holder, count)?);
+        let grown_topic = Arc::new(topic_with_partitions(services, image, current, holder, count)?);
         let is_final = true;
-        TopicAdmission::new(services, image, is_final).admit_partitions(&grown, count - current.partitions)?;
-        Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown))], grown))
+        TopicAdmission::new(services, image, is_final).admit_partitions(&grown_topic, count - current.partitions)?;
+        Ok::<_, TopicError>((vec![CatalogRecord::Topic(Topic::clone(&grown_topic))], grown_topic))
     });
-    let grown = changed.await?;
+    let grown_topic = change.await?;
 
     if services.cluster.membership.is_single_broker() {
         // The topic may have changed since the new partitions were opened.
-        configs::configure_stored_topic(&services.cluster, &services.config, grown.id);
+        configs::configure_stored_topic(&services.cluster, &services.config, grown_topic.id);
     } else {
-        wait_for_own_partitions(&services.cluster, std::iter::once(&grown)).await
+        wait_for_own_partitions(&services.cluster, std::iter::once(&grown_topic)).await
     }
     Ok(())
 }

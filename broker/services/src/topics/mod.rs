@@ -49,7 +49,7 @@ pub struct NewTopic {
     pub name: String,
     /// -1 means the broker's default.
     pub partitions: i32,
-    /// -1 means 1.
+    /// -1 means the default, which is 1.
     pub replication_factor: i16,
     pub configs: BTreeMap<String, String>,
 }
@@ -119,11 +119,11 @@ impl From<ChangeError<TopicError>> for TopicError {
 }
 
 /// Checks the brokers of one partition in a manual assignment. They have to exist; the controller chooses the leader.
-pub fn check_replicas(brokers: &[BrokerId], known: &[i32]) -> Result<(), String> {
+pub fn check_replicas(brokers: &[BrokerId], existing_ids: &[i32]) -> Result<(), String> {
     if brokers.is_empty() {
         return Err("a partition of a manual assignment has no replica".to_owned());
     }
-    if let Some(unknown) = brokers.iter().find(|broker| !known.contains(&broker.0)) {
+    if let Some(unknown) = brokers.iter().find(|broker| !existing_ids.contains(&broker.0)) {
         return Err(format!("a manual assignment lists broker {}, which does not exist", unknown.0));
     }
     for (at, broker) in brokers.iter().enumerate() {
@@ -150,33 +150,33 @@ async fn lock_topic_changes(services: &Services) -> Option<MutexGuard<'_, ()>> {
 /// Waits until this broker has opened its partitions of new topics, so that clients can use them at once. Clients retry for partitions
 /// of other brokers.
 async fn wait_for_own_partitions(cluster: &ClusterServices, topics: impl Iterator<Item = &Arc<Topic>>) {
-    let own = cluster.membership.id();
-    let mut missing = Vec::new();
+    let own_id = cluster.membership.id();
+    let mut unopened_partitions = Vec::new();
     for topic in topics {
         for index in 0..topic.partitions {
             let leader = topic.shard(index).and_then(|shard| cluster.membership.leader(shard));
-            if leader.is_some_and(|leader| leader.id == own) {
-                missing.push(topic.partition_id(index));
+            if leader.is_some_and(|leader| leader.id == own_id) {
+                unopened_partitions.push(topic.partition_id(index));
             }
         }
     }
 
     let deadline = Instant::now() + OPEN_TIMEOUT;
     loop {
-        missing.retain(|id| cluster.logs.get(*id).is_err());
-        if missing.is_empty() || Instant::now() >= deadline {
+        unopened_partitions.retain(|id| cluster.logs.get(*id).is_err());
+        if unopened_partitions.is_empty() || Instant::now() >= deadline {
             return;
         }
         sleep(OPEN_CHECK_INTERVAL).await;
     }
 }
 
-/// Chooses the shards of `more` partitions, for a topic that has partitions in the shards `current`. A single broker has no shards.
+/// Chooses a shard for each new partition of a topic whose other partitions are in `current_shards`. A single broker has no shards.
 fn assign_shards(
     services: &Services,
     image: &CatalogImage,
-    current: &[u32],
-    more: i32,
+    current_shards: &[u32],
+    new_partitions: i32,
 ) -> Result<Vec<u32>, TopicError> {
     if image.data_shards == 0 && !services.cluster.membership.is_single_broker() {
         let reason = "the number of shards is not known yet".to_owned();
@@ -186,11 +186,12 @@ fn assign_shards(
     let is_balancing = services.config.cluster.balance && services.cluster.can_move_partitions().is_ok();
     if is_balancing
         && let Some(view) = services.cluster.membership.view()
-        && let Some(placed) = placement::on_each_broker(image, &view, current, more.unsigned_abs() as usize)
+        && let Some(shards) =
+            placement::on_each_broker(image, &view, current_shards, new_partitions.unsigned_abs() as usize)
     {
-        return Ok(placed);
+        return Ok(shards);
     }
-    Ok(image.assign_shards(current, more))
+    Ok(image.assign_shards(current_shards, new_partitions))
 }
 
 fn check_topic_partitions(count: i32) -> Result<i32, TopicError> {

@@ -11,7 +11,7 @@ use lockgate_cluster_state::balancer::{OwnedShard, place_partitions};
 /// Returns `None` while shards are about to change owners. The caller then spreads the partitions over all shards, because the
 /// chosen ones might end up on the same broker.
 pub(super) fn on_each_broker(image: &CatalogImage, view: &View, existing: &[u32], count: usize) -> Option<Vec<u32>> {
-    // The controller spreads shards by their number, and counts its own shard 0.
+    // Count the shards of each broker as the controller does when it spreads them. That includes the controller's own shard 0.
     let mut shard_counts = BTreeMap::new();
     for (&id, broker) in &view.brokers {
         if !broker.draining {

@@ -1,4 +1,9 @@
 //! Writes the markers that end transactions: to partitions of this broker, or through the peers that lead the others.
+//!
+//! A *marker* is the commit or abort record that a coordinator sends to each partition of a transaction.
+//!
+//! Transactions store topic names, and a name can pass to a new topic while the old one can still be restored. So markers also go
+//! to the *former topics* of a name. These are addressed by an *alias*, which is the topic's id in place of a name.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,25 +42,25 @@ impl LocalMarkerWriter {
         }
 
         let image = self.cluster.catalog.image();
-        // A deleted or renamed topic is addressed by an alias of its id.
         let is_former_topic = parse_id_alias(topic_name).is_some();
         let Some(topic) = find_topic(&image, topic_name, index) else {
             return Err(self.missing_partition_error(topic_name, index).await);
         };
-        let found = self.cluster.logs.get(topic.partition_id(index));
-        let partition = match found {
+        let partition = match self.cluster.logs.get(topic.partition_id(index)) {
+            Ok(partition) => partition,
             // The partition exists and still needs the marker, but a peer leads it, or this broker is still opening it.
             Err(LogError::UnknownPartition) if !self.cluster.membership.is_single_broker() => {
                 return Err(LogError::NotLeader);
             }
-            found => found?,
+            Err(error) => return Err(error),
         };
 
         if is_former_topic {
-            // Without an open transaction, the marker was meant for the topic that has taken over the name.
+            // If the producer has no open transaction here, it wrote to another topic of this name, and no marker is needed.
             let bounds = self.cluster.partition(topic, index)?.bounds();
             let is_all_stable = bounds.last_stable == bounds.log_end;
             if is_all_stable && !has_open_transaction(&partition.active_producers()?, marker.producer_id) {
+                // That conclusion rests on a read, so it holds only if this broker has the lease.
                 return self.cluster.confirm_lease(topic, index).await;
             }
         }
@@ -74,7 +79,7 @@ impl LocalMarkerWriter {
         }
     }
 
-    /// Returns `if_deleted` for partitions that were deleted.
+    /// Like [`Self::try_write`], with the result translated for the coordinator. A deleted partition gives `if_deleted`.
     async fn write(&self, topic: &str, partition: i32, marker: EndMarker, if_deleted: MarkerOutcome) -> MarkerOutcome {
         match self.try_write(topic, partition, marker).await {
             Ok(()) => MarkerOutcome::Written,
@@ -98,7 +103,9 @@ impl LocalMarkerWriter {
 
     /// Writes a marker for a coordinator at a peer, which finds out by itself whether the partition was deleted.
     pub async fn write_for_peer(&self, marker_request: MarkerRequest) -> MarkerOutcome {
-        self.write(&marker_request.topic, marker_request.partition, marker_request.marker, MarkerOutcome::Retry).await
+        let MarkerRequest { topic, partition, marker } = marker_request;
+        let if_deleted = MarkerOutcome::Retry;
+        self.write(&topic, partition, marker, if_deleted).await
     }
 
     fn leader_location(&self, topic: &str, partition: i32) -> LeaderLocation {
@@ -149,16 +156,20 @@ impl ClusterMarkerWriter {
                 let marker = EndMarker { attempt, ..marker };
                 let marker_request = MarkerRequest { topic: topic.into(), partition, marker };
                 tokio::select! {
-                    marked = peers.write_marker(address.clone(), marker_request) => marked,
+                    outcome = peers.write_marker(address.clone(), marker_request) => outcome,
                     () = self.leader_moved(topic, partition, &address) => MarkerOutcome::Retry,
                 }
             }
-            (LeaderLocation::ThisBroker, _) => self.local.write(topic, partition, marker, MarkerOutcome::Written).await,
+            (LeaderLocation::ThisBroker, _) => {
+                // A deleted partition needs no marker.
+                let if_deleted = MarkerOutcome::Written;
+                self.local.write(topic, partition, marker, if_deleted).await
+            }
             (LeaderLocation::Unavailable | LeaderLocation::Peer(_), _) => MarkerOutcome::Retry,
         }
     }
 
-    /// Returns when the peer does not lead the partition any more. The previous leader may not know it, and never answer.
+    /// Waits until the peer no longer leads the partition. This ends the wait for a failed leader, which may never answer.
     async fn leader_moved(&self, topic: &str, partition: i32, address: &Address) {
         while self.local.leader_location(topic, partition) == LeaderLocation::Peer(address.clone()) {
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
@@ -167,6 +178,7 @@ impl ClusterMarkerWriter {
 }
 
 impl MarkerWriter for ClusterMarkerWriter {
+    /// Returns false if the coordinator has to retry.
     fn write<'a>(&'a self, topic: &'a str, partition: i32, marker: EndMarker) -> BoxFuture<'a, bool> {
         Box::pin(async move { self.write_to_leader(topic, partition, marker).await != MarkerOutcome::Retry })
     }

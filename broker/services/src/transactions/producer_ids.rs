@@ -17,14 +17,15 @@ use tokio::sync::Mutex;
 
 /// A block has as many ids as Kafka's controller gives a broker.
 const BLOCK_SIZE: i64 = 1000;
-/// 2026-01-01, from which the clock counts (ms since 1970).
+/// The time at which ids derived from the clock begin at 0: 2026-01-01, in ms since 1970.
 const CLOCK_START_MS: i64 = 1_767_225_600_000;
+/// How fast those ids grow: by a little more than one block per millisecond.
 const IDS_PER_MS: i64 = 1024;
 /// Ids stay below this, so that they are exact in JSON.
 const MAX_ID: i64 = 1 << 53;
 /// The clock may use half of the ids, which lasts for 139 years.
 const MAX_ID_BY_CLOCK: i64 = MAX_ID / 2;
-/// From here on no ids are skipped, so that the rest lasts.
+/// In the last quarter of the range, blocks no longer skip ids at random, so that the ids do not run out.
 const MAX_ID_WITH_SKIP: i64 = MAX_ID / 4 * 3;
 /// The first block of a process skips a random number of ids below this one.
 const MAX_SKIPPED_IDS: i64 = 1 << 32;
@@ -88,17 +89,12 @@ fn block_start(next_unused: i64, now_ms: i64, skip: i64) -> i64 {
 }
 
 async fn reserve_block(catalog: &Catalog, now_ms: i64, skip: i64) -> Result<Range<i64>, CatalogError> {
-    let reserved = catalog
-        .change(|image| {
-            let start = block_start(image.next_producer_id, now_ms, skip);
-            let next = start + BLOCK_SIZE;
-            Ok::<_, Infallible>((vec![CatalogRecord::ProducerIds { next }], start..next))
-        })
-        .await;
-    reserved.map_err(|error| match error {
-        ChangeError::Catalog(error) => error,
-        ChangeError::Refused(never) => match never {},
-    })
+    let change = catalog.change(|image| {
+        let start = block_start(image.next_producer_id, now_ms, skip);
+        let next = start + BLOCK_SIZE;
+        Ok::<_, Infallible>((vec![CatalogRecord::ProducerIds { next }], start..next))
+    });
+    change.await.map_err(|ChangeError::Catalog(error)| error)
 }
 
 #[cfg(test)]

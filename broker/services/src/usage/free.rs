@@ -1,4 +1,7 @@
 //! Deletes what clients have left behind: groups without members, finished transactional ids, and configs of missing groups.
+//!
+//! This *frees* room under the cluster's limits. The request goes to every broker. Each one selects the unused entries that it
+//! coordinates, leaves out those that the caller may not delete, and deletes the rest up to a maximum for one request.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -7,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
-use lockgate_catalog::{CatalogImage, CatalogRecord};
+use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{FreeRequest, Freed};
 
@@ -19,11 +22,27 @@ use crate::control::ControlError;
 
 /// A broker deletes or names at most this many groups, and as many transactional ids, for one request.
 const FREED_PER_REQUEST: usize = 10_000;
+/// The number of deletions that run concurrently.
 const FREED_AT_ONCE: usize = 500;
 /// Groups whose configs are deleted for one request. They have to fit into one catalog change.
 const CONFIGS_PER_REQUEST: usize = 1_000;
 
+/// The ids that this broker deletes for one request.
+struct Selection<'a> {
+    groups: &'a [Arc<str>],
+    transactional_ids: &'a [Arc<str>],
+    /// The missing groups whose configs are deleted.
+    configs: &'a [Arc<str>],
+}
+
+/// The outcome of [`delete_all`].
+struct Deletions {
+    deleted_ids: Vec<String>,
+    first_error: Option<ResponseError>,
+}
+
 impl Services {
+    /// Carries out the request on all brokers, and adds up their reports.
     pub async fn free(
         &self,
         access: &Access,
@@ -31,39 +50,53 @@ impl Services {
         request: FreeRequest,
     ) -> Result<Freed, ControlError> {
         let query = Query::Free(request.clone());
-        let (mut freed, peer_answers) =
+        let (mut report, (peer_reports, missing_brokers)) =
             tokio::join!(self.free_own(access, leases, &request), self.ask_peers::<Freed>(access.session(), &query));
-        let (freed_by_peers, missing_brokers) = peer_answers;
 
-        for part in freed_by_peers {
-            freed.add(part);
+        for peer_report in peer_reports {
+            report.add(peer_report);
         }
-        freed.errors.extend(missing_brokers);
-        Ok(freed)
+        report.errors.extend(missing_brokers);
+        Ok(report)
     }
 
     /// Frees the groups and transactional ids that this broker coordinates.
     pub(super) async fn free_own(&self, access: &Access, leases: &ConfirmedLeases, request: &FreeRequest) -> Freed {
-        let mut freed = Freed::default();
+        let mut report = Freed::default();
         let mut groups = self.groups.find_unused(request);
-        freed.denied += remove_denied(&mut groups, access, Operation::Delete, ResourceType::Group);
+        report.denied += remove_denied(&mut groups, access, Operation::Delete, ResourceType::Group);
         let mut transactional_ids = self.transactions.find_unused(request);
-        freed.denied += remove_denied(&mut transactional_ids, access, Operation::Write, ResourceType::TransactionalId);
+        report.denied += remove_denied(&mut transactional_ids, access, Operation::Write, ResourceType::TransactionalId);
         let mut configs = self.find_unused_configs(request, leases);
-        freed.denied += remove_denied(&mut configs, access, Operation::AlterConfigs, ResourceType::Group);
+        report.denied += remove_denied(&mut configs, access, Operation::AlterConfigs, ResourceType::Group);
 
         if request.dry_run {
-            freed.groups = groups.len() as u64;
-            freed.group_names = groups.iter().take(FREED_PER_REQUEST).map(|id| id.to_string()).collect();
-            freed.transactional_ids = transactional_ids.len() as u64;
-            freed.group_configs = configs.len() as u64;
-            return freed;
+            report.groups = groups.len() as u64;
+            report.group_names = groups.iter().take(FREED_PER_REQUEST).map(|id| id.to_string()).collect();
+            report.transactional_ids = transactional_ids.len() as u64;
+            report.group_configs = configs.len() as u64;
+            return report;
         }
 
-        let groups = &groups[..groups.len().min(FREED_PER_REQUEST)];
-        let transactional_ids = &transactional_ids[..transactional_ids.len().min(FREED_PER_REQUEST)];
-        let configs = &configs[..configs.len().min(CONFIGS_PER_REQUEST)];
-        let Some(first) = groups.iter().chain(transactional_ids).chain(configs).next() else { return freed };
+        groups.truncate(FREED_PER_REQUEST);
+        transactional_ids.truncate(FREED_PER_REQUEST);
+        configs.truncate(CONFIGS_PER_REQUEST);
+        let selection = Selection { groups: &groups, transactional_ids: &transactional_ids, configs: &configs };
+        self.delete_selection(access, leases, request, selection, &mut report).await;
+        report
+    }
+
+    /// Deletes the selected entries with an audit entry, and adds the outcome to `report`.
+    async fn delete_selection(
+        &self,
+        access: &Access,
+        leases: &ConfirmedLeases,
+        request: &FreeRequest,
+        selection: Selection<'_>,
+        report: &mut Freed,
+    ) {
+        let Selection { groups, transactional_ids, configs } = selection;
+        let Some(first) = groups.iter().chain(transactional_ids).chain(configs).next() else { return };
 
         let resource = format!(
             "prefix={:?} holder={:?} groups={} transactional_ids={} group_configs={} first={first}",
@@ -75,29 +108,37 @@ impl Services {
         );
         let entry = self.audit().begin(access.session(), "FreeUnused", resource);
 
-        let mut error = None;
-        let deleted_groups = delete_all(groups, &mut error, |id| self.free_group(access, leases, request, id)).await;
-        freed.groups = deleted_groups.len() as u64;
-        freed.group_names.extend(deleted_groups);
+        let group_deletions = delete_all(groups, |id| self.free_group(access, leases, request, id)).await;
+        report.groups = group_deletions.deleted_ids.len() as u64;
+        report.group_names.extend(group_deletions.deleted_ids);
 
-        let deleted_ids = delete_all(transactional_ids, &mut error, |id| async move {
-            let deleted = self.transactions.delete_unused(&id, request);
-            self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, deleted).await
-        })
-        .await;
-        freed.transactional_ids = deleted_ids.len() as u64;
+        let id_deletions = delete_all(transactional_ids, |id| self.free_transactional_id(leases, request, id)).await;
+        report.transactional_ids = id_deletions.deleted_ids.len() as u64;
 
-        match self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, configs), ()))).await {
-            Ok(()) => freed.group_configs = configs.len() as u64,
-            Err(lockgate_catalog::ChangeError::Catalog(failure)) => error = Some(failure.code()),
+        // Only one error is reported: that of the last step that failed.
+        let mut error = id_deletions.first_error.or(group_deletions.first_error);
+        let change = self.cluster.catalog.change(|image| Ok::<_, Infallible>((config_deletions(image, configs), ())));
+        match change.await {
+            Ok(()) => report.group_configs = configs.len() as u64,
+            Err(ChangeError::Catalog(failure)) => error = Some(failure.code()),
         }
 
-        // Some deletions may have succeeded despite an error. The audit log takes a timeout to mean an unknown outcome.
+        // Some deletions may have succeeded despite an error. So audit any error as a timeout, which stands for "outcome unknown".
         entry.end(error.map(|_| ResponseError::RequestTimedOut));
         if let Some(error) = error {
-            freed.errors.push(format!("broker {}: {error}", self.cluster.membership.id()));
+            report.errors.push(format!("broker {}: {error}", self.cluster.membership.id()));
         }
-        freed
+    }
+
+    /// Deletes a transactional id if it is still unused. Returns whether it was deleted.
+    async fn free_transactional_id(
+        &self,
+        leases: &ConfirmedLeases,
+        request: &FreeRequest,
+        id: Arc<str>,
+    ) -> Result<bool, ResponseError> {
+        let deletion = self.transactions.delete_unused(&id, request);
+        self.cluster.as_coordinator(CoordinatorKey::TransactionalId(&id), leases, deletion).await
     }
 
     /// Deletes a group, with an audit entry. Returns false if it is in use again.
@@ -109,16 +150,16 @@ impl Services {
         id: Arc<str>,
     ) -> Result<bool, ResponseError> {
         let entry = self.audit().begin(access.session(), "DeleteGroups", format!("Group:{id}"));
-        let deleted = self.groups.delete_unused(&id, request);
-        let deleted = self.cluster.as_coordinator(CoordinatorKey::Group(&id), leases, deleted).await;
+        let deletion = self.groups.delete_unused(&id, request);
+        let result = self.cluster.as_coordinator(CoordinatorKey::Group(&id), leases, deletion).await;
 
-        entry.end(match deleted {
+        entry.end(match result {
             Ok(true) => None,
             Ok(false) => Some(ResponseError::NonEmptyGroup),
             // The outcome is unknown: the group may have been deleted despite the error.
             Err(_) => Some(ResponseError::RequestTimedOut),
         });
-        deleted
+        result
     }
 
     /// Returns the ids of the selected groups that have configs but do not exist, among those that this broker coordinates.
@@ -144,19 +185,18 @@ fn remove_denied(ids: &mut Vec<Arc<str>>, access: &Access, operation: Operation,
     (count_before - ids.len()) as u64
 }
 
-/// Returns the ids that were deleted. If a deletion fails, the first such error replaces `error`.
+/// Runs `delete` concurrently for all ids. It has to return whether it deleted the id.
 async fn delete_all<F: Future<Output = Result<bool, ResponseError>>>(
     ids: &[Arc<str>],
-    error: &mut Option<ResponseError>,
     delete: impl Fn(Arc<str>) -> F,
-) -> Vec<String> {
+) -> Deletions {
     let deletions: Vec<_> = ids.iter().cloned().map(delete).collect();
     let results: Vec<_> = stream::iter(deletions).buffered(FREED_AT_ONCE).collect().await;
 
-    if let Some(failure) = results.iter().find_map(|result| result.err()) {
-        *error = Some(failure);
-    }
-    ids.iter().zip(results).filter(|(_, result)| *result == Ok(true)).map(|(id, _)| id.to_string()).collect()
+    let first_error = results.iter().find_map(|result| result.err());
+    let deleted_ids =
+        ids.iter().zip(results).filter(|(_, result)| *result == Ok(true)).map(|(id, _)| id.to_string()).collect();
+    Deletions { deleted_ids, first_error }
 }
 
 fn config_deletions(image: &CatalogImage, groups: &[Arc<str>]) -> Vec<CatalogRecord> {

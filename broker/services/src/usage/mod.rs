@@ -141,6 +141,7 @@ impl Services {
         limits
     }
 
+    /// Reports the limits of a namespace. The caller supplies its numbers of partitions and ACLs.
     pub(crate) fn namespace_limits(&self, namespace: &StoredNamespace, partitions: u64, acls: u64) -> Vec<LimitUsage> {
         let prefix = &namespace.spec.prefix;
         let limits = namespace.spec.limits;
@@ -219,7 +220,7 @@ fn add(usage: &mut Usage, peer: Usage) {
 
     // Namespaces are sorted by their prefixes.
     for part in peer.namespaces {
-        let Ok(position) = usage.namespaces.binary_search_by(|known| known.prefix.cmp(&part.prefix)) else { continue };
+        let Ok(position) = usage.namespaces.binary_search_by(|total| total.prefix.cmp(&part.prefix)) else { continue };
         let total = &mut usage.namespaces[position];
         total.stored_bytes += part.stored_bytes;
         total.produced_bytes += part.produced_bytes;

@@ -1,41 +1,54 @@
-//! What brokers ask each other about usage, and the task that keeps the counts of namespaces for the whole cluster.
+//! The queries with which a broker collects usage from its *peers*, the other brokers of the cluster.
+//!
+//! Each broker knows only its own clients, and the groups and transactional ids that it coordinates. To see the whole cluster, it
+//! sends a [`Query`] with [`Services::ask_peers`], and each peer responds in [`Services::answer_usage_query`].
+//!
+//! A *namespace* is a name prefix with cluster-wide limits on its groups and transactional ids. Each coordinator enforces its
+//! limit in its `admission`, from its own count plus the peers' counts. The task [`count_namespaces`] keeps both up to date.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use futures_util::future::join_all;
-use futures_util::{FutureExt, TryFutureExt};
 use lockgate_auth::Session;
+use lockgate_catalog::Catalog;
+use lockgate_catalog::namespaces::Namespaces;
 use lockgate_cluster_state::Address;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{ClientsRequest, FreeRequest};
-use lockgate_coordinator::runtime::{Admission, Coordinator, NamespaceCounts};
+use lockgate_coordinator::runtime::{Coordinator, NamespaceCounts};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::Services;
 use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::control::to_json;
-use crate::peers::{PeerApi, PeerQuery, RelayedRequest};
+use crate::peers::{PeerApi, PeerFailure, PeerQuery, RelayedRequest};
 
-/// How often a broker counts its groups and transactional ids, and asks for those of the others. A count can lag by twice this.
+/// How often a broker counts its groups and transactional ids, and fetches the latest counts of its peers.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Freeing takes longer than other queries, but has to end before the client gives up.
+/// [`Query::Free`] deletes many entries, so it gets more time. It still has to end before the client gives up.
 const FREE_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Query {
+    /// Asks for the peer's part of the usage report.
     Usage,
     /// Asks for the numbers of groups and transactional ids in each namespace.
     Counts,
     /// Asks for these numbers for one prefix, which need not be a namespace yet.
     Prefix(String),
+    /// Asks a group's coordinator whether the group exists.
     HasGroup(String),
+    /// Makes the peer delete its unused groups, transactional ids and group configs.
     Free(FreeRequest),
+    /// Makes the peer report on its clients, or disconnect some.
     Clients(ClientsRequest),
 }
 
@@ -43,6 +56,27 @@ impl PeerQuery for Query {
     const API: PeerApi = PeerApi::Usage;
 }
 
+/// One broker's counts from its two coordinators. It is sent as the JSON array `[groups, transactional_ids]`.
+#[derive(Deserialize)]
+#[serde(from = "[T; 2]")]
+struct BrokerCounts<T> {
+    groups: T,
+    transactional_ids: T,
+}
+
+impl<T> From<[T; 2]> for BrokerCounts<T> {
+    fn from([groups, transactional_ids]: [T; 2]) -> Self {
+        Self { groups, transactional_ids }
+    }
+}
+
+impl<T: Serialize> Serialize for BrokerCounts<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        [&self.groups, &self.transactional_ids].serialize(serializer)
+    }
+}
+
+/// How many groups and transactional ids in the whole cluster begin with some prefix.
 pub(crate) struct PrefixCounts {
     pub(crate) groups: u64,
     pub(crate) transactional_ids: u64,
@@ -50,82 +84,118 @@ pub(crate) struct PrefixCounts {
     pub(crate) missing_brokers: Vec<String>,
 }
 
+/// The session for queries that this broker sends on its own behalf, not for a client.
 fn own_session() -> Session {
     Session::internal("Broker:usage", "broker")
 }
 
-/// Keeps the counts of namespaces up to date until it is dropped. Without namespaces it only waits for one.
+/// A background task that recounts the groups and transactional ids of all namespaces. It is idle while there are no namespaces.
 pub async fn count_namespaces(services: Arc<Services>) {
     let catalog = &services.cluster.catalog;
-    let mut versions = catalog.watch();
+    let mut catalog_versions = catalog.watch();
     loop {
         let image = catalog.image();
         let namespaces = image.namespaces.clone();
+        // The traffic counters also depend on which namespaces exist.
         services.clients.traffic.follow(&namespaces);
         if !namespaces.is_empty() {
             services.groups.runtime().recount(&image);
             services.transactions.runtime().recount(&image);
             services.update_peer_counts().await;
         }
+        // Do not keep an old version of the catalog in memory during the wait.
         drop(image);
 
-        // Images share their namespaces until one of them changes, so comparing the pointers is enough.
-        let changed = versions.wait_for(|_| !Arc::ptr_eq(&namespaces, &catalog.image().namespaces)).map(drop);
+        let next_change = wait_for_namespace_change(catalog, &mut catalog_versions, &namespaces);
         if namespaces.is_empty() {
-            changed.await;
+            next_change.await;
         } else {
             // Count again after the interval, or earlier if the namespaces change.
-            let _ = timeout(COUNT_INTERVAL, changed).await;
+            let _ = timeout(COUNT_INTERVAL, next_change).await;
         }
     }
 }
 
+/// Waits until the catalog has other namespaces than `old_namespaces`.
+async fn wait_for_namespace_change(
+    catalog: &Catalog,
+    catalog_versions: &mut watch::Receiver<u64>,
+    old_namespaces: &Arc<Namespaces>,
+) {
+    // A new version of the catalog reuses the `Arc` unless a namespace has changed, so comparing the pointers is enough.
+    while Arc::ptr_eq(old_namespaces, &catalog.image().namespaces) {
+        if catalog_versions.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn add_counts(totals: &mut NamespaceCounts, counts: NamespaceCounts) {
+    for (prefix, count) in counts {
+        *totals.entry(prefix).or_default() += count;
+    }
+}
+
+/// Words the failure of a query for an operator.
+fn failure_reason(failure: PeerFailure) -> String {
+    let reason = failure.to_string();
+    // This is serde's message at a peer whose `Query` does not have the variant yet.
+    if reason.contains("unknown variant") {
+        return "it runs an earlier release, which cannot answer".to_owned();
+    }
+    reason
+}
+
 impl Services {
-    /// The admissions of groups and of transactional ids, in the order in which brokers exchange their counts.
-    fn admissions(&self) -> [&Admission; 2] {
-        [&self.groups.runtime().admission, &self.transactions.runtime().admission]
+    /// This broker's latest counts for each namespace.
+    fn own_namespace_counts(&self) -> BrokerCounts<NamespaceCounts> {
+        BrokerCounts {
+            groups: self.groups.runtime().admission.own_counts(),
+            transactional_ids: self.transactions.runtime().admission.own_counts(),
+        }
     }
 
+    /// Gives both coordinators the sums of the peers' counts. A peer that does not answer counts as zero.
     async fn update_peer_counts(&self) {
-        // Each broker answers with its counts in the order of `admissions`.
-        let (of_peers, _) = self.ask_peers::<[NamespaceCounts; 2]>(&own_session(), &Query::Counts).await;
-        for (kind, admission) in self.admissions().into_iter().enumerate() {
-            let mut sums = NamespaceCounts::new();
-            let parts = of_peers.iter().flat_map(|counts| &counts[kind]);
-            for (prefix, count) in parts {
-                *sums.entry(prefix.clone()).or_default() += count;
-            }
-            admission.set_peer_counts(sums);
+        let (answers, _missing_brokers) =
+            self.ask_peers::<BrokerCounts<NamespaceCounts>>(&own_session(), &Query::Counts).await;
+
+        let mut groups = NamespaceCounts::new();
+        let mut transactional_ids = NamespaceCounts::new();
+        for answer in answers {
+            add_counts(&mut groups, answer.groups);
+            add_counts(&mut transactional_ids, answer.transactional_ids);
         }
+
+        self.groups.runtime().admission.set_peer_counts(groups);
+        self.transactions.runtime().admission.set_peer_counts(transactional_ids);
     }
 
     /// Counts the groups and transactional ids with a prefix, in the whole cluster.
     pub(crate) async fn count_prefix(&self, prefix: &str) -> PrefixCounts {
         let query = Query::Prefix(prefix.to_owned());
-        let (of_peers, missing_brokers) = self.ask_peers::<[u64; 2]>(&own_session(), &query).await;
-        let mut counts = PrefixCounts { groups: 0, transactional_ids: 0, missing_brokers };
-        for [groups, transactional_ids] in of_peers.into_iter().chain([self.count_own_prefix(prefix)]) {
-            counts.groups += groups;
-            counts.transactional_ids += transactional_ids;
+        let (answers, missing_brokers) = self.ask_peers::<BrokerCounts<u64>>(&own_session(), &query).await;
+
+        let mut totals = self.count_own_prefix(prefix);
+        for answer in answers {
+            totals.groups += answer.groups;
+            totals.transactional_ids += answer.transactional_ids;
         }
-        counts
+        PrefixCounts { groups: totals.groups, transactional_ids: totals.transactional_ids, missing_brokers }
     }
 
-    /// Returns the groups and then the transactional ids, as brokers send them to each other.
-    fn count_own_prefix(&self, prefix: &str) -> [u64; 2] {
-        let groups =
-            self.groups.runtime().partitions.entries().iter().filter(|entry| entry.id.starts_with(prefix)).count();
-        let ids = self
-            .transactions
-            .runtime()
-            .partitions
-            .entries()
-            .iter()
-            .filter(|entry| entry.id.starts_with(prefix))
-            .count();
-        [groups as u64, ids as u64]
+    /// Counts the groups and transactional ids with a prefix that this broker coordinates.
+    fn count_own_prefix(&self, prefix: &str) -> BrokerCounts<u64> {
+        let groups = &self.groups.runtime().partitions;
+        let group_count = groups.entries().iter().filter(|entry| entry.id.starts_with(prefix)).count();
+
+        let transactions = &self.transactions.runtime().partitions;
+        let id_count = transactions.entries().iter().filter(|entry| entry.id.starts_with(prefix)).count();
+
+        BrokerCounts { groups: group_count as u64, transactional_ids: id_count as u64 }
     }
 
+    /// Asks the group's coordinator, on whichever broker it is, whether the group exists.
     pub(crate) async fn has_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<bool, String> {
         match self.group_coordinator_location(group) {
             LeaderLocation::ThisBroker => self.has_own_group(group, leases),
@@ -136,13 +206,14 @@ impl Services {
         }
     }
 
+    /// Whether the group exists. Fails unless this broker is its coordinator.
     pub(super) fn has_own_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<bool, String> {
         let exists =
             self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), leases, || self.groups.exists(group));
         exists.map_err(|code| code.to_string())
     }
 
-    /// The responses of the other brokers, and those that gave none with their reasons.
+    /// Sends the query to all peers at once. Returns their responses, and a line `broker <id>: <reason>` for each peer that gave none.
     pub(crate) async fn ask_peers<T: DeserializeOwned>(
         &self,
         session: &Session,
@@ -154,45 +225,51 @@ impl Services {
             if id != membership.id()
                 && let Some(address) = membership.address(id)
             {
-                queries.push(self.ask(address, session, query).map_err(move |why| format!("broker {id}: {why}")));
+                let answer = self.ask(address, session, query);
+                queries.push(answer.map_err(move |reason| format!("broker {id}: {reason}")));
             }
         }
 
         let mut responses = Vec::new();
-        let mut missing = Vec::new();
+        let mut missing_brokers = Vec::new();
         for result in join_all(queries).await {
             match result {
                 Ok(response) => responses.push(response),
-                Err(reason) => missing.push(reason),
+                Err(reason) => missing_brokers.push(reason),
             }
         }
-        (responses, missing)
+        (responses, missing_brokers)
     }
 
+    /// Sends the query to one peer, with a timeout.
     async fn ask<T: DeserializeOwned>(&self, address: Address, session: &Session, query: &Query) -> Result<T, String> {
-        let limit = if matches!(query, Query::Free(_)) { FREE_TIMEOUT } else { QUERY_TIMEOUT };
-        let answer = timeout(limit, self.cluster.ask_peer(address, session, query)).await.map_err(|_| "timeout")?;
-        answer.map_err(|error| match error.to_string() {
-            reason if reason.contains("unknown variant") => {
-                "it runs an earlier release, which cannot answer".to_owned()
-            }
-            reason => reason,
-        })
+        let time_limit = if matches!(query, Query::Free(_)) { FREE_TIMEOUT } else { QUERY_TIMEOUT };
+        match timeout(time_limit, self.cluster.ask_peer(address, session, query)).await {
+            Ok(answer) => answer.map_err(failure_reason),
+            Err(_elapsed) => Err("timeout".to_owned()),
+        }
     }
 
+    /// Answers a peer's [`Query`] with JSON. Queries on behalf of a client are carried out with that client's rights.
     pub(crate) async fn answer_usage_query(&self, request: RelayedRequest) -> Result<Bytes, String> {
-        Ok(match serde_json::from_slice(&request.body).map_err(|error| error.to_string())? {
+        let query: Query = serde_json::from_slice(&request.body).map_err(|error| error.to_string())?;
+        Ok(match query {
             Query::Usage => {
-                // The broker that asks finds the holders of the cluster's limits in its own catalog.
+                // Leave out who uses most of each cluster-wide limit: the asking broker finds that in its own catalog.
                 let with_holders = false;
                 to_json(&self.own_usage(with_holders))
             }
-            Query::Counts => to_json(&self.admissions().map(Admission::own_counts)),
+            Query::Counts => to_json(&self.own_namespace_counts()),
             Query::Prefix(prefix) => to_json(&self.count_own_prefix(&prefix)),
             Query::HasGroup(group) => to_json(&self.has_own_group(&group, &ConfirmedLeases::NONE)?),
-            Query::Clients(query) => to_json(&self.own_clients(&self.access(&Arc::new(request.session)), &query)),
-            Query::Free(free) => {
-                to_json(&self.free_own(&self.access(&Arc::new(request.session)), &ConfirmedLeases::NONE, &free).await)
+            Query::Clients(clients_request) => {
+                let access = self.access(&Arc::new(request.session));
+                to_json(&self.own_clients(&access, &clients_request))
+            }
+            Query::Free(free_request) => {
+                let access = self.access(&Arc::new(request.session));
+                let report = self.free_own(&access, &ConfirmedLeases::NONE, &free_request).await;
+                to_json(&report)
             }
         })
     }

@@ -14,6 +14,8 @@ use crate::Services;
 
 /// At most this many principals get their own counters, and so their own time series.
 const COUNTED_PRINCIPALS: usize = 1_000;
+/// Every namespace gets its own counters, because the catalog already limits their number.
+const COUNTED_NAMESPACES: usize = usize::MAX;
 /// Stands for all further principals.
 const OTHERS: &str = "others";
 
@@ -23,8 +25,24 @@ pub enum Direction {
     Fetched,
 }
 
-/// Each name has one counter for each [`Direction`].
-type Counters = RwLock<BTreeMap<String, [AtomicU64; 2]>>;
+#[derive(Default)]
+struct ByteCounts {
+    produced: AtomicU64,
+    fetched: AtomicU64,
+}
+
+impl ByteCounts {
+    fn add(&self, direction: Direction, bytes: u64) {
+        let counter = match direction {
+            Direction::Produced => &self.produced,
+            Direction::Fetched => &self.fetched,
+        };
+        counter.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+/// The counts by the name of a principal, or by the prefix of a namespace.
+type Counters = RwLock<BTreeMap<String, ByteCounts>>;
 
 #[derive(Default)]
 pub struct Traffic {
@@ -35,20 +53,20 @@ pub struct Traffic {
 
 /// Counts bytes for a name. Once there are `max_names`, new names are counted as [`OTHERS`].
 fn add(counters: &Counters, name: &str, max_names: usize, direction: Direction, bytes: u64) {
-    let known = counters.read();
-    let name = if known.len() < max_names || known.contains_key(name) { name } else { OTHERS };
-    if let Some(counters) = known.get(name) {
-        counters[direction as usize].fetch_add(bytes, Ordering::Relaxed);
+    let read_guard = counters.read();
+    let name = if read_guard.len() < max_names || read_guard.contains_key(name) { name } else { OTHERS };
+    if let Some(counts) = read_guard.get(name) {
+        counts.add(direction, bytes);
         return;
     }
 
     // Only the first bytes of a name need the write lock.
-    drop(known);
-    counters.write().entry(name.to_owned()).or_default()[direction as usize].fetch_add(bytes, Ordering::Relaxed);
+    drop(read_guard);
+    counters.write().entry(name.to_owned()).or_default().add(direction, bytes);
 }
 
-fn read(counters: &[AtomicU64; 2]) -> [u64; 2] {
-    counters.each_ref().map(|counter| counter.load(Ordering::Relaxed))
+fn read(counts: &ByteCounts) -> [u64; 2] {
+    [counts.produced.load(Ordering::Relaxed), counts.fetched.load(Ordering::Relaxed)]
 }
 
 impl Traffic {
@@ -89,7 +107,7 @@ impl Services {
         let image = self.cluster.catalog.image();
         let name = image.topic_names.get(&topic);
         if let Some(namespace) = name.and_then(|name| image.namespaces.of(ResourceType::Topic, name.as_str())) {
-            add(&traffic.namespaces, &namespace.spec.prefix, usize::MAX, direction, bytes);
+            add(&traffic.namespaces, &namespace.spec.prefix, COUNTED_NAMESPACES, direction, bytes);
         }
     }
 }

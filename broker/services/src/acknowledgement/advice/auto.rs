@@ -1,10 +1,17 @@
 //! Chooses between journal and bucket for each topic with `acknowledge = "auto"`, separately in each shard.
 //!
-//! Whether producers send larger batches when they have to wait cannot be seen in advance, so the bucket is tried. Nothing is stored.
+//! The journal answers quickly and costs money for each byte. The bucket answers slowly and costs money for each flush, so it
+//! suits producers that send larger batches when they have to wait. That cannot be seen in advance, so the bucket is tried.
 //!
-//! A topic starts in the journal, and switches to the bucket when that is cheaper. It returns if the journal becomes cheaper, or if
-//! the bucket holds its producers back, which is measured as *strain*. It then has to *stay* in the journal for some time, and
-//! each return because of strain doubles that time.
+//! - A *window* is the second or so between two decisions.
+//! - *Strain* is a score for how much the bucket's latency limits the throughput of a topic's producers.
+//! - A *stay* is the time that a topic has to spend in the journal before it may try the bucket.
+//!
+//! A topic starts in the journal, and switches to the bucket when its stay is over and the bucket is cheaper. It returns to the
+//! journal if that becomes cheaper, or if the strain is too high. Each return because of strain doubles the stay.
+//!
+//! During a window, [`AutoChoices::add`] counts the requests. At its end, [`AutoChoices::advance`] examines each producer,
+//! updates the averages of each topic, and decides. All state is in memory only.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -14,7 +21,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::load::{ConnectionLoad, SampledBatch};
-use super::{FULL_PIPELINES, MIN_SAVING, Prices, SMALL_FULL_BATCH, is_cheaper};
+use super::{FIVE_IN_FLIGHT, MIN_SAVING, ONE_IN_FLIGHT, Prices, SMALL_FULL_BATCH, is_cheaper};
 use crate::deleted_topics::format_id;
 use crate::limits::AUTO_CONNECTIONS;
 
@@ -22,7 +29,7 @@ use crate::limits::AUTO_CONNECTIONS;
 const WINDOW: Duration = Duration::from_secs(1);
 /// The longest time for which a topic has to stay in the journal.
 const MAX_STAY: Duration = Duration::from_secs(6 * 3_600);
-/// After this time without a return, the next stay is as short as the first.
+/// If a stay ended this long ago, the doubling starts again from the length of the first stay.
 const STAY_RESET: Duration = Duration::from_secs(5 * 60);
 /// Typical time of a write to the bucket, in addition to the flush interval.
 const WRITE_TIME: Duration = Duration::from_millis(50);
@@ -30,21 +37,22 @@ const WRITE_TIME: Duration = Duration::from_millis(50);
 const FULL_REQUEST: u64 = 768 << 10;
 /// Java's default `batch.size` (bytes).
 const JAVA_BATCH: u64 = 16 << 10;
-/// Full batches have at least this share of the largest one's size on average.
+/// A producer's batches count as full if their average size is at least this share of the largest one.
 const FULL_SHARE: f64 = 0.9;
-/// Producers that always wait are held back if their topic gets less than this share of its average requests and bytes.
+/// A topic counts as slowed down in a window with less than this share of its average requests and bytes.
 const SLOWED: f64 = 0.75;
 /// A topic returns to the journal at this strain. A switch or one slow write also strains it, but for fewer windows.
 const STRAINED_WINDOWS: u32 = 3;
-/// The waits of a producer with one request in flight add up to at most this multiple of the time in which it waits.
+/// A producer counts as sending one request at a time if the sum of its waits is at most this multiple of its busy time.
 const MAX_OVERLAP: f64 = 1.05;
 
 #[derive(Default)]
 pub(super) struct AutoChoices {
-    /// Costs are calculated from the average load over this time. A new leader stays in the journal for as long.
+    /// The period over which traffic is averaged to calculate costs. It is also the length of a topic's first stay.
     averaged: Duration,
     window_start: Option<Instant>,
     shards: BTreeMap<u32, ShardChoices>,
+    /// The producers of the current window, by connection id.
     connections: HashMap<usize, Producer>,
 }
 
@@ -77,9 +85,9 @@ struct Traffic {
 #[derive(Default)]
 struct Window {
     traffic: Traffic,
-    /// The most that the bucket has held back one of its producers.
+    /// The highest strain of any of the topic's producers. It is measured only while the topic uses the bucket.
     strain: u32,
-    /// The bucket would hold back one of its producers.
+    /// Whether the bucket would limit one of the topic's producers. It is estimated only while the topic uses the journal.
     would_be_limited: bool,
 }
 
@@ -87,39 +95,45 @@ struct Window {
 struct TopicChoice {
     uses_bucket: bool,
     window: Window,
-    /// The traffic of a second, on average over the time `measured`.
+    /// The moving average of the traffic per second.
     average: Traffic,
+    /// The period that `average` covers. It grows until it reaches the averaging period.
     measured: Duration,
-    /// Rises in windows in which a producer cannot put more into its requests, and falls in others.
+    /// The sum of the windows' strain. Each window without strain lowers it by one.
     strain: u32,
-    /// The last stay in the journal: its length, and its earliest end.
+    /// The length of the current or latest stay.
     stay: Duration,
+    /// The earliest time at which the topic may switch to the bucket.
     stay_ends: Instant,
 }
 
 /// What all decisions at the end of a window have in common.
 struct Round<'a> {
     now: Instant,
+    /// The length of the window that has ended.
     elapsed: Duration,
+    /// The period over which traffic is averaged.
     averaged: Duration,
     prices: &'a Prices,
 }
 
 impl AutoChoices {
-    pub(super) fn new(averaged: Duration) -> Self {
-        Self { averaged, ..Self::default() }
+    pub(super) fn new(averaging_period: Duration) -> Self {
+        Self { averaged: averaging_period, ..Self::default() }
     }
 
     /// Decides for all topics, if the window has ended.
     pub(super) fn advance(&mut self, prices: impl FnOnce() -> Prices) {
         let now = Instant::now();
-        let elapsed = now - *self.window_start.get_or_insert(now);
+        let window_start = *self.window_start.get_or_insert(now);
+        let elapsed = now - window_start;
         if elapsed < WINDOW {
             return;
         }
 
         let round = Round { now, elapsed, averaged: self.averaged, prices: &prices() };
-        for producer in std::mem::take(&mut self.connections).values() {
+        let producers = std::mem::take(&mut self.connections);
+        for producer in producers.values() {
             for (shard, topic) in &producer.targets {
                 if let Some(choice) = self.choice(*shard, *topic) {
                     choice.examine(producer, &round);
@@ -133,12 +147,18 @@ impl AutoChoices {
         self.window_start = Some(now);
     }
 
+    /// Returns the current choice for the topic, and starts to track the topic if it is new.
     pub(super) fn uses_bucket(&mut self, shard: u32, epoch: i32, topic: Uuid) -> bool {
+        self.track_topic(shard, epoch, topic).uses_bucket
+    }
+
+    /// Finds or creates the topic's state. The shard's choices from another leader epoch are discarded first.
+    fn track_topic(&mut self, shard: u32, epoch: i32, topic: Uuid) -> &TopicChoice {
         let choices = self.shards.entry(shard).or_default();
         if choices.epoch != epoch {
             *choices = ShardChoices { epoch, topics: HashMap::new() };
         }
-        choices.topics.entry(topic).or_insert_with(|| TopicChoice::new(self.averaged)).uses_bucket
+        choices.topics.entry(topic).or_insert_with(|| TopicChoice::new(self.averaged))
     }
 
     /// Forgets a topic that no longer has `auto`.
@@ -152,8 +172,8 @@ impl AutoChoices {
         self.shards.get_mut(&shard)?.topics.get_mut(&topic)
     }
 
-    /// Counts a request with these sorted batches.
-    pub(super) fn add(&mut self, connection: usize, batches: &[SampledBatch], waited: Duration) {
+    /// Counts a request that took `wait_time` to answer. Its batches have to be sorted by topic and shard.
+    pub(super) fn add(&mut self, connection: usize, batches: &[SampledBatch], wait_time: Duration) {
         for batches in batches.chunk_by(|one, other| one.topic == other.topic && one.shard == other.shard) {
             if let Some(choice) = self.choice(batches[0].shard, batches[0].topic) {
                 let traffic = &mut choice.window.traffic;
@@ -166,12 +186,12 @@ impl AutoChoices {
         if self.connections.len() < AUTO_CONNECTIONS || self.connections.contains_key(&connection) {
             let producer = self.connections.entry(connection).or_default();
             let now = Instant::now();
-            producer.load.add(batches.iter().map(|batch| batch.bytes), waited);
+            producer.load.add(batches.iter().map(|batch| batch.bytes), wait_time);
             producer.targets.extend(batches.iter().map(|batch| (batch.shard, batch.topic)));
             // Requests overlap, so only the part of the wait after the previous response counts.
             producer.busy += match producer.last_response {
-                Some(last) => waited.min(now - last),
-                None => waited,
+                Some(last_response) => wait_time.min(now - last_response),
+                None => wait_time,
             };
             producer.last_response = Some(now);
         }
@@ -179,13 +199,14 @@ impl AutoChoices {
 
     /// Says whether any topic uses the bucket, for the shards whose leader epoch `is_current` accepts.
     pub(super) fn choices(&self, is_current: impl Fn(u32, i32) -> bool) -> Vec<AutoChoice> {
-        let mut found = Vec::new();
+        let mut summaries = Vec::new();
         for (&shard, choices) in &self.shards {
             if is_current(shard, choices.epoch) {
-                found.push(AutoChoice { shard, uses_bucket: choices.topics.values().any(|topic| topic.uses_bucket) });
+                let uses_bucket = choices.topics.values().any(|topic| topic.uses_bucket);
+                summaries.push(AutoChoice { shard, uses_bucket });
             }
         }
-        found
+        summaries
     }
 }
 
@@ -208,7 +229,7 @@ impl ShardChoices {
             }
         }
 
-        // Topics that were deleted, have moved or are idle need no memory.
+        // Forget topics without traffic (deleted, moved or idle), once their last stay no longer affects the next one.
         self.topics.retain(|_, choice| choice.average.bytes >= 1.0 || round.now < choice.stay_ends + STAY_RESET);
     }
 }
@@ -250,6 +271,8 @@ impl TopicChoice {
     /// Adds the window that has just ended to the moving averages and to the strain.
     fn update(&mut self, round: &Round<'_>) {
         let current = self.window.traffic.per_second(round.elapsed);
+
+        // The window counts in proportion to its share of the averaged period, which is never shorter than the window.
         self.measured = (self.measured + round.elapsed).min(round.averaged).max(round.elapsed);
         let weight = round.elapsed.div_duration_f64(self.measured);
         self.average.requests += (current.requests - self.average.requests) * weight;
@@ -267,8 +290,8 @@ impl TopicChoice {
         }
     }
 
-    /// Topics with large batches share the price of the flushes. Others have to be worth it alone: otherwise every small topic
-    /// would follow a large one into the bucket, and lose its latency.
+    /// Whether the topic may split the price of the shard's flushes with other topics: its stay is over, and its batches are large.
+    /// Other topics are charged the whole price, or every small topic would follow a large one into the slower bucket.
     fn shares_flushes(&self, round: &Round<'_>) -> bool {
         round.now >= self.stay_ends && self.average.bytes > self.average.batches * JAVA_BATCH as f64
     }
@@ -288,53 +311,60 @@ impl TopicChoice {
         }
 
         if !self.uses_bucket {
-            // The average stays high for a while after the load has fallen.
+            // The average stays high for a while after the load has fallen, so the last window has to justify the switch too.
             let is_cheaper_now = is_cheaper(bucket_cost, prices.of_copies(current.bytes));
             self.uses_bucket = now >= self.stay_ends && is_cheaper_now && is_cheaper(bucket_cost, journal_cost);
             self.strain = 0;
         } else if self.strain >= STRAINED_WINDOWS {
-            // Each return to the journal pauses the shard's journal, so the bucket is tried ever more rarely.
-            let last_stay = if now >= self.stay_ends + STAY_RESET { round.averaged } else { self.stay };
-            self.stay = MAX_STAY.min(last_stay * 2);
-            self.uses_bucket = false;
-            self.stay_ends = now + self.stay;
+            self.double_stay(round);
+            self.return_to_journal(now);
         } else if journal_cost <= bucket_cost || journal_cost < MIN_SAVING / 2.0 {
             // These thresholds are below those for choosing the bucket, so that a topic near them does not flap.
-            self.uses_bucket = false;
-            self.stay_ends = now + self.stay;
+            self.return_to_journal(now);
         }
+    }
+
+    /// Makes the topic try the bucket ever more rarely, because each return pauses the shard's journal.
+    fn double_stay(&mut self, round: &Round<'_>) {
+        let first_stay = round.averaged;
+        let previous_stay = if round.now >= self.stay_ends + STAY_RESET { first_stay } else { self.stay };
+        self.stay = MAX_STAY.min(previous_stay * 2);
+    }
+
+    fn return_to_journal(&mut self, now: Instant) {
+        self.uses_bucket = false;
+        self.stay_ends = now + self.stay;
     }
 }
 
 /// Whether a producer sends full batches of the default size, and would need more requests in flight than Java allows.
 /// `wait_in_windows` is the time for which each request would wait for the bucket, divided by the length of the window.
 fn would_be_limited(load: &ConnectionLoad, wait_in_windows: f64) -> bool {
-    let [_, five_requests] = FULL_PIPELINES;
     let in_flight = load.requests as f64 * wait_in_windows;
-    has_small_full_batches(load) && in_flight >= five_requests.start
+    has_small_full_batches(load) && in_flight >= FIVE_IN_FLIGHT.start
 }
 
+/// Whether the producer's batches seem to be capped by a small `batch.size`.
 fn has_small_full_batches(load: &ConnectionLoad) -> bool {
-    // Batches that are sent because `linger.ms` has passed vary in size, and could grow.
+    // Capped batches stay within Java's default, or all have about the same size. If the sizes vary, `linger.ms` ends the
+    // batches, and they could still grow.
     let has_ceiling =
         load.largest_batch <= JAVA_BATCH || load.batch_bytes() as f64 >= load.largest_batch as f64 * FULL_SHARE;
     has_ceiling && SMALL_FULL_BATCH.contains(&load.batch_bytes())
 }
 
 impl Producer {
-    /// Says how much the bucket holds this producer back. That is zero unless it always waits with all requests that it may
-    /// send, and cannot put more into them.
+    /// Scores how much the bucket has limited this producer in a window of length `elapsed`. The score is zero unless the producer
+    /// always had its maximum of requests in flight. `is_slowed` says whether the topic's traffic has fallen, see [`SLOWED`].
     fn strain(&self, elapsed: Duration, is_slowed: bool) -> u32 {
         let load = &self.load;
-        let [one_request, five_requests] = FULL_PIPELINES;
         let in_flight = load.waited.div_duration_f64(elapsed);
-        let waits_with_five = five_requests.contains(&in_flight);
+        let waits_with_five = FIVE_IN_FLIGHT.contains(&in_flight);
 
-        // Several requests in a part of the window, as at a producer's start or end, also average one in flight.
-        let is_always_busy = self.busy.div_duration_f64(elapsed) >= one_request.start;
-        // A producer whose requests overlap is not limited to one.
+        // A burst of parallel requests in a part of the window also averages one in flight. These two tests rule that out.
+        let is_always_busy = self.busy.div_duration_f64(elapsed) >= ONE_IN_FLIGHT.start;
         let sends_one_at_a_time = load.waited <= self.busy.mul_f64(MAX_OVERLAP);
-        let waits_with_one = one_request.contains(&in_flight) && is_always_busy && sends_one_at_a_time;
+        let waits_with_one = ONE_IN_FLIGHT.contains(&in_flight) && is_always_busy && sends_one_at_a_time;
         if !waits_with_one && !waits_with_five {
             return 0;
         }
@@ -346,6 +376,7 @@ impl Producer {
             // This is enough strain to return to the journal at once.
             STRAINED_WINDOWS
         } else if is_slowed || load.bytes / load.requests >= FULL_REQUEST {
+            // This is weaker evidence, which has to repeat in several windows.
             1
         } else {
             0

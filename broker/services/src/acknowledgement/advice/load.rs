@@ -1,4 +1,8 @@
-//! Measures the produce requests of a broker in a cluster, in intervals.
+//! Measures the produce requests of a broker in a cluster.
+//!
+//! Each request has a [`ProduceSample`], which collects the sizes of its batches. When the sample is dropped, it adds them and the
+//! request's wait time to the current *interval*. Advice is based on the last complete interval. Batches of topics with
+//! `acknowledge = "auto"` are also reported to [`AutoChoices`], which picks journal or bucket for them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -48,16 +52,17 @@ pub(super) struct ConnectionLoad {
 
 impl ConnectionLoad {
     /// Counts a request with batches of these sizes.
-    pub(super) fn add(&mut self, batches: impl Iterator<Item = u64>, waited: Duration) {
+    pub(super) fn add(&mut self, batch_sizes: impl Iterator<Item = u64>, wait_time: Duration) {
         self.requests += 1;
-        for bytes in batches {
+        for bytes in batch_sizes {
             self.batches += 1;
             self.bytes += bytes;
             self.largest_batch = self.largest_batch.max(bytes);
         }
-        self.waited += waited;
+        self.waited += wait_time;
     }
 
+    /// The average size of a batch.
     pub(super) fn batch_bytes(&self) -> u64 {
         self.bytes / self.batches
     }
@@ -74,16 +79,20 @@ pub struct ProduceLoad {
 
 #[derive(Default)]
 struct Intervals {
+    /// When the current interval began. `None` before the first use.
     started: Option<Instant>,
     current: TopicLoads,
+    /// The last complete interval.
     last: Arc<TopicLoads>,
 }
 
 impl Intervals {
+    /// Starts a new interval if the current one is over.
     fn advance(&mut self, now: Instant) {
         let started = *self.started.get_or_insert(now);
         let age = now.saturating_duration_since(started);
         if age >= 2 * INTERVAL {
+            // A whole interval has passed without requests, so the last complete interval is empty.
             *self = Self { started: Some(now), ..Self::default() };
         } else if age >= INTERVAL {
             self.last = Arc::new(std::mem::take(&mut self.current));
@@ -135,7 +144,7 @@ impl ProduceSample {
         Self { load, connection, started: Instant::now(), batches: Vec::new(), auto_batches: Vec::new() }
     }
 
-    /// Tells the partition what acknowledges its next batch, which has this size.
+    /// Chooses journal or bucket for the partition's next batch, if the topic has `acknowledge = "auto"`. `bytes` is the batch's size.
     pub fn route(&mut self, services: &Services, topic: &Topic, partition: &Partition, bytes: u64) {
         let config = &services.config;
         let cluster = &services.cluster;
@@ -145,16 +154,17 @@ impl ProduceSample {
             && let Some(shard) = topic.shard(partition.id().index)
             && let Some(leader) = cluster.membership.leader(shard)
         {
-            let averaged = Duration::from_millis(config.cluster.auto_average_ms);
+            let averaging_period = Duration::from_millis(config.cluster.auto_average_ms);
             let uses_bucket = {
-                let mut auto = self.load.auto.get_or_init(|| Mutex::new(AutoChoices::new(averaged))).lock();
+                let auto_choices = self.load.auto.get_or_init(|| Mutex::new(AutoChoices::new(averaging_period)));
+                let mut auto = auto_choices.lock();
                 auto.advance(|| Prices::current(services));
                 auto.uses_bucket(shard, leader.epoch, topic.id)
             };
             partition.bypass_journal(uses_bucket);
             self.auto_batches.push(SampledBatch { topic: topic.id, shard, bytes });
         } else if let Some(auto) = self.load.auto.get() {
-            // The topic may have had `auto` before.
+            // Undo any choice that was made while the topic still had `auto`.
             partition.bypass_journal(false);
             auto.lock().forget(topic.id);
         }
@@ -191,18 +201,20 @@ impl Drop for ProduceSample {
 
 impl TopicLoad {
     /// Counts one request. Its batches have to be sorted by shard.
-    fn add(&mut self, id: usize, batches: &[SampledBatch], waited: Duration) {
+    fn add(&mut self, id: usize, batches: &[SampledBatch], wait_time: Duration) {
         for batches in batches.chunk_by(|one, other| one.shard == other.shard) {
             let shard = self.shards.entry(batches[0].shard).or_default();
             shard.requests += 1;
             shard.bytes += batches.iter().map(|batch| batch.bytes).sum::<u64>();
         }
 
-        if self.connections.len() < MEASURED_CONNECTIONS && self.connections.iter().all(|known| known.id != id) {
+        if self.connections.len() < MEASURED_CONNECTIONS
+            && self.connections.iter().all(|connection| connection.id != id)
+        {
             self.connections.push(ConnectionLoad { id, ..ConnectionLoad::default() });
         }
-        if let Some(connection) = self.connections.iter_mut().find(|known| known.id == id) {
-            connection.add(batches.iter().map(|batch| batch.bytes), waited);
+        if let Some(connection) = self.connections.iter_mut().find(|connection| connection.id == id) {
+            connection.add(batches.iter().map(|batch| batch.bytes), wait_time);
         }
     }
 }

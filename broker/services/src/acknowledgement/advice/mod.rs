@@ -1,4 +1,8 @@
 //! Finds the topics that would be faster or cheaper with another value of `acknowledge`, judging by this broker's partitions.
+//!
+//! A record is acknowledged either when it is flushed to the *bucket*, or when it is copied to the *journal* on other brokers. The
+//! bucket is slower and costs money for each flush; the journal costs money for each byte that crosses zones. Both monthly costs
+//! are estimated from the load of the last measured interval, and compared.
 
 mod auto;
 mod load;
@@ -17,20 +21,23 @@ use serde::{Deserialize, Serialize};
 
 pub use self::load::ProduceLoad;
 pub use self::load::ProduceSample;
-use self::load::{ConnectionLoad, INTERVAL, TopicLoads};
+use self::load::{ConnectionLoad, INTERVAL, TopicLoad, TopicLoads};
 use super::{is_auto, is_journaled};
 use crate::Services;
 
-/// Average requests in flight of an idempotent producer that always waits: one with librdkafka, five with Java.
-const FULL_PIPELINES: [Range<f64>; 2] = [0.8..1.1, 4.0..5.5];
-/// Batches that are full with about Java's default `batch.size` (bytes). Smaller ones would grow with the load.
-const SMALL_FULL_BATCH: Range<u64> = 8 << 10..64 << 10;
+/// The measured average of requests in flight when an idempotent librdkafka producer is always at its limit of one.
+const ONE_IN_FLIGHT: Range<f64> = 0.8..1.1;
+/// The same for an idempotent Java producer, whose limit is five.
+const FIVE_IN_FLIGHT: Range<f64> = 4.0..5.5;
+/// The size of full batches with about Java's default `batch.size` (bytes). Smaller batches are not full, and can still grow.
+const SMALL_FULL_BATCH: Range<u64> = 8 * 1024..64 * 1024;
+const MIB: f64 = 1024.0 * 1024.0;
 /// AWS's list prices for a month ($): one write to the bucket per second, and 1 MiB/s to another zone.
 const WRITE_PRICE: f64 = 13.0;
 const TRANSFER_PRICE: f64 = 50.6;
 /// Brokers that get a copy of each record.
 const JOURNAL_MEMBERS: usize = 2;
-/// The other choice is cheaper if it saves this share, and this much in a month ($). Prices and loads vary.
+/// A switch has to save both this share of the cost and this amount in a month ($). The margin allows for varying prices and loads.
 const MIN_SAVED_SHARE: f64 = 1.0 / 3.0;
 const MIN_SAVING: f64 = 10.0;
 
@@ -64,7 +71,7 @@ pub fn auto_choices(services: &Services) -> Vec<AutoChoice> {
     let Some(auto) = services.clients.produce_load.auto.get() else { return Vec::new() };
     let membership = &services.cluster.membership;
     let mut auto = auto.lock();
-    // Without records, nothing else would end the window.
+    // Produce requests normally trigger the decisions. Trigger them here too, or an idle broker would report old choices.
     auto.advance(|| Prices::current(services));
     auto.choices(|shard, epoch| membership.leader(shard).is_some_and(|leader| leader.epoch == epoch))
 }
@@ -82,32 +89,21 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
     let mut advice = Vec::new();
     for (topic, load) in topics.into_iter().filter(|(topic, _)| !is_auto(config, topic)) {
         let has_journal = is_journaled(config, topic);
-        let mut bucket_cost = 0.0;
-        let mut journal_cost = 0.0;
-        for (shard, shard_load) in &load.shards {
-            // Count all requests of the shard that would wait for the bucket if this topic used the bucket.
-            let mut total_requests = bucket_requests.get(shard).copied().unwrap_or(0);
-            if has_journal {
-                total_requests += shard_load.requests;
-            }
+        let costs = monthly_costs(load, has_journal, &bucket_requests, &prices);
 
-            // The topics of a shard share the price of its flushes, in proportion to their requests.
-            bucket_cost +=
-                prices.of_flushes(per_second(total_requests)) * shard_load.requests as f64 / total_requests as f64;
-            journal_cost += prices.of_copies(per_second(shard_load.bytes));
-        }
-
-        // A broker alone has no journal members.
-        let may_choose = view.brokers.len() > 1;
-        let mut add = |found| advice.push((topic.name.clone(), found));
         if !has_journal && load.connections.iter().any(is_limited) {
-            add(Advice::SmallBatches);
+            advice.push((topic.name.clone(), Advice::SmallBatches));
         }
-        if may_choose && !has_journal && is_cheaper(journal_cost, bucket_cost) {
-            add(Advice::JournalCheaper);
+
+        // A journal needs other brokers as its members, so the only broker of a cluster has nothing to compare.
+        if view.brokers.len() <= 1 {
+            continue;
         }
-        if may_choose && has_journal && is_cheaper(bucket_cost, journal_cost) {
-            add(Advice::BucketCheaper);
+        if !has_journal && is_cheaper(costs.journal, costs.bucket) {
+            advice.push((topic.name.clone(), Advice::JournalCheaper));
+        }
+        if has_journal && is_cheaper(costs.bucket, costs.journal) {
+            advice.push((topic.name.clone(), Advice::BucketCheaper));
         }
     }
 
@@ -115,17 +111,48 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
     advice
 }
 
+/// What a topic would cost in a month with each kind of acknowledgement ($).
+struct MonthlyCosts {
+    bucket: f64,
+    journal: f64,
+}
+
+/// Estimates the costs of one topic. `bucket_requests` counts, for each shard, the requests of all topics that now use the bucket.
+fn monthly_costs(
+    load: &TopicLoad,
+    has_journal: bool,
+    bucket_requests: &HashMap<u32, u64>,
+    prices: &Prices,
+) -> MonthlyCosts {
+    let mut bucket_cost = 0.0;
+    let mut journal_cost = 0.0;
+    for (shard, shard_load) in &load.shards {
+        // Count all requests of the shard that would wait for the bucket if this topic used the bucket.
+        let mut total_requests = bucket_requests.get(shard).copied().unwrap_or(0);
+        if has_journal {
+            total_requests += shard_load.requests;
+        }
+
+        // The topics of a shard share the price of its flushes, in proportion to their requests.
+        bucket_cost +=
+            prices.of_flushes(per_second(total_requests)) * shard_load.requests as f64 / total_requests as f64;
+        journal_cost += prices.of_copies(per_second(shard_load.bytes));
+    }
+    MonthlyCosts { bucket: bucket_cost, journal: journal_cost }
+}
+
 /// Whether the producer always has as many requests in flight as it may, and its batches are small but cannot grow.
 fn is_limited(connection: &ConnectionLoad) -> bool {
     let in_flight = connection.waited.div_duration_f64(INTERVAL);
-    FULL_PIPELINES.iter().any(|full| full.contains(&in_flight)) && SMALL_FULL_BATCH.contains(&connection.batch_bytes())
+    let is_pipeline_full = ONE_IN_FLIGHT.contains(&in_flight) || FIVE_IN_FLIGHT.contains(&in_flight);
+    is_pipeline_full && SMALL_FULL_BATCH.contains(&connection.batch_bytes())
 }
 
 /// What decides the monthly costs of a shard.
 #[derive(Default)]
 struct Prices {
     flush_interval: Duration,
-    /// The copies of a journaled record that go to another zone. Azure does not charge for them.
+    /// How many copies of a journaled record are charged as traffic between zones. Zero on Azure, where that traffic is free.
     copies: usize,
 }
 
@@ -136,20 +163,22 @@ impl Prices {
 
     fn of(config: &Config, view: &View) -> Self {
         let zones: BTreeSet<_> = view.brokers.values().map(|broker| &broker.zone).collect();
-        let is_free = config.cluster.url.as_ref().is_some_and(|url| url.starts_with("az://"));
-        let copies = if is_free { 0 } else { zones.len().saturating_sub(1).min(JOURNAL_MEMBERS) };
+        let is_azure = config.cluster.url.as_ref().is_some_and(|url| url.starts_with("az://"));
+        let other_zones = zones.len().saturating_sub(1);
+        let copies = if is_azure { 0 } else { other_zones.min(JOURNAL_MEMBERS) };
         Self { flush_interval: Duration::from_millis(config.cluster.flush_interval_ms.max(1)), copies }
     }
 
     /// The price of flushing this many requests in a second, beyond the one flush per second that a journal needs too.
     fn of_flushes(&self, requests: f64) -> f64 {
-        let flushes = requests.min(1.0 / self.flush_interval.as_secs_f64());
+        let max_flushes_per_second = 1.0 / self.flush_interval.as_secs_f64();
+        let flushes = requests.min(max_flushes_per_second);
         (flushes - 1.0).max(0.0) * WRITE_PRICE
     }
 
     /// The price of copying this many bytes in a second to the journal's members.
     fn of_copies(&self, bytes: f64) -> f64 {
-        bytes / f64::from(1 << 20) * self.copies as f64 * TRANSFER_PRICE
+        bytes / MIB * self.copies as f64 * TRANSFER_PRICE
     }
 }
 
