@@ -22,6 +22,7 @@ pub struct Budget {
     steps: Account,
     memory: Account,
     cancelled: Arc<AtomicBool>,
+    /// Whether the work is on schemas that a registry has already stored.
     is_for_stored: bool,
 }
 
@@ -49,7 +50,7 @@ impl Account {
         let (Ok(before) | Err(before)) =
             self.used.fetch_update(Relaxed, Relaxed, |used| Some(used.saturating_add(amount)));
         let used = before.saturating_add(amount);
-        // Only one thread at a time works on a budget.
+        // A separate load and store are enough, because only one thread at a time works on a budget.
         self.peak.store(used.max(self.peak.load(Relaxed)), Relaxed);
         used <= self.limit.load(Relaxed)
     }
@@ -124,13 +125,13 @@ impl Budget {
         self.memory.used.fetch_sub(bytes, Relaxed);
     }
 
-    /// Runs work whose memory is free again if it fails.
+    /// Runs `work`, and gives back the memory that it has reserved if it fails.
     pub(crate) fn attempt<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let before = self.memory.used.load(Relaxed);
         work().inspect_err(|_| self.memory.used.store(before, Relaxed))
     }
 
-    /// Runs work whose memory is free again when it ends.
+    /// Runs `work`, and then gives back the memory that it has reserved.
     pub(crate) fn temporarily<T>(&self, work: impl FnOnce() -> T) -> T {
         let before = self.memory.used.load(Relaxed);
         let result = work();

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Digits of a decimal that is converted to or from bytes, and of its scale. The conversion takes quadratic time.
+/// The largest precision and scale of a decimal that is converted to or from bytes. The conversion takes quadratic time.
 pub(crate) const MAX_DECIMAL_DIGITS: usize = 1_000;
 
 /// `digits` times ten to the power of `exponent`.
@@ -46,20 +46,7 @@ impl Decimal {
             negate(&mut magnitude);
         }
 
-        // Each long division by 10^16 leaves the next 16 digits as its remainder, from the right.
-        let mut groups = Vec::new();
-        while magnitude.iter().any(|byte| *byte != 0) {
-            let mut rest = 0u64;
-            for byte in &mut magnitude {
-                let value = rest << 8 | u64::from(*byte);
-                *byte = (value / 10u64.pow(16)) as u8;
-                rest = value % 10u64.pow(16);
-            }
-            groups.push(format!("{rest:016}"));
-        }
-        groups.reverse();
-
-        let number = Self::new(is_negative, &groups.concat(), -scale);
+        let number = Self::new(is_negative, &decimal_digits(magnitude), -scale);
         (number.precision() <= MAX_DECIMAL_DIGITS).then_some(number)
     }
 
@@ -69,8 +56,9 @@ impl Decimal {
             return None;
         }
 
-        // For each digit, the bytes are multiplied by ten, and the digit is added.
+        // A byte holds at least two digits. One more byte is for an odd digit and the sign.
         let mut bytes = vec![0u8; self.precision() / 2 + 1];
+        // For each digit, the bytes are multiplied by ten, and the digit is added.
         for digit in self.digits.bytes() {
             let mut carry = u16::from(digit - b'0');
             for byte in bytes.iter_mut().rev() {
@@ -94,21 +82,30 @@ impl Decimal {
         -self.exponent
     }
 
-    /// The same number without trailing zeros, so that equal numbers are equal.
+    /// The same number without trailing zeros, so that `==` compares values: 1.50 becomes 1.5.
     pub(crate) fn normalized(&self) -> Self {
         let digits = self.digits.trim_end_matches('0');
-        let exponent = if digits.is_empty() { 0 } else { self.exponent + (self.digits.len() - digits.len()) as i64 };
+        let removed_zeros = self.digits.len() - digits.len();
+        let exponent = if digits.is_empty() { 0 } else { self.exponent + removed_zeros as i64 };
         Self::new(self.is_negative, digits, exponent)
     }
 
     /// The same number with `scale` digits after the point. `None` if it needs more, or more than `precision` in all.
     pub(crate) fn rescaled(&self, precision: usize, scale: usize) -> Option<Self> {
-        let short = self.normalized();
+        let number = self.normalized();
         let scale = i64::try_from(scale).ok()?;
-        let zeros =
-            if short.digits.is_empty() { 0 } else { usize::try_from(short.exponent.checked_add(scale)?).ok()? };
-        let fits = short.precision().saturating_add(zeros) <= precision.min(MAX_DECIMAL_DIGITS);
-        fits.then(|| Self::new(short.is_negative, &(short.digits + &"0".repeat(zeros)), -scale))
+        let zeros_to_append = if number.digits.is_empty() {
+            0
+        } else {
+            // The sum is negative, and the conversion fails, if the number has more than `scale` digits after the point.
+            usize::try_from(number.exponent.checked_add(scale)?).ok()?
+        };
+
+        if number.precision().saturating_add(zeros_to_append) > precision.min(MAX_DECIMAL_DIGITS) {
+            return None;
+        }
+        let digits = number.digits + &"0".repeat(zeros_to_append);
+        Some(Self::new(number.is_negative, &digits, -scale))
     }
 }
 
@@ -117,7 +114,9 @@ impl fmt::Display for Decimal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.is_negative { "-" } else { "" };
         let scale = usize::try_from(self.scale()).unwrap_or(0);
-        let digits = "0".repeat((scale + 1).saturating_sub(self.digits.len())) + &self.digits;
+        // Pad with zeros so that there is a digit before the point, as in 0.05.
+        let leading_zeros = (scale + 1).saturating_sub(self.digits.len());
+        let digits = "0".repeat(leading_zeros) + &self.digits;
         let (whole, fraction) = digits.split_at(digits.len() - scale);
         match self.exponent {
             0 => write!(formatter, "{sign}{whole}"),
@@ -125,6 +124,26 @@ impl fmt::Display for Decimal {
             _ => write!(formatter, "{sign}{whole}.{fraction}"),
         }
     }
+}
+
+/// Converts an unsigned big-endian number to decimal digits, which may start with zeros.
+fn decimal_digits(mut magnitude: Vec<u8>) -> String {
+    /// The largest power of ten whose remainders still fit into a `u64` when a byte is appended.
+    const DIVISOR: u64 = 10u64.pow(16);
+
+    // Each long division by 10^16 leaves the next 16 digits as its remainder, from the right.
+    let mut groups = Vec::new();
+    while magnitude.iter().any(|byte| *byte != 0) {
+        let mut remainder = 0u64;
+        for byte in &mut magnitude {
+            let dividend = remainder << 8 | u64::from(*byte);
+            *byte = (dividend / DIVISOR) as u8;
+            remainder = dividend % DIVISOR;
+        }
+        groups.push(format!("{remainder:016}"));
+    }
+    groups.reverse();
+    groups.concat()
 }
 
 /// The byte that extends a two's complement to the left.

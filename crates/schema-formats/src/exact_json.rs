@@ -9,7 +9,7 @@ use serde_json::{Number, Value};
 use crate::decimal::Decimal;
 use crate::{Budget, SchemaError};
 
-/// Memory for a value or a key, with the allocator's share (bytes).
+/// Memory for a value or a key, including the allocator's overhead (bytes).
 const NODE_BYTES: usize = 48;
 /// The work of parsing: an amount for each value or key, and one step for this many bytes of text.
 const NODE_STEPS: usize = 2;
@@ -46,11 +46,13 @@ fn comparable_text(text: &str) -> Option<String> {
 impl<'a> Json<'a> {
     pub(crate) fn parse(text: &'a str) -> Result<Self, SchemaError> {
         let mut parser = serde_json::Deserializer::from_str(text);
-        let parsed = JsonVisitor(&mut NumberTokens(text)).deserialize(&mut parser);
+        let mut numbers = NumberTokens { rest: text };
+        let parsed = JsonVisitor { numbers: &mut numbers }.deserialize(&mut parser);
         let parsed = parsed.and_then(|json| parser.end().map(|()| json));
         parsed.map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
     }
 
+    /// Charges the budget for the work and the memory, and then parses the text.
     pub(crate) fn parse_within(text: &'a str, budget: &Budget) -> Result<Self, SchemaError> {
         // Each value or key but the first follows one of these characters, so this is an upper bound.
         let nodes = 1 + text.bytes().filter(|byte| b"[{,:".contains(byte)).count();
@@ -70,6 +72,7 @@ impl<'a> Json<'a> {
         if let Self::String(text) = self { Some(text) } else { None }
     }
 
+    /// The value of an object's key, if it is a string.
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
         self.get(key)?.as_str()
     }
@@ -125,6 +128,7 @@ impl<'a> Json<'a> {
         }
     }
 
+    /// Converts to a [`Value`]. `number` converts the text of each number.
     pub(crate) fn to_value(&self, number: &mut impl FnMut(&str) -> Value) -> Value {
         match self {
             Self::Null => Value::Null,
@@ -150,6 +154,7 @@ impl<'a> Json<'a> {
         self.write(out, |out, text| push(out, nearest_number(text)));
     }
 
+    /// Appends the JSON text. `number` appends each number, given its original text.
     fn write(&self, out: &mut String, number: fn(&mut String, &str)) {
         match self {
             Self::Null => out.push_str("null"),
@@ -205,30 +210,35 @@ pub(crate) fn push_key(out: &mut String, key: &str) {
 /// Replaces `//` and `/* */` comments by spaces, so that errors name the same lines and columns.
 pub(crate) fn without_comments(text: &str) -> Cow<'_, str> {
     let mut out = String::new();
-    let mut copied = 0;
-    let mut at = 0;
-    while let Some(found) = text[at..].find(['"', '/']) {
-        at += found;
-        let rest = &text[at..];
-        let comment = match rest.as_bytes() {
-            [b'/', b'/', ..] => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
-            [b'/', b'*', ..] => rest[2..].find("*/").map(|length| length + "/**/".len()),
-            [b'/', ..] => None,
-            _ => {
-                at += string_length(rest);
-                continue;
-            }
-        };
+    // `out` has the text before `copied_until`, which is the end of the last comment.
+    let mut copied_until = 0;
+    let mut position = 0;
+    while let Some(distance) = text[position..].find(['"', '/']) {
+        position += distance;
+        let rest = &text[position..];
+        if rest.starts_with('"') {
+            position += string_length(rest);
+            continue;
+        }
 
-        // The parser reports a slash that starts no comment.
-        let Some(length) = comment else { break };
-        out.push_str(&text[copied..at]);
+        // A slash that starts no comment is invalid JSON. It stays in the text, so that the parser reports it.
+        let Some(length) = comment_length(rest) else { break };
+        out.push_str(&text[copied_until..position]);
         out.extend(rest[..length].bytes().map(|byte| if byte == b'\n' { '\n' } else { ' ' }));
-        at += length;
-        copied = at;
+        position += length;
+        copied_until = position;
     }
 
-    if copied == 0 { Cow::Borrowed(text) } else { Cow::Owned(out + &text[copied..]) }
+    if copied_until == 0 { Cow::Borrowed(text) } else { Cow::Owned(out + &text[copied_until..]) }
+}
+
+/// The length of the comment at the start of `text`. `None` if there is no comment, or if it is never closed.
+fn comment_length(text: &str) -> Option<usize> {
+    if text.starts_with("//") {
+        return Some(text.find(['\n', '\r']).unwrap_or(text.len()));
+    }
+    let content_length = text.strip_prefix("/*")?.find("*/")?;
+    Some(content_length + "/**/".len())
 }
 
 /// The length of the string at the start of `text`, with its quotes.
@@ -245,27 +255,32 @@ pub fn string_length(text: &str) -> usize {
 
 /// Finds the digits of each number in the rest of a text. serde_json gives a visitor only the rounded value of a number, but
 /// it visits the numbers in the order of the text.
-struct NumberTokens<'a>(&'a str);
+struct NumberTokens<'a> {
+    rest: &'a str,
+}
 
 impl<'a> NumberTokens<'a> {
+    /// Returns the next number, and moves past it.
     fn take(&mut self) -> Json<'a> {
         // Skip to the next number that is outside of strings.
-        while let Some(start) = self.0.find(|letter| matches!(letter, '"' | '-' | '0'..='9')) {
-            self.0 = &self.0[start..];
-            if !self.0.starts_with('"') {
+        while let Some(start) = self.rest.find(|letter| matches!(letter, '"' | '-' | '0'..='9')) {
+            self.rest = &self.rest[start..];
+            if !self.rest.starts_with('"') {
                 break;
             }
-            self.0 = &self.0[string_length(self.0)..];
+            self.rest = &self.rest[string_length(self.rest)..];
         }
 
-        let length = self.0.find(|letter| !matches!(letter, '0'..='9' | '-' | '+' | '.' | 'e' | 'E'));
-        let (token, rest) = self.0.split_at(length.unwrap_or(self.0.len()));
-        self.0 = rest;
+        let length = self.rest.find(|letter| !matches!(letter, '0'..='9' | '-' | '+' | '.' | 'e' | 'E'));
+        let (token, rest) = self.rest.split_at(length.unwrap_or(self.rest.len()));
+        self.rest = rest;
         Json::Number(token.into())
     }
 }
 
-struct JsonVisitor<'t, 'a>(&'t mut NumberTokens<'a>);
+struct JsonVisitor<'t, 'a> {
+    numbers: &'t mut NumberTokens<'a>,
+}
 
 impl<'a> DeserializeSeed<'a> for JsonVisitor<'_, 'a> {
     type Value = Json<'a>;
@@ -293,15 +308,15 @@ impl<'a> Visitor<'a> for JsonVisitor<'_, 'a> {
     }
 
     fn visit_i64<E>(self, _: i64) -> Result<Json<'a>, E> {
-        Ok(self.0.take())
+        Ok(self.numbers.take())
     }
 
     fn visit_u64<E>(self, _: u64) -> Result<Json<'a>, E> {
-        Ok(self.0.take())
+        Ok(self.numbers.take())
     }
 
     fn visit_f64<E>(self, _: f64) -> Result<Json<'a>, E> {
-        Ok(self.0.take())
+        Ok(self.numbers.take())
     }
 
     fn visit_borrowed_str<E>(self, text: &'a str) -> Result<Json<'a>, E> {
@@ -314,7 +329,7 @@ impl<'a> Visitor<'a> for JsonVisitor<'_, 'a> {
 
     fn visit_seq<A: SeqAccess<'a>>(self, mut access: A) -> Result<Json<'a>, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = access.next_element_seed(JsonVisitor(self.0))? {
+        while let Some(item) = access.next_element_seed(JsonVisitor { numbers: self.numbers })? {
             items.push(item);
         }
         Ok(Json::Array(items))
@@ -322,8 +337,9 @@ impl<'a> Visitor<'a> for JsonVisitor<'_, 'a> {
 
     fn visit_map<A: MapAccess<'a>>(self, mut access: A) -> Result<Json<'a>, A::Error> {
         let mut entries = Vec::new();
-        while let Some(Json::String(key)) = access.next_key_seed(JsonVisitor(self.0))? {
-            entries.push((key, access.next_value_seed(JsonVisitor(self.0))?));
+        while let Some(Json::String(key)) = access.next_key_seed(JsonVisitor { numbers: self.numbers })? {
+            let value = access.next_value_seed(JsonVisitor { numbers: self.numbers })?;
+            entries.push((key, value));
         }
 
         // The sort is stable, so after the reversal the last of equal keys is the one that stays.

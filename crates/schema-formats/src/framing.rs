@@ -24,7 +24,7 @@ pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
 /// The schema's id and the input of [`crate::Schema::decode_text`], for a key or value and its header.
 pub fn unframe(data: &[u8], header: Option<&[u8]>) -> Option<(SchemaId, Vec<u8>)> {
     match header {
-        // The index of a Protobuf message follows the id, also in the header.
+        // For Protobuf, the header has the message's index after the id. The decoder expects that index before the data.
         Some(header) => split(header).map(|(id, rest)| (id, [rest, data].concat())),
         None => split(data).map(|(id, rest)| (id, rest.to_vec())),
     }

@@ -180,7 +180,7 @@ impl Schema {
         })?
     }
 
-    /// Further checks for new schemas. Those that another registry has accepted stay usable without them.
+    /// Further checks for new schemas. They are not part of parsing, so that schemas which another registry has accepted stay usable.
     pub fn validate(&self, budget: &Budget) -> Result<(), SchemaError> {
         budget.spend(1)?;
         match &self.0 {
@@ -219,8 +219,8 @@ impl Schema {
         }
     }
 
-    /// For a serialized descriptor that has Confluent's options without their import: the normalized text without them, which is what
-    /// earlier releases stored.
+    /// The normalized text without custom options, which is what earlier releases stored. Only a serialized Protobuf descriptor has
+    /// one, if it uses the options of `confluent/meta.proto` without importing that file.
     pub fn normalized_without_meta(&self) -> Option<&str> {
         match &self.0 {
             Format::Protobuf(schema) => schema.normalized_without_meta.as_deref(),
@@ -272,6 +272,7 @@ pub fn guid_of(text: &str, references: &[SchemaReference], annotations: &str) ->
     hash.finalize().into()
 }
 
+/// Runs recursive work on a thread of its own, and waits for it. Fails if the thread cannot start, or if it panics.
 fn with_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, SchemaError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);

@@ -17,8 +17,8 @@ pub fn float(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// The number that a key or value may be, although it seems to name a schema: every small `long` starts with the magic byte and an
-/// id. `header` is the record's header for the id, which leaves no doubt.
+/// Reads a key or value that seems to start with a schema's id as a `long`, because every small `long` looks like the magic byte
+/// and an id. `None` if it has another size, or if the record has a `header` with the id, which proves that it has a schema.
 pub fn framed_lookalike(data: &[u8], header: Option<&[u8]>) -> Option<i64> {
     if data.len() == size_of::<i64>() && header.is_none() { integer(data) } else { None }
 }

@@ -1,4 +1,8 @@
 //! Converts records between JSON text and the format of their schema. Numbers keep their digits.
+//!
+//! The libraries for JSON Schema and Protobuf see numbers as doubles, in which 12345678901234567.89 is an integer. So a record with
+//! such a number is checked a second time, as a *probe*: a copy in which the number is replaced by a double that has a fraction.
+//! The libraries refuse the probe if the schema needs an integer there.
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -8,7 +12,7 @@ use crate::decimal::Decimal;
 use crate::exact_json::{Json, nearest_number};
 use crate::{Format, Schema, SchemaError};
 
-/// Larger doubles have no fraction.
+/// The largest double that has a fraction.
 const LARGEST_WITH_FRACTION: f64 = (1u64 << 52) as f64 - 0.5;
 /// The most digits that an integer of 64 bits has.
 const INTEGER_DIGITS: usize = 20;
@@ -94,10 +98,13 @@ fn exact_or_nearest(text: &str) -> Value {
     exact_integer(text).unwrap_or_else(|| nearest_number(text))
 }
 
-/// An integer of 64 bits in any spelling, such as `9007199254740993.0`. Zero keeps its sign.
+/// Parses an integer of 64 bits in any spelling, such as `9007199254740993.0`. `None` for any other number.
 fn exact_integer(text: &str) -> Option<Value> {
-    let number = Decimal::parse(text)?.rescaled(INTEGER_DIGITS, 0)?;
-    if number.precision() == 0 {
+    let scale = 0;
+    let number = Decimal::parse(text)?.rescaled(INTEGER_DIGITS, scale)?;
+    let is_zero = number.precision() == 0;
+    if is_zero {
+        // A `Decimal` has lost the sign of -0.0, so the text is parsed again.
         return Some(nearest_number(text));
     }
 
@@ -108,24 +115,25 @@ fn exact_integer(text: &str) -> Option<Value> {
     }
 }
 
-/// Libraries see doubles, in which 12345678901234567.89 is an integer. In this copy of a record, such numbers have a fraction, so
-/// that it is refused where they need an integer. `None` if there are none.
+/// Builds the probe of a record. It replaces each number that is an integer as a double, although `is_no_integer` holds for its
+/// text. `None` if there is no such number.
 fn with_fractions(record: &Json<'_>, is_no_integer: impl Fn(&str) -> bool) -> Option<Value> {
-    let mut replaced = 0u32;
+    let mut replaced_count = 0u32;
     let probe = record.to_value(&mut |text| {
         let nearest = nearest_number(text);
         let Some(number) = nearest.as_f64().filter(|number| number.fract() == 0.0 && is_no_integer(text)) else {
             return nearest;
         };
 
-        // Different numbers stay different, for `uniqueItems`.
-        let largest = LARGEST_WITH_FRACTION - f64::from(replaced);
-        replaced += 1;
-        let magnitude = if number == 0.0 { f64::MIN_POSITIVE } else { number.abs().next_down().min(largest) };
+        // Take the next double towards zero, or a smaller one that can have a fraction. The cap shrinks with each replacement, so
+        // that large numbers do not become equal and fail `uniqueItems`.
+        let max_magnitude = LARGEST_WITH_FRACTION - f64::from(replaced_count);
+        replaced_count += 1;
+        let magnitude = if number == 0.0 { f64::MIN_POSITIVE } else { number.abs().next_down().min(max_magnitude) };
         magnitude.copysign(number).into()
     });
 
-    (replaced > 0).then_some(probe)
+    (replaced_count > 0).then_some(probe)
 }
 
 #[cfg(test)]

@@ -12,45 +12,65 @@ use crate::{Budget, Incompatibility, SchemaError};
 
 /// The writer's schema with the reader's aliases.
 pub(super) struct Renamed<'a> {
+    /// The writer's types with their original names. [`Self::name`] and [`Self::field`] apply the aliases.
     pub(super) types: &'a Types,
     /// For each alias of a reader's type, the name of that type.
     names: HashMap<&'a Name, &'a Name>,
-    /// The renamed fields of each record for which the reader has aliases of fields.
+    /// The fields of the writer's records, by their new names. A record is here only if the reader has aliases for its fields.
     fields: HashMap<TypeId, HashMap<&'a str, &'a Field>>,
-    /// Why Java fails to rename.
+    /// The first reason for which Java would fail to apply the aliases.
     pub(super) failure: Option<Incompatibility>,
+}
+
+/// All aliases of the reader's schema.
+#[derive(Default)]
+struct ReaderAliases<'a> {
+    /// For each alias of a type, the name of that type.
+    types: HashMap<&'a Name, &'a Name>,
+    /// For each record whose fields have aliases, a map from alias to field name.
+    fields: HashMap<&'a Name, HashMap<&'a str, &'a str>>,
+}
+
+impl<'a> ReaderAliases<'a> {
+    fn collect(reader: &'a AvroSchema, budget: &Budget) -> Result<Self, SchemaError> {
+        let mut aliases = Self::default();
+        for reader_type in &reader.types {
+            let Some(name) = &reader_type.name else { continue };
+            budget.spend(reader_type.steps + reader_type.aliases.iter().map(Name::steps).sum::<usize>())?;
+            aliases.types.extend(reader_type.aliases.iter().map(|alias| (alias, name)));
+
+            let mut field_aliases = HashMap::new();
+            for (field_name, field) in reader_type.fields() {
+                for alias in &field.aliases {
+                    field_aliases.insert(alias.as_str(), field_name.as_str());
+                }
+            }
+            budget.reserve((reader_type.aliases.len() + field_aliases.len()) * ENTRY_BYTES)?;
+            if !field_aliases.is_empty() {
+                aliases.fields.insert(name, field_aliases);
+            }
+        }
+        Ok(aliases)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.types.is_empty() && self.fields.is_empty()
+    }
 }
 
 impl<'a> Renamed<'a> {
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
         let mut renamed = Self { types: &writer.types, names: HashMap::new(), fields: HashMap::new(), failure: None };
 
-        let mut field_aliases = HashMap::<&Name, HashMap<&str, &str>>::new();
-        let mut names = HashMap::new();
-        for named in &reader.types {
-            let Some(name) = &named.name else { continue };
-            budget.spend(named.steps + named.aliases.iter().map(Name::steps).sum::<usize>())?;
-            names.extend(named.aliases.iter().map(|alias| (alias, name)));
-
-            let mut aliases = HashMap::new();
-            for (field_name, field) in named.fields() {
-                for alias in &field.aliases {
-                    aliases.insert(alias.as_str(), field_name.as_str());
-                }
-            }
-            budget.reserve((named.aliases.len() + aliases.len()) * ENTRY_BYTES)?;
-            if !aliases.is_empty() {
-                field_aliases.insert(name, aliases);
-            }
-        }
-        if (names.is_empty() && field_aliases.is_empty()) || differ_only_in_annotations(reader, writer, budget)? {
+        let reader_aliases = ReaderAliases::collect(reader, budget)?;
+        if reader_aliases.is_empty() || differ_only_in_annotations(reader, writer, budget)? {
             return Ok(renamed);
         }
 
-        renamed.names = names;
+        renamed.names = reader_aliases.types;
         for id in 0..writer.types.len() {
             budget.spend(writer.types[id].steps)?;
-            if let Some(aliases) = renamed.name(id).and_then(|name| field_aliases.get(name)) {
+            if let Some(aliases) = renamed.name(id).and_then(|name| reader_aliases.fields.get(name)) {
                 renamed.rename_fields(id, aliases, budget)?;
             }
             renamed.check_union(id, budget)?;
@@ -64,6 +84,7 @@ impl<'a> Renamed<'a> {
         Ok(renamed)
     }
 
+    /// Stores the fields of the writer's record under their new names. Sets `failure` if two fields get the same name.
     fn rename_fields(
         &mut self,
         id: TypeId,
@@ -86,6 +107,7 @@ impl<'a> Renamed<'a> {
         Ok(())
     }
 
+    /// Sets `failure` if the writer's type is a union in which two branches get the same name.
     fn check_union(&mut self, id: TypeId, budget: &Budget) -> Result<(), SchemaError> {
         let mut seen = HashSet::new();
         for branch in self.types[id].branches() {
@@ -101,10 +123,12 @@ impl<'a> Renamed<'a> {
         Ok(())
     }
 
+    /// The new name of the writer's type. `None` for an unnamed type.
     pub(super) fn name(&self, id: TypeId) -> Option<&'a Name> {
         self.types[id].name.as_ref().map(|name| self.names.get(name).copied().unwrap_or(name))
     }
 
+    /// Finds a field of the writer's record by its new name.
     pub(super) fn field(&self, record: TypeId, name: &str) -> Option<&'a Field> {
         match self.fields.get(&record) {
             Some(fields) => fields.get(name).copied(),
@@ -115,27 +139,6 @@ impl<'a> Renamed<'a> {
 
 /// Whether the schemas are equal apart from docs and aliases. Java applies no aliases in that case.
 fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: &Budget) -> Result<bool, SchemaError> {
-    fn entries<'j>(object: &'j Json<'j>) -> impl Iterator<Item = (&'j str, &'j Json<'j>)> {
-        let entries = object.entries().iter().map(|(key, value)| (key.as_ref(), value));
-        entries.filter(|(key, _)| !matches!(*key, "doc" | "aliases"))
-    }
-
-    fn is_equal(left: &Json<'_>, right: &Json<'_>) -> bool {
-        match (left, right) {
-            (Json::Array(left), Json::Array(right)) => {
-                left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_equal(left, right))
-            }
-            (Json::Object(_), Json::Object(_)) => {
-                entries(left).map(|(key, _)| key).eq(entries(right).map(|(key, _)| key))
-                    && entries(left).zip(entries(right)).all(|((key, left), (_, right))| match key {
-                        "type" | "fields" | "items" | "values" => is_equal(left, right),
-                        _ => left == right,
-                    })
-            }
-            _ => left == right,
-        }
-    }
-
     if reader.types.len() != writer.types.len() {
         return Ok(false);
     }
@@ -147,4 +150,28 @@ fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: 
             (Err(error), _) | (_, Err(error)) => Err(error),
         }
     })
+}
+
+/// Compares the JSON of two types or fields, and ignores their docs and aliases.
+fn is_equal(left: &Json<'_>, right: &Json<'_>) -> bool {
+    match (left, right) {
+        (Json::Array(left), Json::Array(right)) => {
+            left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_equal(left, right))
+        }
+        (Json::Object(_), Json::Object(_)) => {
+            let has_same_keys = entries(left).map(|(key, _)| key).eq(entries(right).map(|(key, _)| key));
+            has_same_keys
+                && entries(left).zip(entries(right)).all(|((key, left), (_, right))| match key {
+                    "type" | "fields" | "items" | "values" => is_equal(left, right),
+                    _ => left == right,
+                })
+        }
+        _ => left == right,
+    }
+}
+
+/// The entries of an object, without its doc and aliases.
+fn entries<'j>(object: &'j Json<'j>) -> impl Iterator<Item = (&'j str, &'j Json<'j>)> {
+    let entries = object.entries().iter().map(|(key, value)| (key.as_ref(), value));
+    entries.filter(|(key, _)| !matches!(*key, "doc" | "aliases"))
 }

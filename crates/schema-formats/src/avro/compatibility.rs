@@ -2,6 +2,9 @@
 //!
 //! The walk is done twice, because a consumer may follow either set of [`Rules`]: those of the specification, and those of the Java
 //! library, which chooses other branches of unions and applies aliases in another way.
+//!
+//! A walk is breadth-first. It takes a pair of a reader's and a writer's type from a queue, compares the two, and queues the pairs
+//! of their *parts*: branches, items and fields.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -12,7 +15,7 @@ use super::types::{Field, Kind, Type, TypeId, Types};
 use crate::limits::MAX_INCOMPATIBILITIES;
 use crate::{Budget, Incompatibility, SchemaError};
 
-/// Memory for an entry in a table of types or pairs of types, which may have twice the size that it needs (bytes).
+/// Memory for an entry in a table of types or pairs of types (bytes). It allows for a table that is half empty.
 pub(super) const ENTRY_BYTES: usize = 128;
 /// The path of a finding is not extended beyond this length, because messages are cut anyway.
 const PATH_BYTES: usize = 1_000;
@@ -88,9 +91,10 @@ fn walk<'a>(
     Ok(walk.problems)
 }
 
-/// The index of the last segment, or `None` for the root.
+/// A place in the schema, such as `Order.items[].price`: the index of its last segment in `Walk::segments`, or `None` for the root.
 type Path = Option<usize>;
 
+/// One step of a path: `.name` for a field, `[]` for the items of an array, or `{}` for the values of a map.
 struct Segment<'a> {
     parent: Path,
     separator: &'static str,
@@ -109,10 +113,12 @@ struct Walk<'w, 'a, R> {
     writers: &'a Types,
     rules: &'w mut R,
     budget: &'w Budget,
+    /// The label of the reader's root type, with which every path starts.
     root: String,
     /// The segments of all paths.
     segments: Vec<Segment<'a>>,
     pending: VecDeque<PendingPair>,
+    /// The pairs of named types that have been queued.
     seen: HashSet<(TypeId, TypeId)>,
     problems: Vec<Incompatibility>,
 }
@@ -134,6 +140,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         Ok(())
     }
 
+    /// Returns a path that is one segment longer.
     fn extend(&mut self, path: Path, separator: &'static str, name: &'a str) -> Result<Path, SchemaError> {
         self.budget.reserve(ENTRY_BYTES / 2)?;
         self.segments.push(Segment { parent: path, separator, name });
@@ -157,11 +164,11 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     }
 
     fn compare(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
-        let own = &self.readers[reader];
-        let written = &self.writers[writer];
-        self.budget.spend(written.steps)?;
+        let reader_type = &self.readers[reader];
+        let writer_type = &self.writers[writer];
+        self.budget.spend(writer_type.steps)?;
 
-        match (&own.kind, &written.kind) {
+        match (&reader_type.kind, &writer_type.kind) {
             (_, Kind::Union(_)) if self.rules.needs_no_resolution(reader, writer)? => {}
             (_, Kind::Union(branches)) => {
                 for branch in branches {
@@ -171,30 +178,32 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
             (Kind::Union(_), _) => match self.rules.branch(reader, writer)? {
                 Some(branch) => self.enqueue(branch, writer, path)?,
                 None => {
-                    let kind = written.describe();
+                    let kind = writer_type.describe();
                     self.report(path, &format!("the reader's union lacks the writer's type {kind}{}", R::NOTE));
                 }
             },
             _ if !self.rules.matches(reader, writer) => {
-                let written = written.describe();
-                let own = own.describe();
-                self.report(path, &format!("the writer's type {written} cannot be read as {own}{}", R::NOTE));
+                let actual = writer_type.describe();
+                let expected = reader_type.describe();
+                self.report(path, &format!("the writer's type {actual} cannot be read as {expected}{}", R::NOTE));
             }
-            (Kind::Array(own), Kind::Array(written)) => {
+            (Kind::Array(reader_item), Kind::Array(writer_item)) => {
                 let path = self.extend(path, "[]", "")?;
-                self.enqueue(*own, *written, path)?;
+                self.enqueue(*reader_item, *writer_item, path)?;
             }
-            (Kind::Map(own), Kind::Map(written)) => {
+            (Kind::Map(reader_value), Kind::Map(writer_value)) => {
                 let path = self.extend(path, "{}", "")?;
-                self.enqueue(*own, *written, path)?;
+                self.enqueue(*reader_value, *writer_value, path)?;
             }
-            (Kind::Record(_), _) => self.compare_fields(own, writer, path)?,
-            (Kind::Enum { symbols: known, has_default: false }, Kind::Enum { symbols, .. }) => {
-                let missing: Vec<_> = symbols.names().filter(|symbol| known.position(symbol).is_none()).collect();
+            (Kind::Record(_), _) => self.compare_fields(reader_type, writer, path)?,
+            (Kind::Enum { symbols: reader_symbols, has_default: false }, Kind::Enum { symbols, .. }) => {
+                let missing: Vec<_> =
+                    symbols.names().filter(|symbol| reader_symbols.position(symbol).is_none()).collect();
                 if !missing.is_empty() {
                     self.report(path, &format!("the reader's enum has no default, and lacks {}", missing.join(", ")));
                 }
             }
+            // Primitive types, fixed types and enums with a default need only match.
             _ => {}
         }
         Ok(())
@@ -203,15 +212,17 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     fn compare_fields(&mut self, record: &'a Type, writer: TypeId, path: Path) -> Result<(), SchemaError> {
         self.budget.spend(record.steps)?;
         for (name, field) in record.fields() {
-            let reason = match self.rules.source(name, field, writer) {
-                Some(written) => {
-                    let path = self.extend(path, ".", name)?;
-                    self.enqueue(field.kind, written.kind, path)?;
-                    continue;
-                }
-                None if field.default.is_none() => format!("the reader has no default for it{}", R::NOTE),
-                None if self.rules.can_use_default(field)? => continue,
-                None => unusable_default(&self.readers[field.kind]),
+            if let Some(writer_field) = self.rules.source(name, field, writer) {
+                let path = self.extend(path, ".", name)?;
+                self.enqueue(field.kind, writer_field.kind, path)?;
+                continue;
+            }
+
+            // The writer lacks the field, so the reader needs a default that it can use.
+            let reason = match field.default {
+                None => format!("the reader has no default for it{}", R::NOTE),
+                Some(_) if self.rules.can_use_default(field)? => continue,
+                Some(_) => unusable_default(&self.readers[field.kind]),
             };
 
             let path = self.extend(path, ".", name)?;
@@ -224,6 +235,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     }
 }
 
+/// The message for a default that is not a value of its field's type.
 pub(super) fn unusable_default(kind: &Type) -> String {
     let advice = "correct it, or for null use a union that starts with \"null\"";
     format!("the reader's default is not a valid {}; {advice}", kind.label())

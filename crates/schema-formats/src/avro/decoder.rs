@@ -1,5 +1,8 @@
 //! Prints Avro records as JSON. Bytes are strings of the code points 0 to 255, as in Avro's JSON encoding. A union is printed as its
 //! plain value.
+//!
+//! The keys of an object may be printed in another order than they are read. So the decoder first prints each entry as it comes,
+//! and notes its range in the output. At the end of the map or record, it rearranges these ranges.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,7 +12,7 @@ use serde_json::Value;
 use super::AvroSchema;
 use super::limits::{MAX_RECORD_DEPTH, MAX_RECORD_GROWTH_BYTES};
 use super::logical::{Logical, print_duration, print_uuid};
-use super::types::{Kind, Type, TypeId, Types};
+use super::types::{Field, Kind, NamedList, Type, TypeId, Types};
 use crate::decimal::Decimal;
 use crate::exact_json::{push, push_comma, push_key, push_string};
 use crate::{Notation, SchemaError};
@@ -36,6 +39,7 @@ impl AvroSchema {
     }
 }
 
+/// The bytes that have not been read yet.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -83,6 +87,7 @@ impl<'a> Input<'a> {
         Ok(count.unsigned_abs())
     }
 
+    /// Reads an index, and returns the item of `choices` at that index. `what` names the item in an error.
     fn choice<'c, T>(&mut self, choices: &'c [T], what: &str) -> Result<&'c T, SchemaError> {
         choices.get(self.number::<usize>(what)?).ok_or_else(|| invalid(what))
     }
@@ -98,6 +103,7 @@ struct Decoder<'a> {
     order: FieldOrder,
     input: Input<'a>,
     out: String,
+    /// The largest allowed length of `out` (bytes).
     limit: usize,
 }
 
@@ -113,46 +119,55 @@ impl Decoder<'_> {
         match &self.types[id].kind {
             Kind::Union(branches) => {
                 let branch = self.input.choice(branches, "branch of a union")?;
-                self.value(*branch, depth)?;
+                self.value(*branch, depth)
             }
-            Kind::Array(item) => {
-                self.out.push('[');
-                while let count @ 1.. = self.input.block()? {
-                    for _ in 0..count {
-                        push_comma(&mut self.out);
-                        self.value(*item, depth + 1)?;
-                    }
-                }
-                self.out.push(']');
+            Kind::Array(item) => self.array(*item, depth),
+            Kind::Map(item) => self.map(*item, depth),
+            Kind::Record(fields) => self.record(fields, depth),
+            _ => self.scalar(&self.types[id]),
+        }
+    }
+
+    fn array(&mut self, item_type: TypeId, depth: usize) -> Result<(), SchemaError> {
+        self.out.push('[');
+        while let count @ 1.. = self.input.block()? {
+            for _ in 0..count {
+                push_comma(&mut self.out);
+                self.value(item_type, depth + 1)?;
             }
-            Kind::Map(item) => {
-                let start = self.out.len();
-                let mut entries = BTreeMap::new();
-                while let count @ 1.. = self.input.block()? {
-                    for _ in 0..count {
-                        let key = self.input.text()?;
-                        entries.insert(key, self.entry(key, *item, depth)?);
-                    }
-                }
-                self.finish_object(start, entries.into_values());
+        }
+        self.out.push(']');
+        Ok(())
+    }
+
+    fn map(&mut self, value_type: TypeId, depth: usize) -> Result<(), SchemaError> {
+        let start = self.out.len();
+        let mut entries = BTreeMap::new();
+        while let count @ 1.. = self.input.block()? {
+            for _ in 0..count {
+                let key = self.input.text()?;
+                entries.insert(key, self.entry(key, value_type, depth)?);
             }
-            Kind::Record(fields) => {
-                let start = self.out.len();
-                let entries = fields.entries.iter().map(|(name, field)| self.entry(name, field.kind, depth));
-                let entries = entries.collect::<Result<Vec<_>, _>>()?;
-                match self.order {
-                    FieldOrder::Sorted => {
-                        self.finish_object(start, fields.sorted.iter().map(|position| entries[*position].clone()))
-                    }
-                    FieldOrder::Declared => self.finish_object(start, entries.into_iter()),
-                }
+        }
+        self.finish_object(start, entries.into_values());
+        Ok(())
+    }
+
+    fn record(&mut self, fields: &NamedList<Field>, depth: usize) -> Result<(), SchemaError> {
+        let start = self.out.len();
+        let entries = fields.entries.iter().map(|(name, field)| self.entry(name, field.kind, depth));
+        let entries = entries.collect::<Result<Vec<_>, _>>()?;
+
+        match self.order {
+            FieldOrder::Sorted => {
+                self.finish_object(start, fields.sorted.iter().map(|position| entries[*position].clone()))
             }
-            _ => self.scalar(&self.types[id])?,
+            FieldOrder::Declared => self.finish_object(start, entries.into_iter()),
         }
         Ok(())
     }
 
-    /// Prints a key and its value, and returns where they are.
+    /// Prints a key and its value, and returns their range in `out`.
     fn entry(&mut self, key: &str, id: TypeId, depth: usize) -> Result<Range<usize>, SchemaError> {
         // The brace keeps `push_key` from writing a comma. `finish_object` drops it.
         self.out.push('{');
@@ -190,14 +205,18 @@ impl Decoder<'_> {
             Kind::Bytes => push_bytes(out, input.bytes()?, logical),
             Kind::Fixed(size) => push_bytes(out, input.take(*size)?, logical),
             Kind::String => push_string(out, input.text()?),
-            Kind::Enum { symbols, .. } => push_string(out, &input.choice(&symbols.entries, "symbol of an enum")?.0),
+            Kind::Enum { symbols, .. } => {
+                let (symbol, ()) = input.choice(&symbols.entries, "symbol of an enum")?;
+                push_string(out, symbol);
+            }
+            // Only `Kind::Null` is left, because `value` prints the types that have parts.
             _ => out.push_str("null"),
         }
         Ok(())
     }
 }
 
-/// The double with the same shortest text: 0.1 as a float is another number as a double.
+/// Converts a float to the double that prints the same. A cast would turn 0.1 into 0.10000000149011612.
 pub(super) fn widened(number: f32) -> f64 {
     number.to_string().parse().unwrap_or(f64::NAN)
 }
@@ -213,7 +232,7 @@ fn push_integer(out: &mut String, number: i64, logical: Option<Logical>) {
     }
 }
 
-/// Bytes that are no value of their logical type are printed as they are.
+/// Prints bytes as a value of their logical type, or as a plain string if they are not valid for that type.
 fn push_bytes(out: &mut String, bytes: &[u8], logical: Option<Logical>) {
     match logical.and_then(|logical| logical_json(bytes, logical)) {
         Some(json) => out.push_str(&json),

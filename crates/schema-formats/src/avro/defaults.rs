@@ -9,9 +9,10 @@ use super::types::{Field, Kind, TypeId, Types};
 use crate::exact_json::Json;
 use crate::{Budget, SchemaError};
 
+/// What Java needs a default for. It accepts different values for each purpose.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A reader fills in a missing field. It cuts off fractions, and takes other values for an empty array or map.
+    /// A reader fills in a missing field. It is lenient: it cuts off fractions, and treats a scalar as an empty array or map.
     Reading,
     /// The writer's schema is copied to apply aliases, which checks the JSON type of each default.
     Copying,
@@ -47,6 +48,7 @@ impl<'a> Defaults<'a> {
         Ok(None)
     }
 
+    /// Like [`Self::is_usable`], inside `depth` enclosing values. Caches the result.
     fn field(&mut self, field: &Field, depth: usize) -> Result<bool, SchemaError> {
         self.budget.spend(1)?;
         let Some(default) = &field.default else { return Ok(false) };
@@ -55,8 +57,8 @@ impl<'a> Defaults<'a> {
             return Ok(is_java_float(text));
         }
 
-        if let Some(known) = self.known.get(&std::ptr::from_ref(field)) {
-            return Ok(*known);
+        if let Some(is_usable) = self.known.get(&std::ptr::from_ref(field)) {
+            return Ok(*is_usable);
         }
 
         self.budget.reserve(ENTRY_BYTES / 2)?;
@@ -75,52 +77,69 @@ impl<'a> Defaults<'a> {
             _ => 1,
         })?;
 
+        use Purpose::{Copying, Reading};
         let types = self.types;
-        let is_reading = self.purpose == Purpose::Reading;
-        Ok(match (&types[id].kind, json) {
-            (Kind::Int, _) if !is_reading => json.integer::<i32>().is_some(),
-            (Kind::Long, _) if !is_reading => json.integer::<i64>().is_some(),
-            (Kind::Enum { symbols, .. }, Json::String(symbol)) => !is_reading || symbols.position(symbol).is_some(),
-            (Kind::Enum { .. }, _) => false,
-            (Kind::Array(item), Json::Array(items)) => self.all(*item, items.iter(), depth)?,
-            (Kind::Map(item), Json::Object(entries)) => {
-                self.all(*item, entries.iter().map(|(_, value)| value), depth)?
-            }
-            (Kind::Array(item), _) => {
-                is_reading && self.all(*item, json.entries().iter().map(|(_, value)| value), depth)?
-            }
-            (Kind::Map(_), _) => is_reading && json.items().is_empty(),
-            (Kind::Record(_), _) if !is_reading && !matches!(json, Json::Object(_)) => false,
-            (Kind::Record(fields), _) => {
-                self.budget.spend(types[id].steps)?;
-                for (name, field) in &fields.entries {
-                    let is_usable = match json.get(name) {
-                        Some(value) => self.value(field.kind, value, depth + 1)?,
-                        None => self.field(field, depth + 1)?,
-                    };
-                    if !is_usable {
-                        return Ok(false);
-                    }
-                }
-                true
-            }
-            (Kind::Union(branches), _) => {
-                for branch in branches {
-                    self.budget.spend(1)?;
-                    if may_hold(&types[*branch].kind, json) {
-                        // A reader tries no second branch.
-                        let is_usable = self.value(*branch, json, depth + 1)?;
-                        if is_usable || is_reading {
-                            return Ok(is_usable);
-                        }
-                    }
-                }
-                false
-            }
-            (kind, _) => may_hold(kind, json),
-        })
+        let entry_values = json.entries().iter().map(|(_, value)| value);
+        match (&types[id].kind, json, self.purpose) {
+            (Kind::Int, _, Copying) => Ok(json.integer::<i32>().is_some()),
+            (Kind::Long, _, Copying) => Ok(json.integer::<i64>().is_some()),
+
+            (Kind::Enum { .. }, Json::String(_), Copying) => Ok(true),
+            (Kind::Enum { symbols, .. }, Json::String(symbol), Reading) => Ok(symbols.position(symbol).is_some()),
+            (Kind::Enum { .. }, _, _) => Ok(false),
+
+            (Kind::Array(item), Json::Array(items), _) => self.all(*item, items.iter(), depth),
+            // A reader takes the values of an object as the items. A scalar has none.
+            (Kind::Array(item), _, Reading) => self.all(*item, entry_values, depth),
+            (Kind::Array(_), _, Copying) => Ok(false),
+
+            (Kind::Map(item), Json::Object(_), _) => self.all(*item, entry_values, depth),
+            (Kind::Map(_), _, Reading) => Ok(json.items().is_empty()),
+            (Kind::Map(_), _, Copying) => Ok(false),
+
+            (Kind::Record(_), Json::Object(_), _) | (Kind::Record(_), _, Reading) => self.record(id, json, depth),
+            (Kind::Record(_), _, Copying) => Ok(false),
+
+            (Kind::Union(branches), _, _) => self.union(branches, json, depth),
+            (kind, _, _) => Ok(may_hold(kind, json)),
+        }
     }
 
+    /// Whether each field of the record has an accepted value in `json`, or is left out and has a usable default.
+    fn record(&mut self, id: TypeId, json: &Json<'_>, depth: usize) -> Result<bool, SchemaError> {
+        let record = &self.types[id];
+        self.budget.spend(record.steps)?;
+        for (name, field) in record.fields() {
+            let is_usable = match json.get(name) {
+                Some(value) => self.value(field.kind, value, depth + 1)?,
+                None => self.field(field, depth + 1)?,
+            };
+            if !is_usable {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a branch of the union accepts `json`.
+    fn union(&mut self, branches: &[TypeId], json: &Json<'_>, depth: usize) -> Result<bool, SchemaError> {
+        for branch in branches {
+            self.budget.spend(1)?;
+            if !may_hold(&self.types[*branch].kind, json) {
+                continue;
+            }
+            if self.value(*branch, json, depth + 1)? {
+                return Ok(true);
+            }
+            // A reader tries no second branch.
+            if self.purpose == Purpose::Reading {
+                return Ok(false);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether Java accepts all these values for the type.
     fn all<'j>(
         &mut self,
         id: TypeId,
@@ -142,7 +161,7 @@ fn is_java_float(text: &str) -> bool {
     is_special || text.trim().trim_end_matches(['f', 'F', 'd', 'D']).parse().is_ok_and(f64::is_finite)
 }
 
-/// Java looks at the type of the JSON value only for these kinds.
+/// Whether the JSON value has the right type for this kind. Java checks that only for primitive and fixed types, so all others pass.
 fn may_hold(kind: &Kind, json: &Json<'_>) -> bool {
     match kind {
         Kind::Null => matches!(json, Json::Null),

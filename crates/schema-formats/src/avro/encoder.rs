@@ -1,4 +1,8 @@
 //! Encodes JSON as Avro records. A union is given as its plain value, or with the name of a branch, as in `{"string": "a"}`.
+//!
+//! For a plain value, the encoder finds the branch by trial: it writes the value with one branch after the other, and removes the
+//! output of each attempt that fails or is inexact. For that, the functions that write a value return its [`Loss`]: how much the
+//! encoded value differs from the given one. The loss of a record, array or map is the largest loss of its parts.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -82,16 +86,25 @@ impl fmt::Display for Place<'_> {
     }
 }
 
-/// The position of a union's branch, and the value for it.
-type Choice<'a> = (usize, &'a Json<'a>);
+/// A way to encode the value of a union.
+#[derive(Clone, Copy)]
+struct Choice<'a> {
+    /// The position of the branch in the union.
+    position: usize,
+    value: &'a Json<'a>,
+    /// Whether the JSON names the branch, as in `{"string": "a"}`. Then `value` is the inner value.
+    is_named: bool,
+}
 
 struct Encoder<'a> {
     types: &'a Types,
     out: Vec<u8>,
+    /// The first warning about a value in `out`.
     warning: Option<String>,
     /// The branches that were chosen, by union and value. Without them, nested unions would take exponential time.
     choices: HashMap<(TypeId, *const Json<'a>), Result<Choice<'a>, SchemaError>>,
     steps_left: usize,
+    /// The largest allowed length of `out` (bytes).
     limit: usize,
 }
 
@@ -108,34 +121,46 @@ impl<'a> Encoder<'a> {
         }
         self.steps_left -= 1;
 
-        let mut loss = Loss::None;
         match (&self.types[id].kind, json) {
-            (Kind::Union(branches), _) => loss = self.union(id, branches, json, place)?,
-            (Kind::Record(fields), Json::Object(_)) => loss = self.record(fields, json, place)?,
-            (Kind::Array(kind), Json::Array(items)) => {
-                self.start_block(items.len());
-                for (index, item) in items.iter().enumerate() {
-                    loss = loss.max(self.value(*kind, item, &place.child(Segment::Item(index)))?);
-                }
-                self.out.push(END_OF_BLOCKS);
-            }
-            (Kind::Map(kind), Json::Object(entries)) => {
-                self.start_block(entries.len());
-                for (key, value) in entries {
-                    write_bytes(&mut self.out, key.as_bytes());
-                    loss = loss.max(self.value(*kind, value, &place.child(Segment::Entry))?);
-                }
-                self.out.push(END_OF_BLOCKS);
-            }
-            _ => {
-                let written = scalars::write(&mut self.out, &self.types[id], json, place.notation);
-                let written = written.map_err(|reason| place.error(reason))?;
-                if self.warning.is_none() {
-                    self.warning = written.warning.map(|warning| format!("{place} {warning}"));
-                }
-                loss = written.loss;
-            }
+            (Kind::Union(branches), _) => self.union(id, branches, json, place),
+            (Kind::Record(fields), Json::Object(_)) => self.record(fields, json, place),
+            (Kind::Array(item_type), Json::Array(items)) => self.array(*item_type, items, place),
+            (Kind::Map(value_type), Json::Object(_)) => self.map(*value_type, json, place),
+            _ => self.scalar(id, json, place),
         }
+    }
+
+    /// Writes a value without parts. Also reports JSON of the wrong type for a record, array or map.
+    fn scalar(&mut self, id: TypeId, json: &Json<'_>, place: &Place<'_>) -> Result<Loss, SchemaError> {
+        let outcome = scalars::write(&mut self.out, &self.types[id], json, place.notation)
+            .map_err(|reason| place.error(reason))?;
+        if self.warning.is_none() {
+            self.warning = outcome.warning.map(|warning| format!("{place} {warning}"));
+        }
+        Ok(outcome.loss)
+    }
+
+    fn array(&mut self, item_type: TypeId, items: &'a [Json<'a>], place: &Place<'_>) -> Result<Loss, SchemaError> {
+        let mut loss = Loss::None;
+        self.start_block(items.len());
+        for (index, item) in items.iter().enumerate() {
+            let item_loss = self.value(item_type, item, &place.child(Segment::Item(index)))?;
+            loss = loss.max(item_loss);
+        }
+        self.out.push(END_OF_BLOCKS);
+        Ok(loss)
+    }
+
+    fn map(&mut self, value_type: TypeId, object: &'a Json<'a>, place: &Place<'_>) -> Result<Loss, SchemaError> {
+        let entries = object.entries();
+        let mut loss = Loss::None;
+        self.start_block(entries.len());
+        for (key, value) in entries {
+            write_bytes(&mut self.out, key.as_bytes());
+            let value_loss = self.value(value_type, value, &place.child(Segment::Entry))?;
+            loss = loss.max(value_loss);
+        }
+        self.out.push(END_OF_BLOCKS);
         Ok(loss)
     }
 
@@ -148,17 +173,17 @@ impl<'a> Encoder<'a> {
     fn record(
         &mut self,
         fields: &'a NamedList<Field>,
-        given: &'a Json<'a>,
+        object: &'a Json<'a>,
         place: &Place<'_>,
     ) -> Result<Loss, SchemaError> {
-        if let Some((unknown, _)) = given.entries().iter().find(|(key, _)| fields.position(key).is_none()) {
-            return Err(place.child(Segment::Field(unknown)).error("is not in the schema"));
+        if let Some((unknown_key, _)) = object.entries().iter().find(|(key, _)| fields.position(key).is_none()) {
+            return Err(place.child(Segment::Field(unknown_key)).error("is not in the schema"));
         }
 
         let mut loss = Loss::None;
         for (name, field) in &fields.entries {
             let place = place.child(Segment::Field(name));
-            match (given.get(name), &field.default) {
+            match (object.get(name), &field.default) {
                 (Some(value), _) => loss = loss.max(self.value(field.kind, value, &place)?),
                 (None, Some(default)) => {
                     let place = Place { segment: Segment::Default(name), notation: Notation::Underlying, ..place };
@@ -179,18 +204,12 @@ impl<'a> Encoder<'a> {
         place: &Place<'_>,
     ) -> Result<Loss, SchemaError> {
         let key = (id, std::ptr::from_ref(json));
-        if let Some(known) = self.choices.get(&key) {
-            return self.branch(branches, known.clone()?, place);
+        if let Some(cached_choice) = self.choices.get(&key) {
+            return self.branch(branches, cached_choice.clone()?, place);
         }
 
-        let named = match json.entries() {
-            [(name, value)] => branches
-                .iter()
-                .position(|branch| self.types[*branch].label() == *name)
-                .map(|position| (position, value)),
-            _ => None,
-        };
-        let unnamed = (0..branches.len()).map(|position| (position, json));
+        let named_choice = self.named_choice(branches, json);
+        let plain_choices = (0..branches.len()).map(|position| Choice { position, value: json, is_named: false });
         // Only the choices for arrays and objects are cached, because only these can contain further unions.
         let has_parts = matches!(json, Json::Array(_) | Json::Object(_));
 
@@ -198,22 +217,21 @@ impl<'a> Encoder<'a> {
         let had_warning = self.warning.is_some();
         let mut best: Option<(Loss, Choice<'a>)> = None;
         let mut reasons = Vec::new();
-        for (attempt, choice) in named.into_iter().chain(unnamed).enumerate() {
-            let (position, value) = choice;
-            let is_null_branch = matches!(self.types[branches[position]].kind, Kind::Null);
-            if is_null_branch && *value != Json::Null && branches.len() > 1 {
+        for choice in named_choice.into_iter().chain(plain_choices) {
+            // The reason "is not a valid null" would only clutter the reasons of the other branches.
+            let is_null_branch = matches!(self.types[branches[choice.position]].kind, Kind::Null);
+            if is_null_branch && *choice.value != Json::Null && branches.len() > 1 {
                 continue;
             }
 
-            let is_named = attempt == 0 && named.is_some();
             match self.branch(branches, choice, place) {
-                Ok(loss) if loss == Loss::None || is_named => {
+                Ok(loss) if loss == Loss::None || choice.is_named => {
                     if has_parts {
                         self.choices.insert(key, Ok(choice));
                     }
                     return Ok(loss);
                 }
-                Ok(loss) if best.is_none_or(|(least, _)| loss < least) => best = Some((loss, choice)),
+                Ok(loss) if best.is_none_or(|(best_loss, _)| loss < best_loss) => best = Some((loss, choice)),
                 Err(error) if self.steps_left == 0 => return Err(error),
                 Err(error) if reasons.len() < REPORTED_BRANCHES => reasons.push(error.to_string()),
                 Ok(_) | Err(_) => {}
@@ -226,6 +244,7 @@ impl<'a> Encoder<'a> {
             }
         }
 
+        // No branch holds the value exactly, so the closest one is written again.
         reasons.dedup();
         let choice = match best {
             Some((_, choice)) => Ok(choice),
@@ -238,13 +257,16 @@ impl<'a> Encoder<'a> {
         self.branch(branches, choice?, place)
     }
 
-    fn branch(
-        &mut self,
-        branches: &[TypeId],
-        (position, json): Choice<'a>,
-        place: &Place<'_>,
-    ) -> Result<Loss, SchemaError> {
-        write_long(&mut self.out, position as i64);
-        self.value(branches[position], json, place)
+    /// The branch that `json` names, if it is an object whose only key is the label of a branch.
+    fn named_choice(&self, branches: &[TypeId], json: &'a Json<'a>) -> Option<Choice<'a>> {
+        let [(name, value)] = json.entries() else { return None };
+        let position = branches.iter().position(|branch| self.types[*branch].label() == *name)?;
+        Some(Choice { position, value, is_named: true })
+    }
+
+    /// Writes the position of the chosen branch, and then its value.
+    fn branch(&mut self, branches: &[TypeId], choice: Choice<'a>, place: &Place<'_>) -> Result<Loss, SchemaError> {
+        write_long(&mut self.out, choice.position as i64);
+        self.value(branches[choice.position], choice.value, place)
     }
 }

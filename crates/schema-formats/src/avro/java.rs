@@ -3,8 +3,6 @@
 //! In a union, Java takes the branch with the writer's full name. If there is none, an enum or fixed type is unreadable, while
 //! for a record Java *attempts* the union's records by comparing their fields. An attempt computes the defaults of missing fields,
 //! so an invalid default makes Java fail even if it would have taken another branch.
-//!
-//! In this file, `own` is a type of the reader, and `written` one of the writer.
 
 use std::collections::HashMap;
 
@@ -25,9 +23,12 @@ pub(super) struct JavaRules<'a> {
     unions: Unions<'a>,
     layouts: Layouts,
     defaults: Defaults<'a>,
-    /// Whether the reader has a default that Java cannot use. Only then do the attempts matter whose branch is not taken.
+    /// Whether the reader has a default that Java cannot use. If so, all of Java's attempts are repeated here, even those that do not
+    /// affect the choice of a branch, because each may run into that default.
     has_unusable_default: bool,
+    /// The cached results of [`Self::attempt`], by the reader's and the writer's record.
     attempts: HashMap<(TypeId, TypeId), Attempt>,
+    /// The number of nested calls of [`Self::resolves`].
     depth: usize,
     /// Why Java fails before it reads any record.
     pub(super) failure: Option<Incompatibility>,
@@ -37,7 +38,9 @@ pub(super) struct JavaRules<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Attempt {
     Fits,
+    /// Both records have a field whose types do not fit.
     FieldDiffers,
+    /// The writer lacks a field for which the reader has no default. This takes precedence over `FieldDiffers`.
     FieldMissing,
 }
 
@@ -59,41 +62,32 @@ impl<'a> JavaRules<'a> {
         })
     }
 
+    /// Compares the fields of two records. Sets `failure` if that needs a default that Java cannot use.
     fn attempt(&mut self, reader: TypeId, writer: TypeId) -> Result<Attempt, SchemaError> {
         self.budget.spend(1)?;
-        if let Some(known) = self.attempts.get(&(reader, writer)) {
-            return Ok(*known);
+        if let Some(cached_attempt) = self.attempts.get(&(reader, writer)) {
+            return Ok(*cached_attempt);
         }
 
         let record = &self.readers[reader];
         self.budget.spend(record.steps)?;
         self.budget.reserve(ENTRY_BYTES / 2)?;
 
-        // A recursive record fits until its other fields are tried.
+        // `Fits` is cached first, so that the recursion ends at a field that refers to this record.
         let mut attempt = Attempt::Fits;
         self.attempts.insert((reader, writer), attempt);
         for (name, field) in record.fields() {
-            if let Some(written) = self.writer.field(writer, name) {
-                let resolves = self.resolves(field.kind, written.kind)?;
-                if !resolves && attempt == Attempt::Fits {
-                    attempt = Attempt::FieldDiffers;
+            match self.writer.field(writer, name) {
+                Some(writer_field) => {
+                    let resolves = self.resolves(field.kind, writer_field.kind)?;
+                    if !resolves && attempt == Attempt::Fits {
+                        attempt = Attempt::FieldDiffers;
+                    }
                 }
-                continue;
-            }
-            if field.default.is_none() {
-                attempt = Attempt::FieldMissing;
-                continue;
-            }
-
-            // Defaults after a missing field do not count, and only the first failure is reported.
-            if attempt == Attempt::FieldMissing || self.failure.is_some() {
-                continue;
-            }
-            if !self.defaults.is_usable(field)? {
-                let written = self.writer.types[writer].label();
-                let reason = unusable_default(&self.readers[field.kind]);
-                let reason = format!("Java tries this record for the writer's {written} in a union, and {reason}");
-                self.failure = Some(Incompatibility::new(&format!("{}.{name}", record.label()), reason));
+                None if field.default.is_none() => attempt = Attempt::FieldMissing,
+                // Java computes no defaults after a missing field.
+                None if attempt == Attempt::FieldMissing => {}
+                None => self.note_unusable_default(reader, name, field, writer)?,
             }
         }
 
@@ -101,15 +95,37 @@ impl<'a> JavaRules<'a> {
         Ok(attempt)
     }
 
+    /// Sets `failure` if Java cannot use the default of this field of the reader's record. An earlier failure is kept.
+    fn note_unusable_default(
+        &mut self,
+        reader: TypeId,
+        name: &str,
+        field: &Field,
+        writer: TypeId,
+    ) -> Result<(), SchemaError> {
+        if self.failure.is_some() || self.defaults.is_usable(field)? {
+            return Ok(());
+        }
+
+        let writer_label = self.writer.types[writer].label();
+        let problem = unusable_default(&self.readers[field.kind]);
+        let reason = format!("Java tries this record for the writer's {writer_label} in a union, and {problem}");
+        let path = format!("{}.{name}", self.readers[reader].label());
+        self.failure = Some(Incompatibility::new(&path, reason));
+        Ok(())
+    }
+
     /// Whether the types of two fields fit. For that, Java does not look into arrays, maps and the writer's unions.
+    /// Attempts the records that it meets, and so may set `failure`.
     fn resolves(&mut self, reader: TypeId, writer: TypeId) -> Result<bool, SchemaError> {
         self.depth += 1;
         check_depth(self.depth)?;
-        let written = &self.writer.types[writer];
-        self.budget.spend(written.name.as_ref().map_or(1, |name| name.steps()))?;
+        let writer_type = &self.writer.types[writer];
+        self.budget.spend(writer_type.name.as_ref().map_or(1, |name| name.steps()))?;
 
+        // Pairs of a reader's and a writer's type that are nested in these two.
         let mut parts = Vec::new();
-        let resolves = match (&self.readers[reader].kind, &written.kind) {
+        let resolves = match (&self.readers[reader].kind, &writer_type.kind) {
             (_, Kind::Union(branches)) => {
                 if self.has_unusable_default && !self.needs_no_resolution(reader, writer)? {
                     parts.extend(branches.iter().map(|branch| (reader, *branch)));
@@ -123,8 +139,8 @@ impl<'a> JavaRules<'a> {
                 }
                 None => false,
             },
-            (Kind::Array(own), Kind::Array(written)) | (Kind::Map(own), Kind::Map(written)) => {
-                parts.push((*own, *written));
+            (Kind::Array(reader_item), Kind::Array(writer_item)) | (Kind::Map(reader_item), Kind::Map(writer_item)) => {
+                parts.push((*reader_item, *writer_item));
                 true
             }
             (Kind::Record(_), Kind::Record(_)) => self.attempt(reader, writer)? != Attempt::FieldMissing,
@@ -141,15 +157,17 @@ impl<'a> JavaRules<'a> {
         Ok(resolves)
     }
 
+    /// Whether the reader's kind reads the writer's, and their short names are equal. Java ignores the names of records here.
     fn has_kind_and_name(&self, reader: TypeId, writer: TypeId) -> bool {
-        let own = &self.readers[reader];
-        if !own.kind.reads(&self.writer.types[writer].kind) {
+        let reader_type = &self.readers[reader];
+        if !reader_type.kind.reads(&self.writer.types[writer].kind) {
             return false;
         }
-        matches!(own.kind, Kind::Record(_))
-            || own.short_name() == self.writer.name(writer).map(|name| name.short.as_str())
+        matches!(reader_type.kind, Kind::Record(_))
+            || reader_type.short_name() == self.writer.name(writer).map(|name| name.short.as_str())
     }
 
+    /// Attempts the reader's records in order, and returns the first that fits the writer's record.
     fn first_that_fits<'r>(
         &mut self,
         records: impl Iterator<Item = &'r TypeId>,
@@ -171,9 +189,9 @@ impl<'a> Rules<'a> for JavaRules<'a> {
         " (as Java resolves unions and aliases; after a change of a namespace, add the old full name as an alias)";
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
-        // With another scale, Java reads another number.
+        // Java would read a decimal with another scale as a different number, so that counts as a mismatch.
         let has_same_scale = match (self.readers[reader].decimal(), self.writer.types[writer].decimal()) {
-            (Some((_, own_scale)), Some((_, written_scale))) => own_scale == written_scale,
+            (Some((_, reader_scale)), Some((_, writer_scale))) => reader_scale == writer_scale,
             _ => true,
         };
         self.has_kind_and_name(reader, writer) && has_same_scale
@@ -181,35 +199,38 @@ impl<'a> Rules<'a> for JavaRules<'a> {
 
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError> {
         let readers = self.readers;
-        let written = &self.writer.types[writer].kind;
+        let writer_kind = &self.writer.types[writer].kind;
         let branches = self.unions.get(readers, union, self.budget)?;
-        let has_kind = |branch: &TypeId| readers[*branch].kind.name() == written.name();
+        let has_kind = |branch: &TypeId| readers[*branch].kind.name() == writer_kind.name();
 
         let Some(name) = self.writer.name(writer) else {
             // A branch of the same kind wins over one to which the writer's kind is promoted.
-            if let Some(same) = branches.unnamed.iter().copied().find(has_kind) {
-                return Ok(Some(same));
+            if let Some(branch) = branches.unnamed.iter().copied().find(has_kind) {
+                return Ok(Some(branch));
             }
-            return Ok(branches.unnamed.iter().copied().find(|branch| readers[*branch].kind.reads(written)));
+            return Ok(branches.unnamed.iter().copied().find(|branch| readers[*branch].kind.reads(writer_kind)));
         };
 
-        let exact = branches.positions.get(name).map(|position| readers[union].branches()[*position]).filter(has_kind);
-        if !matches!(written, Kind::Record(_)) {
-            return Ok(exact);
+        let full_name_match =
+            branches.positions.get(name).map(|position| readers[union].branches()[*position]).filter(has_kind);
+        if !matches!(writer_kind, Kind::Record(_)) {
+            return Ok(full_name_match);
         }
 
-        // Java also tries the records before the exact one, and may fail at their defaults.
+        // Java also attempts the records before that match. These attempts matter only because they may set `failure`.
         if self.has_unusable_default {
-            for record in branches.records.iter().take_while(|record| Some(**record) != exact) {
+            for record in branches.records.iter().take_while(|record| Some(**record) != full_name_match) {
                 self.attempt(*record, writer)?;
             }
         }
-        if exact.is_some() {
-            return Ok(exact);
+        if full_name_match.is_some() {
+            return Ok(full_name_match);
         }
 
         // The last fitting record with the same short name wins, or else the first fitting record of any name.
-        match self.first_that_fits(branches.namesakes(name, None).iter().rev(), writer)? {
+        let fixed_size = None;
+        let namesakes = branches.namesakes(name, fixed_size);
+        match self.first_that_fits(namesakes.iter().rev(), writer)? {
             Some(namesake) => Ok(Some(namesake)),
             None => self.first_that_fits(branches.records.iter(), writer),
         }

@@ -1,5 +1,9 @@
 //! Finds types of a reader and a writer that have the same *layout*: they differ at most in namespaces. If two unions have the
 //! same layout, Java matches their branches by position.
+//!
+//! Types may be recursive, so a comparison has two steps:
+//! 1. Visit all pairs of *parts* (items, branches and fields). Cache each pair as equal, and collect those that differ.
+//! 2. Correct the cache: mark the differing pairs as unequal, and also all pairs that contain them.
 
 use std::collections::HashMap;
 
@@ -27,6 +31,7 @@ struct PendingPair {
 }
 
 impl Layouts {
+    /// Whether the two types of `root` have the same layout.
     pub(super) fn are_equal(
         &mut self,
         root: Pair,
@@ -34,90 +39,102 @@ impl Layouts {
         writer: &Renamed<'_>,
         budget: &Budget,
     ) -> Result<bool, SchemaError> {
-        // Types may be recursive, so pairs count as equal until a difference in their parts is found.
         let mut pending = vec![PendingPair { pair: root, parent: None }];
-        let mut different = Vec::new();
+        let mut unequal_pairs = Vec::new();
         let mut parents = HashMap::<Pair, Vec<Pair>>::new();
         while let Some(PendingPair { pair, parent }) = pending.pop() {
             budget.spend(PAIR_STEPS)?;
-            let (own_id, written_id) = pair;
-            let own = &readers[own_id];
-            let written = &writer.types[written_id];
-            if own.kind.name() != written.kind.name() {
+            let (reader_id, writer_id) = pair;
+            let reader_type = &readers[reader_id];
+            let writer_type = &writer.types[writer_id];
+            if reader_type.kind.name() != writer_type.kind.name() {
                 // This pair needs no entry in the cache, so its parent is marked directly.
-                different.push(parent.unwrap_or(pair));
+                unequal_pairs.push(parent.unwrap_or(pair));
                 continue;
             }
-            let is_primitive =
-                own.name.is_none() && !matches!(own.kind, Kind::Array(_) | Kind::Map(_) | Kind::Union(_));
+            let is_primitive = reader_type.name.is_none()
+                && !matches!(reader_type.kind, Kind::Array(_) | Kind::Map(_) | Kind::Union(_));
             if is_primitive {
                 continue;
             }
 
             budget.reserve(ENTRY_BYTES)?;
             parents.entry(pair).or_default().extend(parent);
-            match self.is_equal.get(&pair) {
-                Some(true) => {}
-                Some(false) => different.extend(parent),
-                None => {
-                    self.is_equal.insert(pair, true);
-                    budget.spend(written.steps)?;
-                    match parts(pair, readers, writer) {
-                        Some(parts) => {
-                            pending.extend(parts.into_iter().map(|part| PendingPair { pair: part, parent: Some(pair) }))
-                        }
-                        None => different.push(pair),
-                    }
+            if let Some(&is_equal) = self.is_equal.get(&pair) {
+                if !is_equal && let Some(parent) = parent {
+                    unequal_pairs.push(parent);
                 }
+                continue;
+            }
+
+            self.is_equal.insert(pair, true);
+            budget.spend(writer_type.steps)?;
+            match parts(pair, readers, writer) {
+                Some(parts) => {
+                    pending.extend(parts.into_iter().map(|part| PendingPair { pair: part, parent: Some(pair) }))
+                }
+                None => unequal_pairs.push(pair),
             }
         }
 
-        // A difference spreads to all pairs that contain the differing one.
-        while let Some(pair) = different.pop() {
-            self.is_equal.insert(pair, false);
-            different.extend(parents.remove(&pair).unwrap_or_default());
-        }
-
+        self.mark_unequal(unequal_pairs, parents);
         // Equal primitive types have no entry.
         Ok(self.is_equal.get(&root).copied().unwrap_or(true))
+    }
+
+    /// Caches these pairs as unequal, and also their parents at all levels.
+    fn mark_unequal(&mut self, mut pairs: Vec<Pair>, mut parents: HashMap<Pair, Vec<Pair>>) {
+        while let Some(pair) = pairs.pop() {
+            self.is_equal.insert(pair, false);
+            pairs.extend(parents.remove(&pair).unwrap_or_default());
+        }
     }
 }
 
 /// Pairs up the items, branches or fields of two types of the same kind. `None` if the types themselves differ.
-fn parts((reader, id): Pair, readers: &Types, writer: &Renamed<'_>) -> Option<Vec<Pair>> {
-    let own = &readers[reader];
-    let written = &writer.types[id];
-    if own.short_name() != writer.name(id).map(|name| name.short.as_str()) || own.size() != written.size() {
+fn parts(pair: Pair, readers: &Types, writer: &Renamed<'_>) -> Option<Vec<Pair>> {
+    let (reader_id, writer_id) = pair;
+    let reader_type = &readers[reader_id];
+    let writer_type = &writer.types[writer_id];
+    let writer_short_name = writer.name(writer_id).map(|name| name.short.as_str());
+    if reader_type.short_name() != writer_short_name || reader_type.size() != writer_type.size() {
         return None;
     }
 
-    match (&own.kind, &written.kind) {
-        (Kind::Array(own), Kind::Array(written)) | (Kind::Map(own), Kind::Map(written)) => Some(vec![(*own, *written)]),
-        (Kind::Union(own), Kind::Union(written)) => {
-            if own.len() != written.len() {
+    match (&reader_type.kind, &writer_type.kind) {
+        (Kind::Array(reader_item), Kind::Array(writer_item)) | (Kind::Map(reader_item), Kind::Map(writer_item)) => {
+            Some(vec![(*reader_item, *writer_item)])
+        }
+        (Kind::Union(reader_branches), Kind::Union(writer_branches)) => {
+            if reader_branches.len() != writer_branches.len() {
                 return None;
             }
-            Some(own.iter().copied().zip(written.iter().copied()).collect())
+            Some(reader_branches.iter().copied().zip(writer_branches.iter().copied()).collect())
         }
-        (Kind::Enum { symbols: own, .. }, Kind::Enum { symbols: written, .. }) => {
-            if own.entries == written.entries {
-                Some(Vec::new())
-            } else {
-                None
-            }
+        (Kind::Enum { symbols: reader_symbols, .. }, Kind::Enum { symbols: writer_symbols, .. }) => {
+            if reader_symbols.entries == writer_symbols.entries { Some(Vec::new()) } else { None }
         }
-        _ if own.fields().len() != written.fields().len() => None,
-        _ => {
-            let mut pairs = Vec::new();
-            for ((name, own), (_, written)) in own.fields().iter().zip(written.fields()) {
-                // The field has to get its value from the writer's field at the same position.
-                let source = writer.field(id, name)?;
-                if !std::ptr::eq(source, written) {
-                    return None;
-                }
-                pairs.push((own.kind, written.kind));
-            }
-            Some(pairs)
-        }
+        // Records and fixed types are left. A fixed type has no fields, and so no parts.
+        _ => field_pairs(pair, readers, writer),
     }
+}
+
+/// Pairs up the types of the fields of two records. `None` if the fields differ in number, names or order.
+fn field_pairs((reader_id, writer_id): Pair, readers: &Types, writer: &Renamed<'_>) -> Option<Vec<Pair>> {
+    let reader_fields = readers[reader_id].fields();
+    let writer_fields = writer.types[writer_id].fields();
+    if reader_fields.len() != writer_fields.len() {
+        return None;
+    }
+
+    let mut pairs = Vec::new();
+    for ((name, reader_field), (_, writer_field)) in reader_fields.iter().zip(writer_fields) {
+        // The field has to get its value from the writer's field at the same position.
+        let source = writer.field(writer_id, name)?;
+        if !std::ptr::eq(source, writer_field) {
+            return None;
+        }
+        pairs.push((reader_field.kind, writer_field.kind));
+    }
+    Some(pairs)
 }

@@ -10,6 +10,8 @@ use super::types::Kind;
 use crate::exact_json::Json;
 
 const DAY_NANOS: i128 = 86_400_000_000_000;
+/// Nanoseconds have this many digits after the seconds.
+const NANO_DIGITS: usize = 9;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Logical {
@@ -25,7 +27,7 @@ pub(super) enum Logical {
     Duration,
 }
 
-/// A date or a time. The number is that of the digits after the seconds.
+/// A date or a time. The number says how many digits follow the seconds: 3 for milliseconds, 6 for microseconds, 9 for nanoseconds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Temporal {
     Date,
@@ -75,29 +77,31 @@ impl Logical {
 }
 
 impl Temporal {
+    /// The unit in which this type counts, in nanoseconds.
     fn unit_nanos(self) -> i128 {
         match self {
             Self::Date => DAY_NANOS,
             Self::Time(digits) | Self::Timestamp(digits) | Self::LocalTimestamp(digits) => {
-                10i128.pow(9 - u32::from(digits))
+                10i128.pow(NANO_DIGITS as u32 - u32::from(digits))
             }
         }
     }
 
     /// Returns `None` for an invalid text, and for a time that is more precise than the type.
     pub(super) fn parse(self, text: &str) -> Option<i64> {
-        let full = match self {
+        let timestamp = match self {
             Self::Date => format!("{text}T00:00:00Z"),
             Self::Time(_) => format!("1970-01-01T{text}Z"),
             Self::Timestamp(_) => text.replacen(' ', "T", 1),
             Self::LocalTimestamp(_) => text.replacen(' ', "T", 1) + "Z",
         };
 
-        // The parser drops digits after the ninth.
+        // The parser silently drops what is finer than nanoseconds, so those digits are checked here.
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
-        let is_cut = fraction.bytes().take_while(u8::is_ascii_digit).skip(9).any(|digit| digit != b'0');
-        let nanos = OffsetDateTime::parse(&full, &Rfc3339).ok()?.unix_timestamp_nanos();
-        if is_cut || nanos % self.unit_nanos() != 0 {
+        let is_finer_than_nanos =
+            fraction.bytes().take_while(u8::is_ascii_digit).skip(NANO_DIGITS).any(|digit| digit != b'0');
+        let nanos = OffsetDateTime::parse(&timestamp, &Rfc3339).ok()?.unix_timestamp_nanos();
+        if is_finer_than_nanos || nanos % self.unit_nanos() != 0 {
             return None;
         }
         (nanos / self.unit_nanos()).try_into().ok()
@@ -134,8 +138,9 @@ impl Temporal {
 }
 
 pub(super) fn parse_uuid(text: &str) -> Option<Vec<u8>> {
-    let has_groups = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.starts_with('+');
-    if !has_groups {
+    let has_groups = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    // `from_str_radix` would accept a plus sign.
+    if !has_groups || text.starts_with('+') {
         return None;
     }
     let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
@@ -149,25 +154,32 @@ pub(super) fn print_uuid(bytes: &[u8]) -> Option<String> {
 
 /// Parses a duration of ISO 8601 into Avro's three numbers: months, days and milliseconds.
 pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
+    /// The pattern's group for the digits after the seconds.
+    const FRACTION_GROUP: usize = 8;
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let pattern =
             r"^P(?:(\d+)Y)?(?:(\d+)M)?(?:(\d+)W)?(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,3}))?S)?)?$";
         Regex::new(pattern).expect("the pattern is valid")
     });
+
+    // The pattern also matches a `P` or `T` that no number follows, which is invalid.
     if text.ends_with(['P', 'T']) {
         return None;
     }
-    let found = PATTERN.captures(text)?;
+    let groups = PATTERN.captures(text)?;
 
     let mut numbers = [0u64; 8];
-    for (number, group) in numbers.iter_mut().zip(found.iter().skip(1)) {
+    for (number, group) in numbers.iter_mut().zip(groups.iter().skip(1)) {
         if let Some(digits) = group {
             *number = digits.as_str().parse::<u32>().ok()?.into();
         }
     }
     let [years, months, weeks, days, hours, minutes, seconds, fraction] = numbers;
-    let fraction_digits = found.get(8).map_or(0, |digits| digits.as_str().chars().count() as u32);
-    let millis = ((hours * 60 + minutes) * 60 + seconds) * 1_000 + fraction * 10u64.pow(3 - fraction_digits);
+
+    // The fraction is padded to three digits: ".5" is 500 ms.
+    let fraction_digits = groups.get(FRACTION_GROUP).map_or(0, |digits| digits.as_str().chars().count() as u32);
+    let fraction_millis = fraction * 10u64.pow(3 - fraction_digits);
+    let millis = ((hours * 60 + minutes) * 60 + seconds) * 1_000 + fraction_millis;
 
     let mut bytes = Vec::new();
     for part in [years * 12 + months, weeks * 7 + days, millis] {
@@ -177,6 +189,8 @@ pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
 }
 
 pub(super) fn print_duration(bytes: &[u8]) -> Option<String> {
-    let [months, days, millis] = <[[u8; 4]; 3]>::try_from(bytes.as_chunks().0).ok()?.map(u32::from_le_bytes);
+    let (chunks, _) = bytes.as_chunks::<4>();
+    let &[months, days, millis] = chunks else { return None };
+    let [months, days, millis] = [months, days, millis].map(u32::from_le_bytes);
     Some(format!("P{months}M{days}DT{}.{:03}S", millis / 1_000, millis % 1_000))
 }

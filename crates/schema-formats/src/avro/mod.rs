@@ -29,6 +29,7 @@ use printer::Style;
 use types::{TypeId, Types};
 
 pub(crate) struct AvroSchema {
+    /// The normalized text, in which referenced types are only named.
     pub(crate) text: String,
     /// The schema's text with the definitions of referenced types.
     pub(crate) resolved: String,
@@ -72,7 +73,7 @@ impl AvroSchema {
         Ok((Self { text, resolved, types, root, invalid_name }, bytes))
     }
 
-    /// Other registries have stored schemas with any names, so only new ones are checked.
+    /// Refuses invalid names in a new schema. Parsing accepts them, because other registries have stored such schemas.
     pub(crate) fn validate(&self) -> Result<(), SchemaError> {
         match &self.invalid_name {
             Some(error) => Err(error.clone()),
@@ -81,7 +82,7 @@ impl AvroSchema {
     }
 }
 
-/// Says more about an invalid schema, and leaves errors of the budget as they are.
+/// Rewrites the reason of an invalid schema with `describe`. Errors of the budget stay as they are.
 fn described(error: SchemaError, describe: impl FnOnce(&str) -> String) -> SchemaError {
     match error {
         SchemaError::Invalid(reason) => SchemaError::new(describe(&reason)),

@@ -9,6 +9,7 @@ use crate::exact_json::Json;
 use crate::{Budget, SchemaError};
 
 pub(super) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+/// The kinds of types that have a name.
 pub(super) const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
 /// Memory for a name in the tables of this module (bytes).
 const ENTRY_BYTES: usize = 256;
@@ -20,11 +21,13 @@ pub(super) struct TypeName<'a> {
 }
 
 impl<'a> TypeName<'a> {
+    /// Splits a full name at its last dot. A name without a dot is in the `enclosing` namespace.
     pub(super) fn parse(name: &'a str, enclosing: &'a str) -> Self {
         let (namespace, name) = name.rsplit_once('.').unwrap_or((enclosing, name));
         Self { namespace, name }
     }
 
+    /// The name that the definition of a record, enum or fixed type declares.
     pub(super) fn of(definition: &'a Json<'a>, enclosing: &'a str) -> Result<Self, SchemaError> {
         let name = definition.text("name").filter(|name| !name.is_empty() && !name.ends_with('.'));
         let name = name.ok_or_else(|| SchemaError::new("a record, enum or fixed has no \"name\""))?;
@@ -94,20 +97,20 @@ impl<'a> Definitions<'a> {
 
 /// Collects the definitions of all named types, at any depth.
 fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, SchemaError> {
-    let mut found = ByName::new();
+    let mut definitions = ByName::new();
     // Each entry is a list of schemas with their enclosing namespace. A list is visited from the back, one schema at a time.
     let mut pending = vec![(schemas, "")];
     while let Some((siblings, mut namespace)) = pending.pop() {
-        let Some((schema, earlier)) = siblings.split_last() else { continue };
+        let Some((schema, earlier_siblings)) = siblings.split_last() else { continue };
         budget.spend(2)?;
-        pending.push((earlier, namespace));
+        pending.push((earlier_siblings, namespace));
 
         if schema.text("type").is_some_and(|kind| NAMED.contains(&kind))
             && let Ok(name) = TypeName::of(schema, namespace)
         {
             budget.spend(steps_for(name.len()))?;
             budget.reserve(ENTRY_BYTES)?;
-            found.insert(name, schema);
+            definitions.insert(name, schema);
             namespace = name.namespace;
         }
 
@@ -118,10 +121,10 @@ fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, S
             }
         }
     }
-    Ok(found)
+    Ok(definitions)
 }
 
-/// Counts the work on one type, at this level of nesting.
+/// Checks the nesting depth of a type, and charges the budget for visiting it.
 pub(super) fn enter(depth: usize, namespace: &str, budget: &Budget) -> Result<(), SchemaError> {
     if depth > MAX_DEPTH {
         return Err(SchemaError::new(format!("types are nested deeper than {MAX_DEPTH} levels")));

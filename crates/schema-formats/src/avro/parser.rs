@@ -1,4 +1,7 @@
 //! Builds the types of a schema from its JSON, and checks its structure.
+//!
+//! The parser descends recursively. Each function that parses a type adds it to one list, and returns its index there. A named type
+//! is parsed at its first use, even if its definition comes later or is in a referenced schema.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,6 +20,7 @@ const NAME_BYTES: usize = 112;
 pub(super) struct Parsed {
     pub(super) types: Types,
     pub(super) root: TypeId,
+    /// The error for the first name that Java refuses. It does not stop the parser.
     pub(super) invalid_name: Option<SchemaError>,
     /// The memory that the types take.
     pub(super) bytes: usize,
@@ -50,10 +54,12 @@ struct Parser<'a> {
     types: Types,
     /// The named types so far, each with the JSON of its first definition.
     defined: HashMap<TypeName<'a>, (TypeId, &'a Json<'a>)>,
+    /// One copy of each namespace, which its names share.
     namespaces: HashMap<&'a str, Arc<str>>,
     /// The primitive types without a logical type, which all their uses share.
     primitives: HashMap<&'a str, TypeId>,
     invalid_name: Option<SchemaError>,
+    /// The memory that the finished schema keeps.
     bytes: usize,
     depth: usize,
 }
@@ -73,12 +79,14 @@ impl<'a> Parser<'a> {
         Ok(self.types.len() - 1)
     }
 
+    /// Copies a name, and charges the budget for the copy.
     fn copy(&mut self, name: &str) -> Result<String, SchemaError> {
         self.budget.spend(4 * steps_for(name.len()))?;
         self.reserve(NAME_BYTES + name.len())?;
         Ok(name.to_owned())
     }
 
+    /// Makes an owned [`Name`], and charges the budget for it.
     fn name(&mut self, name: TypeName<'a>) -> Result<Name, SchemaError> {
         self.budget.spend(steps_for(name.len()))?;
         if !self.namespaces.contains_key(name.namespace) {
@@ -101,21 +109,12 @@ impl<'a> Parser<'a> {
         id
     }
 
+    /// Resolves the name of a primitive or named type. `schema` is the JSON that has the name, and perhaps a logical type.
     fn by_name(&mut self, name: &'a str, schema: &Json<'_>, namespace: &'a str) -> Result<TypeId, SchemaError> {
         use Kind::{Boolean, Bytes, Double, Float, Int, Long, Null, String};
         let mut primitives = [Null, Boolean, Int, Long, Float, Double, Bytes, String].into_iter();
         if let Some(kind) = primitives.find(|kind| kind.name() == name) {
-            let logical = Logical::of(schema, &kind);
-            if logical.is_none()
-                && let Some(shared) = self.primitives.get(name)
-            {
-                return Ok(*shared);
-            }
-            let id = self.add(Type { logical, ..Type::unnamed(kind) })?;
-            if logical.is_none() {
-                self.primitives.insert(name, id);
-            }
-            return Ok(id);
+            return self.primitive(kind, schema);
         }
 
         match self.definitions.find(name, namespace, |name| self.defined.contains_key(&name))? {
@@ -125,6 +124,21 @@ impl<'a> Parser<'a> {
                 Ok(id)
             }
         }
+    }
+
+    fn primitive(&mut self, kind: Kind, schema: &Json<'_>) -> Result<TypeId, SchemaError> {
+        let logical = Logical::of(schema, &kind);
+        if logical.is_some() {
+            return self.add(Type { logical, ..Type::unnamed(kind) });
+        }
+
+        let name = kind.name();
+        if let Some(shared_id) = self.primitives.get(name) {
+            return Ok(*shared_id);
+        }
+        let id = self.add(Type::unnamed(kind))?;
+        self.primitives.insert(name, id);
+        Ok(id)
     }
 
     fn union(&mut self, branches: &'a [Json<'a>], namespace: &'a str) -> Result<TypeId, SchemaError> {
@@ -151,14 +165,14 @@ impl<'a> Parser<'a> {
 
     fn object(&mut self, object: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
         let kind = object.text("type").ok_or_else(|| SchemaError::new("an object has no \"type\" that is a name"))?;
-        let mut inner = |key| {
+        let mut parse_inner = |key| {
             let inner = object.get(key).ok_or_else(|| SchemaError::new(format!("type {kind} needs {key:?}")))?;
             self.schema(inner, namespace)
         };
 
         let kind = match kind {
-            "array" => Kind::Array(inner("items")?),
-            "map" => Kind::Map(inner("values")?),
+            "array" => Kind::Array(parse_inner("items")?),
+            "map" => Kind::Map(parse_inner("values")?),
             _ if NAMED.contains(&kind) => return self.named(object, TypeName::of(object, namespace)?),
             _ => return self.by_name(kind, object, namespace),
         };
@@ -167,12 +181,12 @@ impl<'a> Parser<'a> {
 
     /// Defines a record, enum or fixed type. A name may be defined again, if both definitions agree.
     fn named(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<TypeId, SchemaError> {
-        if let Some(&(id, first)) = self.defined.get(&name) {
-            if std::ptr::eq(first, object) || self.definitions.is_referenced(name) {
+        if let Some(&(id, first_definition)) = self.defined.get(&name) {
+            if std::ptr::eq(first_definition, object) || self.definitions.is_referenced(name) {
                 return Ok(id);
             }
-            let again = self.contents(object, name)?;
-            return if self.is_same(&self.types[id], &again) {
+            let redefinition = self.contents(object, name)?;
+            return if self.is_same(&self.types[id], &redefinition) {
                 Ok(id)
             } else {
                 Err(SchemaError::new(format!("type {name} is defined twice, in different ways")))
@@ -190,56 +204,35 @@ impl<'a> Parser<'a> {
 
     /// Parses the definition of a record, enum or fixed type. The caller fills in the result's `name`.
     fn contents(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<Type, SchemaError> {
-        let invalid =
-            |reason: &str| SchemaError::new(format!("{} {name} {reason}", object.text("type").unwrap_or_default()));
-        let list = |key| match object.get(key) {
-            Some(Json::Array(items)) => Ok(items),
-            _ => Err(invalid(&format!("has no {key:?}"))),
-        };
-
-        // The type's own name comes first, and then those of its symbols or fields.
-        let mut names = vec![name.name];
-        let mut steps = steps_for(name.len());
+        let definition = Definition { object, name };
         let kind = match object.text("type") {
             Some("fixed") => {
                 let size = object.get("size").and_then(Json::integer);
-                Kind::Fixed(size.ok_or_else(|| invalid("needs a \"size\" that is a whole number"))?)
+                Kind::Fixed(size.ok_or_else(|| definition.error("needs a \"size\" that is a whole number"))?)
             }
-            Some("enum") => {
-                let symbols = list("symbols")?.iter().map(Json::as_str).collect::<Option<Vec<_>>>();
-                let symbols = symbols.ok_or_else(|| invalid("has a symbol that is not a string"))?;
-                let mut entries = Vec::new();
-                for symbol in symbols {
-                    names.push(symbol);
-                    entries.push((self.copy(symbol)?, ()));
-                }
-                let symbols =
-                    NamedList::new(entries).map_err(|symbol| invalid(&format!("has the symbol {symbol} twice")))?;
-
-                let default = object.text("default");
-                if let Some(default) = default
-                    && symbols.position(default).is_none()
-                {
-                    return Err(invalid(&format!("has the default {default}, which is not among its symbols")));
-                }
-                Kind::Enum { symbols, has_default: default.is_some() }
-            }
-            _ => {
-                let mut fields = Vec::with_capacity(list("fields")?.len());
-                for field in list("fields")? {
-                    let (field_name, field) = self.field(field, name)?;
-                    steps += field.aliases.iter().map(|alias| steps_for(alias.len())).sum::<usize>();
-                    names.push(field_name);
-                    fields.push((self.copy(field_name)?, field));
-                }
-                Kind::Record(NamedList::new(fields).map_err(|field| invalid(&format!("has the field {field} twice")))?)
-            }
+            Some("enum") => self.enumeration(definition)?,
+            // "record" or "error".
+            _ => self.record(definition)?,
         };
+
+        // Collect the names that the type declares, and the work of looking at them and at the aliases of its fields.
+        let mut names = vec![name.name];
+        let mut steps = steps_for(name.len());
+        match &kind {
+            Kind::Enum { symbols, .. } => names.extend(symbols.names()),
+            Kind::Record(fields) => {
+                for (field_name, field) in &fields.entries {
+                    names.push(field_name);
+                    steps += field.aliases.iter().map(|alias| steps_for(alias.len())).sum::<usize>();
+                }
+            }
+            _ => {}
+        }
         steps += names.iter().map(|name| 2 * steps_for(name.len())).sum::<usize>();
 
         if self.invalid_name.is_none() && !self.definitions.is_referenced(name) {
             self.invalid_name = names.iter().find(|name| !is_valid_name(name)).map(|name| {
-                invalid(&format!(
+                definition.error(&format!(
                     "has the invalid name {name:?}; a name has only letters, digits and _, and no digit first"
                 ))
             });
@@ -251,6 +244,37 @@ impl<'a> Parser<'a> {
             .map(|alias| self.name(alias))
             .collect::<Result<_, _>>()?;
         Ok(Type { logical: Logical::of(object, &kind), kind, name: None, aliases, steps })
+    }
+
+    fn enumeration(&mut self, definition: Definition<'a>) -> Result<Kind, SchemaError> {
+        let names = definition.list("symbols")?.iter().map(Json::as_str).collect::<Option<Vec<_>>>();
+        let names = names.ok_or_else(|| definition.error("has a symbol that is not a string"))?;
+        let mut entries = Vec::new();
+        for name in names {
+            entries.push((self.copy(name)?, ()));
+        }
+        let symbols =
+            NamedList::new(entries).map_err(|symbol| definition.error(&format!("has the symbol {symbol} twice")))?;
+
+        let default = definition.object.text("default");
+        if let Some(default) = default
+            && symbols.position(default).is_none()
+        {
+            return Err(definition.error(&format!("has the default {default}, which is not among its symbols")));
+        }
+        Ok(Kind::Enum { symbols, has_default: default.is_some() })
+    }
+
+    fn record(&mut self, definition: Definition<'a>) -> Result<Kind, SchemaError> {
+        let declarations = definition.list("fields")?;
+        let mut entries = Vec::with_capacity(declarations.len());
+        for declaration in declarations {
+            let (name, field) = self.field(declaration, definition.name)?;
+            entries.push((self.copy(name)?, field));
+        }
+        let fields =
+            NamedList::new(entries).map_err(|field| definition.error(&format!("has the field {field} twice")))?;
+        Ok(Kind::Record(fields))
     }
 
     fn field(&mut self, field: &'a Json<'a>, record: TypeName<'a>) -> Result<(&'a str, Field), SchemaError> {
@@ -303,11 +327,34 @@ impl<'a> Parser<'a> {
     }
 }
 
+/// The JSON that defines a record, enum or fixed type.
+#[derive(Clone, Copy)]
+struct Definition<'a> {
+    object: &'a Json<'a>,
+    name: TypeName<'a>,
+}
+
+impl<'a> Definition<'a> {
+    fn error(self, reason: &str) -> SchemaError {
+        let kind = self.object.text("type").unwrap_or_default();
+        SchemaError::new(format!("{kind} {} {reason}", self.name))
+    }
+
+    /// The items of an array that the definition must have.
+    fn list(self, key: &str) -> Result<&'a [Json<'a>], SchemaError> {
+        match self.object.get(key) {
+            Some(Json::Array(items)) => Ok(items),
+            _ => Err(self.error(&format!("has no {key:?}"))),
+        }
+    }
+}
+
 pub(super) fn aliases<'a>(object: &'a Json<'a>) -> impl Iterator<Item = &'a str> {
     object.get("aliases").into_iter().flat_map(Json::items).filter_map(Json::as_str)
 }
 
-/// Java accepts letters of all scripts. Until 1.11 it did not check namespaces, and connectors write any text there.
+/// Checks a short name as Java does, which accepts letters of all scripts. Namespaces are never checked, because Java did not check
+/// them until 1.11, and connectors write any text there.
 fn is_valid_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_alphabetic() || first == '_')
         && name.chars().all(|letter| letter.is_alphanumeric() || letter == '_')

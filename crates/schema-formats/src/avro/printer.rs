@@ -13,6 +13,8 @@ use crate::{Budget, SchemaError};
 /// Keys of the specification. They are dropped from types on which they have no meaning.
 const RESERVED: [&str; 10] =
     ["type", "name", "namespace", "doc", "fields", "symbols", "size", "aliases", "items", "values"];
+/// Printing costs one step of the budget for this many bytes.
+const PRINTED_BYTES_PER_STEP: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
@@ -32,7 +34,7 @@ pub(super) fn print<'a>(
     let mut printer = Printer { definitions, style, budget, defined: HashSet::new(), depth: 0, out: String::new() };
     printer.schema(schema, "")?;
 
-    budget.spend(printer.out.len() / 4)?;
+    budget.spend(printer.out.len() / PRINTED_BYTES_PER_STEP)?;
     budget.reserve(printer.out.capacity())?;
     printer.out.shrink_to_fit();
     Ok(printer.out)
@@ -42,6 +44,7 @@ struct Printer<'a> {
     definitions: &'a Definitions<'a>,
     style: Style,
     budget: &'a Budget,
+    /// The named types whose definitions have been printed.
     defined: HashSet<TypeName<'a>>,
     depth: usize,
     out: String,
@@ -74,6 +77,7 @@ impl<'a> Printer<'a> {
         Ok(())
     }
 
+    /// Prints a type that is given by its name. At the first use of a named type, prints its definition if the style includes it.
     fn name(&mut self, name: &'a str, namespace: &'a str) -> Result<(), SchemaError> {
         if PRIMITIVES.contains(&name) {
             push_string(&mut self.out, name);
@@ -87,6 +91,7 @@ impl<'a> Printer<'a> {
         }
     }
 
+    /// Prints a name, without its namespace if that is the `enclosing` one.
     fn shortest_name(&mut self, name: TypeName<'_>, enclosing: &str) -> Result<(), SchemaError> {
         self.budget.spend(steps_for(name.len()))?;
         if name.namespace == enclosing {
@@ -99,17 +104,18 @@ impl<'a> Printer<'a> {
 
     fn object(&mut self, object: &'a Json<'a>, namespace: &'a str) -> Result<(), SchemaError> {
         let kind = object.text("type").unwrap_or_default();
-        let inner = match kind {
+        let inner_type_key = match kind {
             _ if NAMED.contains(&kind) => return self.named(object, TypeName::of(object, namespace)?, namespace),
             "array" => Some("items"),
             "map" => Some("values"),
+            // A primitive type stays an object only if it has further attributes, such as a logical type.
             _ if PRIMITIVES.contains(&kind) && others(object, &RESERVED).next().is_some() => None,
             _ => return self.name(kind, namespace),
         };
 
         self.out.push('{');
         self.copy(object, ["type"]);
-        if let Some(key) = inner
+        if let Some(key) = inner_type_key
             && let Some(inner) = object.get(key)
         {
             push_key(&mut self.out, key);
@@ -120,8 +126,10 @@ impl<'a> Printer<'a> {
         Ok(())
     }
 
+    /// Prints the definition of a record, enum or fixed type the first time, and only its name after that.
     fn named(&mut self, object: &'a Json<'a>, name: TypeName<'a>, enclosing: &str) -> Result<(), SchemaError> {
-        if !self.defined.insert(name) {
+        let is_first_use = self.defined.insert(name);
+        if !is_first_use {
             return self.shortest_name(name, enclosing);
         }
 

@@ -14,10 +14,11 @@ pub(super) enum Loss {
     None,
     NearestDouble,
     NearestFloat,
-    /// A string is taken for a number.
+    /// A string is stored as something else than text: as NaN or infinity, or as the bytes of a decimal although it looks like digits.
     Reinterpreted,
 }
 
+/// How exactly a value was written. The default means that it is exact.
 #[derive(Default)]
 pub(super) struct Written {
     pub(super) loss: Loss,
@@ -34,16 +35,15 @@ pub(super) fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend(bytes);
 }
 
-/// The error and the warning follow the value's path in a message.
+/// Appends the encoded value. An error or a warning is the end of a sentence that starts with the value's path.
 pub(super) fn write(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Written, String> {
     let invalid = || not_valid(scalar);
     match (&scalar.kind, json) {
         (Kind::Null, Json::Null) => {}
         (Kind::Boolean, Json::Bool(value)) => out.push(u8::from(*value)),
         (Kind::Int | Kind::Long, _) => write_long(out, integer_of(scalar, json, notation)?),
-        (Kind::Float | Kind::Double, _) => {
-            return write_float(out, matches!(scalar.kind, Kind::Double), json).ok_or_else(invalid);
-        }
+        (Kind::Float, _) => return write_float(out, Width::Float, json).ok_or_else(invalid),
+        (Kind::Double, _) => return write_float(out, Width::Double, json).ok_or_else(invalid),
         (Kind::String, Json::String(text)) => write_bytes(out, text.as_bytes()),
         (Kind::Enum { symbols, .. }, Json::String(symbol)) => {
             write_long(out, symbols.position(symbol).ok_or_else(invalid)? as i64)
@@ -79,7 +79,7 @@ fn integer_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<i64,
 
 /// Writes bytes or a fixed. A decimal is extended to the size of its fixed.
 fn write_binary(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Written, String> {
-    let (bytes, written) = bytes_of(scalar, json, notation)?.ok_or_else(|| not_valid(scalar))?;
+    let (bytes, written) = bytes_of(scalar, json, notation)?;
 
     match scalar.size() {
         None => write_bytes(out, &bytes),
@@ -95,48 +95,65 @@ fn write_binary(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Not
     Ok(written)
 }
 
-fn write_float(out: &mut Vec<u8>, is_double: bool, json: &Json<'_>) -> Option<Written> {
+#[derive(Clone, Copy)]
+enum Width {
+    Float,
+    Double,
+}
+
+/// Writes a float or a double. `None` if the JSON is not a value of that type.
+fn write_float(out: &mut Vec<u8>, width: Width, json: &Json<'_>) -> Option<Written> {
     let (Json::Number(text) | Json::String(text)) = json else { return None };
     let double: f64 = text.parse().ok()?;
     let float: f32 = text.parse().ok()?;
-    let (stored, printed) = if is_double { (double, double) } else { (float.into(), widened(float)) };
+    // The number that the record will hold, and the one that the decoder will print for it.
+    let (stored_number, printed_number) = match width {
+        Width::Float => (f64::from(float), widened(float)),
+        Width::Double => (double, double),
+    };
 
-    // JSON has no numbers for NaN and infinity, so these, and only these, are strings.
-    let given = Decimal::parse(text).map(|given| given.normalized());
+    let given_number = exact_number(text);
     let written = match json {
-        Json::String(_) if given.is_none() && !double.is_finite() => {
+        // JSON has no numbers for NaN and infinity, so these, and only these, are strings.
+        Json::String(_) if given_number.is_none() && !double.is_finite() => {
             Written { loss: Loss::Reinterpreted, warning: None }
         }
-        Json::Number(_) if stored.is_finite() => {
-            let equals = |text: String| Decimal::parse(&text).map(|number| number.normalized()) == given;
-            let (loss, warning) = if is_double {
-                (Loss::NearestDouble, "has more digits than a double holds, and is rounded")
-            } else {
-                (Loss::NearestFloat, "has more digits than a float holds, and is rounded")
-            };
-
-            // The value is exact if both the printed and the stored number are the given one.
-            if !equals(format!("{printed:e}")) {
-                Written { loss, warning: Some(warning) }
-            } else if !equals(format!("{stored:.40e}")) {
-                Written { loss, warning: None }
-            } else {
-                Written::default()
-            }
-        }
+        Json::Number(_) if stored_number.is_finite() => rounding(width, given_number, stored_number, printed_number),
         _ => return None,
     };
 
-    if is_double {
-        out.extend(double.to_le_bytes())
-    } else {
-        out.extend(float.to_le_bytes())
+    match width {
+        Width::Float => out.extend(float.to_le_bytes()),
+        Width::Double => out.extend(double.to_le_bytes()),
     }
     Some(written)
 }
 
-/// `None` if the JSON has the wrong type.
-fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Option<(Vec<u8>, Written)>, String> {
+/// Says whether a number is rounded. There is a warning only if the decoder would print another number: no double is exactly 0.1,
+/// but the nearest one is printed as 0.1.
+fn rounding(width: Width, given_number: Option<Decimal>, stored_number: f64, printed_number: f64) -> Written {
+    let (loss, warning) = match width {
+        Width::Float => (Loss::NearestFloat, "has more digits than a float holds, and is rounded"),
+        Width::Double => (Loss::NearestDouble, "has more digits than a double holds, and is rounded"),
+    };
+
+    if exact_number(&format!("{printed_number:e}")) != given_number {
+        return Written { loss, warning: Some(warning) };
+    }
+    // 40 digits show the rounding error, which the shortest text hides.
+    if exact_number(&format!("{stored_number:.40e}")) != given_number {
+        return Written { loss, warning: None };
+    }
+    Written::default()
+}
+
+/// Parses a number into a form that is the same for all its spellings.
+fn exact_number(text: &str) -> Option<Decimal> {
+    Decimal::parse(text).map(|number| number.normalized())
+}
+
+/// Converts JSON to the content of bytes or of a fixed.
+fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<(Vec<u8>, Written), String> {
     let is_logical = notation == Notation::Logical;
     let bytes = match (scalar.logical, json) {
         (Some(Logical::Decimal { .. } | Logical::BigDecimal), Json::Number(text)) => decimal_bytes(scalar, text)?,
@@ -150,14 +167,15 @@ fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Option
             parse_duration(text).ok_or("is not a valid duration, such as \"P1M2DT3.500S\"")?
         }
         (_, Json::String(text)) => {
+            // In Avro's JSON encoding, each code point from 0 to 255 is one byte.
             let bytes = text.chars().map(|point| u8::try_from(point).ok()).collect::<Option<Vec<_>>>();
-            let Some(bytes) = bytes else { return Ok(None) };
+            let bytes = bytes.ok_or_else(|| not_valid(scalar))?;
             let written = check_decimal(scalar, text, &bytes)?;
-            return Ok(Some((bytes, written)));
+            return Ok((bytes, written));
         }
-        _ => return Ok(None),
+        _ => return Err(not_valid(scalar)),
     };
-    Ok(Some((bytes, Written::default())))
+    Ok((bytes, Written::default()))
 }
 
 fn decimal_bytes(scalar: &Type, text: &str) -> Result<Vec<u8>, String> {
@@ -184,6 +202,7 @@ fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, Str
     if let Some((precision, scale)) = scalar.decimal() {
         let fits = match Decimal::from_bytes(bytes, 0) {
             Some(number) => number.precision() <= precision,
+            // The number is too long to convert, so its digits are estimated as two for each byte.
             None => precision > MAX_DECIMAL_DIGITS && 2 * shortest(bytes).len() <= precision,
         };
         if !fits {
@@ -194,7 +213,7 @@ fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, Str
         }
     }
 
-    // One or two bytes are often digits by chance.
+    // Warn about a string that looks like a number, unless it has only one or two bytes: those are often digits by chance.
     let is_decimal = matches!(scalar.logical, Some(Logical::Decimal { .. } | Logical::BigDecimal));
     Ok(if is_decimal && text.len() > 2 && Decimal::parse(text).is_some() {
         Written {

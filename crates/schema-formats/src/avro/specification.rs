@@ -13,7 +13,7 @@ pub(super) struct SpecificationRules<'a> {
     writers: &'a Types,
     budget: &'a Budget,
     unions: Unions<'a>,
-    /// The reader's types that have an alias.
+    /// For each alias, the reader's types that have it.
     by_alias: HashMap<&'a Name, HashSet<TypeId>>,
 }
 
@@ -21,8 +21,8 @@ impl<'a> SpecificationRules<'a> {
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
         let mut by_alias = HashMap::<_, HashSet<_>>::new();
         budget.spend(reader.types.len())?;
-        for (id, named) in reader.types.iter().enumerate() {
-            for alias in &named.aliases {
+        for (id, reader_type) in reader.types.iter().enumerate() {
+            for alias in &reader_type.aliases {
                 budget.spend(2 * alias.steps())?;
                 budget.reserve(2 * ENTRY_BYTES)?;
                 by_alias.entry(alias).or_default().insert(id);
@@ -36,22 +36,22 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
     const NOTE: &'static str = "";
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
-        let own = &self.readers[reader];
-        let written = &self.writers[writer];
-        if !own.kind.reads(&written.kind) {
+        let reader_type = &self.readers[reader];
+        let writer_type = &self.writers[writer];
+        if !reader_type.kind.reads(&writer_type.kind) {
             return false;
         }
-        if let Some(own) = own.decimal()
-            && let Some(written) = written.decimal()
-            && own != written
+        if let Some(reader_decimal) = reader_type.decimal()
+            && let Some(writer_decimal) = writer_type.decimal()
+            && reader_decimal != writer_decimal
         {
             return false;
         }
-        if own.short_name() == written.short_name() {
+        if reader_type.short_name() == writer_type.short_name() {
             return true;
         }
 
-        let Some(name) = &written.name else { return false };
+        let Some(name) = &writer_type.name else { return false };
         self.by_alias.get(name).is_some_and(|types| types.contains(&reader))
     }
 
@@ -61,30 +61,32 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
         let Some(name) = &self.writers[writer].name else { return Ok(branches.unnamed.iter().copied().find(matches)) };
 
         // The full name comes first, because types in different namespaces may have the same short name.
-        let all = self.readers[union].branches();
-        if let Some(exact) = branches.positions.get(name).map(|position| all[*position]).filter(matches) {
-            return Ok(Some(exact));
+        let branch_ids = self.readers[union].branches();
+        if let Some(branch) = branches.positions.get(name).map(|position| branch_ids[*position]).filter(matches) {
+            return Ok(Some(branch));
         }
 
+        // Find the first matching namesake: a branch with the same short name.
         let namesakes = branches.namesakes(name, self.writers[writer].size());
-        let first = namesakes.iter().position(matches);
-        self.budget.spend(first.unwrap_or(namesakes.len()) * name.steps())?;
+        let namesake_index = namesakes.iter().position(matches);
+        let mismatch_count = namesake_index.unwrap_or(namesakes.len());
+        self.budget.spend(mismatch_count * name.steps())?;
 
         // Among that namesake and the types with the name as an alias, the earliest branch wins.
-        let namesake = first.map(|index| &namesakes[index]);
-        let with_alias = self.by_alias.get(name).into_iter().flatten();
-        let mut best: Option<usize> = None;
-        for candidate in with_alias.chain(namesake) {
-            let Some(own) = &self.readers[*candidate].name else { continue };
-            self.budget.spend(own.steps() + name.steps())?;
-            if let Some(&position) = branches.positions.get(own)
+        let namesake = namesake_index.map(|index| &namesakes[index]);
+        let types_with_alias = self.by_alias.get(name).into_iter().flatten();
+        let mut earliest_position: Option<usize> = None;
+        for candidate in types_with_alias.chain(namesake) {
+            let Some(candidate_name) = &self.readers[*candidate].name else { continue };
+            self.budget.spend(candidate_name.steps() + name.steps())?;
+            if let Some(&position) = branches.positions.get(candidate_name)
                 && matches(candidate)
-                && best.is_none_or(|best| position < best)
+                && earliest_position.is_none_or(|earliest| position < earliest)
             {
-                best = Some(position);
+                earliest_position = Some(position);
             }
         }
-        Ok(best.map(|position| all[position]))
+        Ok(earliest_position.map(|position| branch_ids[position]))
     }
 
     fn source(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field> {
@@ -96,7 +98,7 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
         Ok(false)
     }
 
-    /// Libraries accept more defaults than the specification. The rules of Java decide on them.
+    /// Accepts every default, because libraries accept more than the specification. The walk with Java's rules checks defaults.
     fn can_use_default(&mut self, _: &'a Field) -> Result<bool, SchemaError> {
         Ok(true)
     }

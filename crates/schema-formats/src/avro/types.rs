@@ -19,7 +19,7 @@ pub(super) struct Type {
     /// The name, which only records, enums and fixed types have.
     pub(super) name: Option<Name>,
     pub(super) aliases: Vec<Name>,
-    /// The work of looking at its name and at those of its fields or symbols.
+    /// The steps of a budget that it costs to look at the type's name and at the names of its fields or symbols.
     pub(super) steps: usize,
 }
 
@@ -68,28 +68,37 @@ impl fmt::Display for Name {
 /// Fields or symbols, which are found by position and by name.
 pub(super) struct NamedList<T> {
     pub(super) entries: Vec<(String, T)>,
-    /// Positions in the order of the names.
+    /// The positions of all `entries`, sorted by their names, for a binary search.
     pub(super) sorted: Vec<usize>,
 }
 
 impl<T> NamedList<T> {
     /// The error is a name that occurs twice.
     pub(super) fn new(entries: Vec<(String, T)>) -> Result<Self, String> {
+        let name_at = |position: usize| {
+            let (name, _) = &entries[position];
+            name
+        };
         let mut sorted: Vec<_> = (0..entries.len()).collect();
-        sorted.sort_unstable_by_key(|position| &entries[*position].0);
-        match sorted.windows(2).find(|pair| entries[pair[0]].0 == entries[pair[1]].0) {
-            Some(pair) => Err(entries[pair[0]].0.clone()),
+        sorted.sort_unstable_by_key(|position| name_at(*position));
+
+        match sorted.windows(2).find(|neighbors| name_at(neighbors[0]) == name_at(neighbors[1])) {
+            Some(neighbors) => Err(name_at(neighbors[0]).clone()),
             None => Ok(Self { entries, sorted }),
         }
     }
 
     pub(super) fn position(&self, name: &str) -> Option<usize> {
-        let found = self.sorted.binary_search_by_key(&name, |position| &self.entries[*position].0);
-        found.ok().map(|index| self.sorted[index])
+        let search = self.sorted.binary_search_by(|position| {
+            let (entry_name, _) = &self.entries[*position];
+            entry_name.as_str().cmp(name)
+        });
+        search.ok().map(|index| self.sorted[index])
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&T> {
-        self.position(name).map(|position| &self.entries[position].1)
+        let (_, value) = &self.entries[self.position(name)?];
+        Some(value)
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
@@ -120,7 +129,7 @@ impl Kind {
     /// Whether this is the writer's kind, with the same size, or one to which the writer's is promoted.
     pub(super) fn reads(&self, writer: &Self) -> bool {
         match (self, writer) {
-            (Self::Fixed(own), Self::Fixed(written)) => own == written,
+            (Self::Fixed(reader_size), Self::Fixed(writer_size)) => reader_size == writer_size,
             (Self::Long, Self::Int)
             | (Self::Float, Self::Int | Self::Long)
             | (Self::Double, Self::Int | Self::Long | Self::Float)

@@ -3,7 +3,9 @@
 //! These rules overlook how keywords interact. A pair of schemas that they accept is refused only if a
 //! [`counterexample`](super::counterexample) is found, so the rules must not become stricter.
 //!
-//! In this file, `needed` is something of the reader's schema, and `written` its counterpart in the writer's.
+//! A schema is split into *constraints* that all have to hold: its own keywords, each `anyOf` and `oneOf`, and the constraints of
+//! its `allOf` and `$ref`. Each constraint of the reader has to follow from one of the writer. A method that takes a reader and a
+//! writer returns whether the reader accepts all that the writer allows, as far as the method's keywords are concerned.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -28,9 +30,21 @@ const REGEX_BYTES_PER_PATTERN_BYTE: usize = 256;
 
 /// Whether a check has passed. An error ends the whole comparison.
 type Verdict = Result<bool, SchemaError>;
-type Constraint<'a> = (Node<'a>, ConstraintKind);
+
+#[derive(Clone, Copy)]
+struct Constraint<'a> {
+    node: Node<'a>,
+    kind: ConstraintKind,
+}
+
 /// Identifies a reader's and a writer's constraint, each by its schema's address and its kind.
-type Pair = [(usize, ConstraintKind); 2];
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Pair {
+    reader: usize,
+    reader_kind: ConstraintKind,
+    writer: usize,
+    writer_kind: ConstraintKind,
+}
 
 pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Verdict {
     let mut comparison = KeywordComparison {
@@ -47,9 +61,11 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
 }
 
 struct KeywordComparison<'a> {
-    /// Pairs that are compatible, or are being compared.
+    /// Pairs that are compatible, or are still being compared. Assuming that the latter are compatible ends recursion.
     assumed: IndexSet<Pair>,
+    /// Pairs that are incompatible.
     failed: HashSet<Pair>,
+    /// The compiled patterns. `None` for a pattern that the library refuses.
     patterns: HashMap<&'a str, Option<Regex>>,
     budget: &'a Budget,
     depth: usize,
@@ -77,14 +93,19 @@ pub(super) fn any<T>(items: impl IntoIterator<Item = T>, mut check: impl FnMut(T
 
 impl<'a> KeywordComparison<'a> {
     fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        self.with_constraints(writer, |this, written| this.schema_from(reader, written))
+        self.with_constraints(writer, |this, writer_constraints| this.schema_from(reader, writer_constraints))
     }
 
     /// Whether each constraint of the reader follows from one of the writer.
-    fn schema_from(&mut self, reader: Node<'a>, written: &[Constraint<'a>]) -> Verdict {
-        self.with_constraints(reader, |this, needed| {
-            all(needed, |needed| any(written, |written| this.pair(*needed, *written)))
+    fn schema_from(&mut self, reader: Node<'a>, writer_constraints: &[Constraint<'a>]) -> Verdict {
+        self.with_constraints(reader, |this, reader_constraints| {
+            all(reader_constraints, |constraint| this.constraint_from(*constraint, writer_constraints))
         })
+    }
+
+    /// Whether this constraint of the reader follows from one of the writer.
+    fn constraint_from(&mut self, reader: Constraint<'a>, writer_constraints: &[Constraint<'a>]) -> Verdict {
+        any(writer_constraints, |writer| self.pair(reader, *writer))
     }
 
     /// Calls `check` with the constraints of a schema, including those of its `allOf` and `$ref`.
@@ -93,39 +114,41 @@ impl<'a> KeywordComparison<'a> {
         schema: Node<'a>,
         check: impl FnOnce(&mut Self, &[Constraint<'a>]) -> Verdict,
     ) -> Verdict {
-        let mut found = Vec::new();
+        let mut constraints = Vec::new();
         let mut pending = vec![schema];
         let mut seen = HashSet::new();
         while let Some(node) = pending.pop() {
             self.budget.spend(NODE_STEPS + node.type_steps())?;
-            if !seen.insert(address(node.value)) {
+            let is_new = seen.insert(address(node.value));
+            if !is_new {
                 continue;
             }
             self.budget.reserve(ENTRY_BYTES)?;
 
             if scalars::has_assertions(node) || self.open_references(node)?.iter().any(|url| !url.is_null()) {
-                found.push((node, ConstraintKind::Keywords(Types::of_schema(node))));
+                constraints.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)) });
             }
             for keyword in ["anyOf", "oneOf"] {
                 if node.keyword(keyword).is_array() {
-                    found.push((node, ConstraintKind::Choice(keyword)));
+                    constraints.push(Constraint { node, kind: ConstraintKind::Choice(keyword) });
                 }
             }
             pending.extend(node.list("allOf").chain(node.targets("$ref", self.budget)?));
         }
-        if found.is_empty() {
-            found.push((schema.anything(), ConstraintKind::Keywords(Types::ALL)));
+        if constraints.is_empty() {
+            constraints.push(Constraint { node: schema.anything(), kind: ConstraintKind::Keywords(Types::ALL) });
         }
 
-        let verdict = check(self, &found);
+        let verdict = check(self, &constraints);
         self.budget.release(seen.len() * ENTRY_BYTES);
         verdict
     }
 
     /// The values of an unresolved `$ref`, of `$dynamicRef` and of `$recursiveRef`, which are compared as text. A missing one is null.
     fn open_references(&self, schema: Node<'a>) -> Result<[&'a Value; 3], SchemaError> {
-        let unknown = if schema.targets("$ref", self.budget)?.is_empty() { schema } else { schema.anything() };
-        Ok([unknown.keyword("$ref"), schema.keyword("$dynamicRef"), schema.keyword("$recursiveRef")])
+        let is_unresolved = schema.targets("$ref", self.budget)?.is_empty();
+        let unresolved_ref = if is_unresolved { schema.keyword("$ref") } else { &Value::Null };
+        Ok([unresolved_ref, schema.keyword("$dynamicRef"), schema.keyword("$recursiveRef")])
     }
 
     /// Compares two constraints, unless their result is already known or assumed.
@@ -135,15 +158,20 @@ impl<'a> KeywordComparison<'a> {
             return Err(too_deep());
         }
 
-        let pair = [reader, writer].map(|(node, kind)| (address(node.value), kind));
-        let assumed_before = self.assumed.len();
+        let pair = Pair {
+            reader: address(reader.node.value),
+            reader_kind: reader.kind,
+            writer: address(writer.node.value),
+            writer_kind: writer.kind,
+        };
         if self.failed.contains(&pair) {
             return Ok(false);
         }
-        let (reader_node, _) = reader;
-        if *reader_node.value == true {
+        if *reader.node.value == true {
             return Ok(true);
         }
+
+        let assumed_before = self.assumed.len();
         let is_new = self.assumed.insert(pair);
         if !is_new {
             return Ok(true);
@@ -165,37 +193,49 @@ impl<'a> KeywordComparison<'a> {
     }
 
     fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>) -> Verdict {
-        let (reader_node, reader_kind) = reader;
-        let (writer_node, writer_kind) = writer;
-
-        match (reader_kind, writer_kind) {
-            // The reader has to accept each branch of the writer. Usually its matching branch has the same index.
-            (_, ConstraintKind::Choice(keyword)) => all(writer_node.list(keyword).enumerate(), |(index, branch)| {
-                self.with_constraints(branch, |this, written| {
-                    if let ConstraintKind::Choice(keyword) = reader_kind
-                        && this.any_branch(reader_node, keyword, index, written)?
-                    {
-                        return Ok(true);
-                    }
-                    any(written, |written| this.pair(reader, *written))
-                })
-            }),
+        match (reader.kind, writer.kind) {
+            // The reader has to accept each branch of the writer.
+            (_, ConstraintKind::Choice(keyword)) => {
+                all(writer.node.list(keyword).enumerate(), |(index, branch)| self.writer_branch(reader, branch, index))
+            }
             // Each type that the writer allows may be accepted by another branch of the reader.
-            (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all(types.each(), |only| {
-                self.any_branch(reader_node, keyword, 0, &[(writer_node, ConstraintKind::Keywords(only))])
+            (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all(types.each(), |json_type| {
+                let writer_of_type = Constraint { kind: ConstraintKind::Keywords(json_type), ..writer };
+                self.any_branch(reader.node, keyword, 0, &[writer_of_type])
             }),
             (ConstraintKind::Keywords(_), ConstraintKind::Keywords(Types::NONE)) => Ok(true),
-            (ConstraintKind::Keywords(accepted), ConstraintKind::Keywords(types)) => {
-                Ok(types.without(accepted) == Types::NONE && self.keywords(reader_node, writer_node, types)?)
+            (ConstraintKind::Keywords(reader_types), ConstraintKind::Keywords(writer_types)) => {
+                let accepts_all_types = writer_types.without(reader_types) == Types::NONE;
+                Ok(accepts_all_types && self.keywords(reader.node, writer.node, writer_types)?)
             }
         }
     }
 
-    /// Tries the reader's branches, from the one at `first` on.
-    fn any_branch(&mut self, reader: Node<'a>, keyword: &str, first: usize, written: &[Constraint<'a>]) -> Verdict {
+    /// Whether the reader accepts the branch at `index` of the writer's `anyOf` or `oneOf`.
+    fn writer_branch(&mut self, reader: Constraint<'a>, branch: Node<'a>, index: usize) -> Verdict {
+        self.with_constraints(branch, |this, writer_constraints| {
+            // Usually the reader's matching branch has the same index.
+            if let ConstraintKind::Choice(keyword) = reader.kind
+                && this.any_branch(reader.node, keyword, index, writer_constraints)?
+            {
+                return Ok(true);
+            }
+            this.constraint_from(reader, writer_constraints)
+        })
+    }
+
+    /// Tries all branches of the reader. It starts at `first_index`, and wraps around.
+    fn any_branch(
+        &mut self,
+        reader: Node<'a>,
+        keyword: &str,
+        first_index: usize,
+        writer_constraints: &[Constraint<'a>],
+    ) -> Verdict {
         let branches = reader.items_of(keyword);
-        any(0..branches.len(), |index| {
-            self.schema_from(reader.with(&branches[(first + index) % branches.len()]), written)
+        any(0..branches.len(), |attempt| {
+            let index = (first_index + attempt) % branches.len();
+            self.schema_from(reader.with(&branches[index]), writer_constraints)
         })
     }
 
@@ -203,25 +243,32 @@ impl<'a> KeywordComparison<'a> {
         let steps = scalars::steps(reader) + scalars::steps(writer) + weight(reader.keyword("if"));
         self.budget.spend(KEYWORDS_STEPS + steps)?;
 
-        Ok(self.references(reader, writer)?
-            && scalars::compare(reader, writer, types, "").is_empty()
-            && (!types.has(Types::OBJECT) || self.objects(reader, writer)?)
-            && (!types.has(Types::ARRAY) || self.arrays(reader, writer)?)
-            && self.negations(reader, writer)?
-            && self.conditions(reader, writer)?)
+        if !self.references(reader, writer)? || !scalars::is_compatible(reader, writer, types) {
+            return Ok(false);
+        }
+        if types.has(Types::OBJECT) && !self.objects(reader, writer)? {
+            return Ok(false);
+        }
+        if types.has(Types::ARRAY) && !self.arrays(reader, writer)? {
+            return Ok(false);
+        }
+        Ok(self.negations(reader, writer)? && self.conditions(reader, writer)?)
     }
 
     fn references(&self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        let needed = self.open_references(reader)?;
-        let written = ["$ref", "$dynamicRef", "$recursiveRef"].map(|keyword| writer.keyword(keyword));
-        Ok(needed.into_iter().zip(written).all(|(needed, written)| needed.is_null() || needed == written))
+        let reader_urls = self.open_references(reader)?;
+        let writer_urls = ["$ref", "$dynamicRef", "$recursiveRef"].map(|keyword| writer.keyword(keyword));
+        Ok(reader_urls
+            .into_iter()
+            .zip(writer_urls)
+            .all(|(reader_url, writer_url)| reader_url.is_null() || reader_url == writer_url))
     }
 
     /// The writer has to exclude at least what the reader excludes.
     fn negations(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        let Some(excluded) = reader.child("not") else { return Ok(true) };
-        let Some(written) = writer.child("not") else { return Ok(false) };
-        self.schemas(written, excluded)
+        let Some(reader_negation) = reader.child("not") else { return Ok(true) };
+        let Some(writer_negation) = writer.child("not") else { return Ok(false) };
+        self.schemas(writer_negation, reader_negation)
     }
 
     fn conditions(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
@@ -232,14 +279,14 @@ impl<'a> KeywordComparison<'a> {
     }
 
     fn children(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str) -> Verdict {
-        let Some(needed) = reader.child(keyword) else { return Ok(true) };
-        self.schemas(needed, writer.child(keyword).unwrap_or(writer.anything()))
+        let Some(reader_child) = reader.child(keyword) else { return Ok(true) };
+        self.schemas(reader_child, writer.child(keyword).unwrap_or(writer.anything()))
     }
 
     fn objects(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
         // A default stands in for a required property.
-        let missing = self.missing(reader.keyword("required"), writer.keyword("required"))?;
-        if missing.into_iter().any(|name| reader.keyword("properties")[name].get("default").is_none()) {
+        let missing_names = self.missing(reader.keyword("required"), writer.keyword("required"))?;
+        if missing_names.into_iter().any(|name| reader.keyword("properties")[name].get("default").is_none()) {
             return Ok(false);
         }
 
@@ -248,63 +295,76 @@ impl<'a> KeywordComparison<'a> {
             && all(keys("patternProperties"), |key| self.schemas(of_pattern(reader, key), of_pattern(writer, key)))?
             && self.schemas(other_properties(reader), other_properties(writer))?
             && self.children(reader, writer, "propertyNames")?
-            && all(reader.dependencies(), |(name, needed)| self.dependency(needed, writer, name))?)
+            && all(reader.dependencies(), |(name, dependency)| self.dependency(dependency, writer, name))?)
     }
 
     fn property(&mut self, reader: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
-        let needed = self.of_property(reader, name)?;
-        let written = self.of_property(writer, name)?;
-        all(needed, |needed| any(&written, |written| self.schemas(needed, *written)))
+        let reader_schemas = self.of_property(reader, name)?;
+        let writer_schemas = self.of_property(writer, name)?;
+        all(reader_schemas, |reader_schema| {
+            any(&writer_schemas, |writer_schema| self.schemas(reader_schema, *writer_schema))
+        })
     }
 
-    /// All schemas that the property has to satisfy. A pattern that the library refuses matches nothing.
+    /// All schemas that the property has to satisfy.
     fn of_property(&mut self, object: Node<'a>, name: &str) -> Result<Vec<Node<'a>>, SchemaError> {
-        let mut found = Vec::from_iter(object.keyword("properties").get(name).map(|own| object.with(own)));
+        let mut schemas =
+            Vec::from_iter(object.keyword("properties").get(name).map(|subschema| object.with(subschema)));
         self.budget.spend(4 + name.len() / BYTES_PER_LOOKUP_STEP)?;
 
         for (pattern, schema) in object.entries("patternProperties") {
-            // At worst, matching takes time in proportion to the pattern's length times the name's.
-            let steps_per_name_byte = 2 + pattern.len() / 8;
-            self.budget.spend(steps_per_name_byte * (1 + name.len()))?;
-            if !self.patterns.contains_key(pattern) {
-                self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
-                self.budget.reserve(REGEX_BYTES + REGEX_BYTES_PER_PATTERN_BYTE * pattern.len())?;
-                let compiled = RegexBuilder::new(pattern).size_limit(NFA_BYTES).dfa_size_limit(NFA_BYTES).build();
-                self.patterns.insert(pattern, compiled.ok());
-            }
-            if let Some(regex) = &self.patterns[pattern]
-                && regex.is_match(name)
-            {
-                found.push(schema);
+            if self.matches(pattern, name)? {
+                schemas.push(schema);
             }
         }
 
-        Ok(if found.is_empty() { vec![other_properties(object)] } else { found })
+        Ok(if schemas.is_empty() { vec![other_properties(object)] } else { schemas })
     }
 
-    fn dependency(&mut self, needed: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
-        let is_list = needed.value.is_array();
-        let written = DEPENDENCIES
+    /// Compiles the pattern at its first use. A pattern that the library refuses matches nothing.
+    fn matches(&mut self, pattern: &'a str, name: &str) -> Result<bool, SchemaError> {
+        // At worst, matching takes time in proportion to the pattern's length times the name's.
+        let steps_per_name_byte = 2 + pattern.len() / 8;
+        self.budget.spend(steps_per_name_byte * (1 + name.len()))?;
+        if !self.patterns.contains_key(pattern) {
+            self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
+            self.budget.reserve(REGEX_BYTES + REGEX_BYTES_PER_PATTERN_BYTE * pattern.len())?;
+            let compiled = RegexBuilder::new(pattern).size_limit(NFA_BYTES).dfa_size_limit(NFA_BYTES).build();
+            self.patterns.insert(pattern, compiled.ok());
+        }
+        Ok(self.patterns[pattern].as_ref().is_some_and(|regex| regex.is_match(name)))
+    }
+
+    /// Compares what the presence of the property `name` requires, which is a list of other properties or a schema.
+    fn dependency(&mut self, reader_dependency: Node<'a>, writer: Node<'a>, name: &str) -> Verdict {
+        let is_list = reader_dependency.value.is_array();
+        let writer_dependency = DEPENDENCIES
             .into_iter()
             .filter_map(|keyword| writer.keyword(keyword).get(name))
             .find(|value| value.is_array() == is_list)
-            .map_or(writer.anything(), |own| writer.with(own));
-        if is_list { Ok(self.missing(needed.value, written.value)?.is_empty()) } else { self.schemas(needed, written) }
+            .map_or(writer.anything(), |value| writer.with(value));
+        if is_list {
+            Ok(self.missing(reader_dependency.value, writer_dependency.value)?.is_empty())
+        } else {
+            self.schemas(reader_dependency, writer_dependency)
+        }
     }
 
-    /// The names of one list that another lacks.
-    fn missing(&self, needed: &'a Value, written: &Value) -> Result<Vec<&'a str>, SchemaError> {
-        self.budget.spend(weight(needed) + weight(written))?;
-        let written: BTreeSet<_> = written.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        let needed = needed.as_array().into_iter().flatten().filter_map(Value::as_str);
-        Ok(needed.filter(|name| !written.contains(name)).collect())
+    /// The names in the reader's list that the writer's list lacks.
+    fn missing(&self, reader_names: &'a Value, writer_names: &Value) -> Result<Vec<&'a str>, SchemaError> {
+        self.budget.spend(weight(reader_names) + weight(writer_names))?;
+        let writer_names: BTreeSet<_> =
+            writer_names.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let reader_names = reader_names.as_array().into_iter().flatten().filter_map(Value::as_str);
+        Ok(reader_names.filter(|name| !writer_names.contains(name)).collect())
     }
 
     fn arrays(&mut self, reader: Node<'a>, writer: Node<'a>) -> Verdict {
-        let last = prefix_length(reader).max(prefix_length(writer));
+        // Both schemas treat all items from this index on alike, so it stands for all of them.
+        let rest_index = prefix_length(reader).max(prefix_length(writer));
         Ok(reader.number_or("minContains", 1.0) <= writer.number_or("minContains", 1.0)
             && reader.number_or("maxContains", f64::MAX) >= writer.number_or("maxContains", f64::MAX)
-            && all(0..=last, |index| self.schemas(of_item(reader, index), of_item(writer, index)))?
+            && all(0..=rest_index, |index| self.schemas(of_item(reader, index), of_item(writer, index)))?
             && self.children(reader, writer, "contains")?)
     }
 }
@@ -315,7 +375,7 @@ fn of_item(array: Node<'_>, index: usize) -> Node<'_> {
 
 fn of_pattern<'a>(object: Node<'a>, pattern: &str) -> Node<'a> {
     match object.keyword("patternProperties").get(pattern) {
-        Some(own) => object.with(own),
+        Some(subschema) => object.with(subschema),
         None => other_properties(object),
     }
 }

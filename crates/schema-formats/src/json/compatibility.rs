@@ -1,10 +1,12 @@
 //! Whether a reader's JSON Schema accepts all that a writer's allows, judged by their structure.
 //!
 //! A schema is a list of constraints that all hold: its own keywords, those of `$ref` and `allOf`, and the choices of `anyOf` and
-//! `oneOf`. Each constraint of the reader has to follow from one of the writer. What cannot be shown this way, or by the
-//! search in [`exhaustive`], is incompatible, unless it passes [`by_keyword`] and no [`counterexample`] is found.
+//! `oneOf`. Each constraint of the reader has to follow from one of the writer.
 //!
-//! Here and in the sibling modules, `needed` is something of the reader's schema, and `written` its counterpart in the writer's.
+//! If that cannot be shown, the schemas are still compatible in two cases:
+//! - The search in [`exhaustive`] proves it.
+//! - They pass the older rules of [`by_keyword`], and no [`counterexample`] is found.
+//!
 //! A check returns a list of problems, which is empty if it passes.
 
 use std::collections::{HashMap, HashSet};
@@ -43,7 +45,8 @@ pub(super) type Checked = Result<Problems, SchemaError>;
 
 pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
     let problems = compare_as(Dialect::AllKeywords, reader, writer, budget)?;
-    if !problems.is_empty() || !(depends_on_draft(reader) || depends_on_draft(writer)) {
+    let draft_matters = depends_on_draft(reader) || depends_on_draft(writer);
+    if !problems.is_empty() || !draft_matters {
         return Ok(problems);
     }
 
@@ -60,10 +63,10 @@ fn depends_on_draft(schema: &JsonSchema) -> bool {
     schema.documents.depends_on_draft && Dialect::declared_by(&schema.documents.values[0]).is_none()
 }
 
-/// Compares the schemas, with `undeclared` as the dialect of those without `$schema`.
-fn compare_as(undeclared: Dialect, reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
-    let reader = reader.documents.root(undeclared);
-    let writer = writer.documents.root(undeclared);
+/// Compares the schemas, with `default_dialect` as the dialect of those without `$schema`.
+fn compare_as(default_dialect: Dialect, reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
+    let reader = reader.documents.root(default_dialect);
+    let writer = writer.documents.root(default_dialect);
     match budget.temporarily(|| Comparison::new(budget).schemas(reader, writer, "#")) {
         Err(SchemaError::Invalid(reason)) => Ok(vec![Incompatibility::new("#", reason)]),
         Ok(problems) if !problems.is_empty() && passes_despite(&problems, reader, writer, budget)? => {
@@ -122,17 +125,18 @@ struct Pair {
 }
 
 pub(super) struct Comparison<'a> {
-    /// Pairs that are compatible, or are being compared: recursive schemas meet those again.
+    /// Pairs that are compatible, or are still being compared. Assuming that the latter are compatible ends recursion.
     assumed: IndexSet<Pair>,
+    /// Pairs that are incompatible, with their problems.
     failed: HashMap<Pair, Problems>,
-    /// The evaluators of each closing schema, by its address.
+    /// For each schema that restricts unevaluated properties or items, by its address: the subschemas that can evaluate them.
     pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
     pub(super) patterns: Patterns<'a>,
     pub(super) budget: &'a Budget,
-    /// In a condition or a negation, a default cannot stand in for a required property.
+    /// Turns off the leniency by which a default stands in for a required property. It is set for conditions and negations.
     pub(super) is_exact: bool,
     depth: usize,
-    /// Memory of the pairs that are being compared.
+    /// The memory that [`Self::hold`] has reserved, and that [`Self::scoped`] has not released yet.
     held_bytes: usize,
 }
 
@@ -159,92 +163,116 @@ impl<'a> Comparison<'a> {
 
     /// Runs `work`, and then releases the memory that it has reserved with [`Self::hold`].
     pub(super) fn scoped<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let before = self.held_bytes;
+        let bytes_before = self.held_bytes;
         let result = work(self);
-        self.budget.release(self.held_bytes - before);
-        self.held_bytes = before;
+        self.budget.release(self.held_bytes - bytes_before);
+        self.held_bytes = bytes_before;
         result
     }
 
+    /// Checks that `reader` accepts all values that `writer` allows. `path` is their place, for messages.
     pub(super) fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         self.budget.spend(1 + path.len() / COPIED_BYTES_PER_STEP)?;
         if *reader.value == true {
             return Ok(Problems::new());
         }
         self.scoped(|this| {
-            let written = this.constraints(writer, None)?;
-            this.schema_from(reader, &written, &shortened(path.to_owned()))
+            let writer_constraints = this.own_constraints(writer)?;
+            this.schema_from(reader, &writer_constraints, &shortened(path.to_owned()))
         })
     }
 
-    /// Whether all values with these constraints satisfy `needed`, without any leniency.
-    pub(super) fn follows(&mut self, needed: Node<'a>, known: &[Constraint<'a>]) -> Result<bool, SchemaError> {
+    /// Whether all values with these constraints satisfy `conclusion`, without any leniency.
+    pub(super) fn follows(&mut self, conclusion: Node<'a>, premises: &[Constraint<'a>]) -> Result<bool, SchemaError> {
         let was_exact = std::mem::replace(&mut self.is_exact, true);
-        let problems = self.schema_from(needed, known, "#");
+        let problems = self.schema_from(conclusion, premises, "#");
         self.is_exact = was_exact;
         Ok(problems?.is_empty())
     }
 
-    pub(super) fn implies(&mut self, known: Node<'a>, needed: Node<'a>) -> Result<bool, SchemaError> {
+    /// Whether all values that satisfy `premise` also satisfy `conclusion`, without any leniency.
+    pub(super) fn implies(&mut self, premise: Node<'a>, conclusion: Node<'a>) -> Result<bool, SchemaError> {
         self.scoped(|this| {
-            let known = this.constraints(known, None)?;
-            this.follows(needed, &known)
+            let premises = this.own_constraints(premise)?;
+            this.follows(conclusion, &premises)
         })
     }
 
+    /// Lists the constraints of a schema, regardless of the schemas around it.
+    fn own_constraints(&mut self, node: Node<'a>) -> Result<Vec<Constraint<'a>>, SchemaError> {
+        let closing = None;
+        self.constraints(node, closing)
+    }
+
     /// Lists the constraints of a schema, including those of its `allOf` and of its references.
+    /// `closing` is the [`Constraint::closing`] of the schema around it.
     pub(super) fn constraints(
         &mut self,
         node: Node<'a>,
         closing: Option<Node<'a>>,
     ) -> Result<Vec<Constraint<'a>>, SchemaError> {
-        let mut found = Vec::new();
+        let mut constraints = Vec::new();
         let mut pending = vec![(node, closing)];
         let mut seen = HashSet::new();
         while let Some((node, closing)) = pending.pop() {
             self.budget.spend(NODE_STEPS + node.type_steps())?;
-            if !seen.insert(address(node.value)) {
+            let is_new = seen.insert(address(node.value));
+            if !is_new {
                 continue;
             }
             self.hold(1 + node.items_of("allOf").len())?;
 
             let closing = if unevaluated::is_closing(node) { Some(node) } else { closing };
-            let mut asserts = scalars::has_assertions(node);
+            let mut has_keywords = scalars::has_assertions(node);
             pending.extend(node.list("allOf").map(|part| (part, closing)));
             for keyword in node.reference_keywords() {
                 match node.targets(keyword, self.budget)?.as_slice() {
                     [target] => pending.push((*target, closing)),
                     // A reference without exactly one target is compared like a keyword, in `open_reference`.
-                    _ => asserts = true,
+                    _ => has_keywords = true,
                 }
             }
 
-            if asserts {
-                found.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing });
+            if has_keywords {
+                constraints.push(Constraint { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing });
             }
             for keyword in ["anyOf", "oneOf"] {
                 if node.keyword(keyword).is_array() {
-                    found.push(Constraint { node, kind: ConstraintKind::Choice(keyword), closing });
+                    constraints.push(Constraint { node, kind: ConstraintKind::Choice(keyword), closing });
                 }
             }
         }
 
-        if found.is_empty() {
-            found.push(Constraint { node: node.anything(), kind: ConstraintKind::Keywords(Types::ALL), closing });
+        if constraints.is_empty() {
+            constraints.push(Constraint { node: node.anything(), kind: ConstraintKind::Keywords(Types::ALL), closing });
         }
-        Ok(found)
+        Ok(constraints)
     }
 
     /// Checks that each constraint of `reader` follows from one of the writer's constraints.
-    pub(super) fn schema_from(&mut self, reader: Node<'a>, written: &[Constraint<'a>], path: &str) -> Checked {
+    pub(super) fn schema_from(
+        &mut self,
+        reader: Node<'a>,
+        writer_constraints: &[Constraint<'a>],
+        path: &str,
+    ) -> Checked {
         self.scoped(|this| {
-            let needed = this.constraints(reader, None)?;
-            all_of(needed.into_iter().map(|needed| this.constraint_from(needed, written, path)))
+            let reader_constraints = this.own_constraints(reader)?;
+            all_of(
+                reader_constraints
+                    .into_iter()
+                    .map(|constraint| this.constraint_from(constraint, writer_constraints, path)),
+            )
         })
     }
 
-    fn constraint_from(&mut self, needed: Constraint<'a>, written: &[Constraint<'a>], path: &str) -> Checked {
-        any_of(written.iter().map(|written| self.pair(needed, *written, path)))
+    fn constraint_from(
+        &mut self,
+        reader: Constraint<'a>,
+        writer_constraints: &[Constraint<'a>],
+        path: &str,
+    ) -> Checked {
+        any_of(writer_constraints.iter().map(|writer| self.pair(reader, *writer, path)))
     }
 
     /// Compares two constraints, unless their result is already known or assumed.
@@ -298,36 +326,52 @@ impl<'a> Comparison<'a> {
         match (reader.kind, writer.kind) {
             // The reader has to accept each branch of the writer.
             (_, ConstraintKind::Choice(keyword)) => {
-                all_of(writer.node.list(keyword).enumerate().map(|(index, branch)| {
-                    let written = self.constraints(branch, writer.closing)?;
-                    // Usually the reader's matching branch has the same index.
-                    if let ConstraintKind::Choice(keyword) = reader.kind
-                        && self.any_branch(reader.node, keyword, index, &written, path)?.is_empty()
-                    {
-                        return Ok(Problems::new());
-                    }
-                    self.constraint_from(reader, &written, path)
+                let branches = writer.node.list(keyword).enumerate();
+                all_of(branches.map(|(index, branch)| {
+                    let branch_constraints = self.constraints(branch, writer.closing)?;
+                    self.writer_branch(reader, &branch_constraints, index, path)
                 }))
             }
             // Each type that the writer allows may be accepted by another branch of the reader.
-            (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => all_of(types.each().map(|only| {
-                let written = Constraint { kind: ConstraintKind::Keywords(only), ..writer };
-                self.any_branch(reader.node, keyword, 0, &[written], path)
-            })),
-            (ConstraintKind::Keywords(accepted), ConstraintKind::Keywords(types)) => match types.without(accepted) {
-                Types::NONE => self.keywords(reader.node, writer, types, path),
-                refused => problem(path, format!("the writer allows {refused}, and the reader does not")),
-            },
+            (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => {
+                all_of(types.each().map(|json_type| {
+                    let writer_of_type = Constraint { kind: ConstraintKind::Keywords(json_type), ..writer };
+                    self.any_branch(reader.node, keyword, 0, &[writer_of_type], path)
+                }))
+            }
+            (ConstraintKind::Keywords(reader_types), ConstraintKind::Keywords(writer_types)) => {
+                match writer_types.without(reader_types) {
+                    Types::NONE => self.keywords(reader.node, writer, writer_types, path),
+                    extra_types => problem(path, format!("the writer allows {extra_types}, and the reader does not")),
+                }
+            }
         }
     }
 
-    /// Tries the reader's branches, from the one at `first` on.
+    /// Checks that the reader accepts the branch at `index` of the writer's `anyOf` or `oneOf`.
+    fn writer_branch(
+        &mut self,
+        reader: Constraint<'a>,
+        branch_constraints: &[Constraint<'a>],
+        index: usize,
+        path: &str,
+    ) -> Checked {
+        // Usually the reader's matching branch has the same index.
+        if let ConstraintKind::Choice(keyword) = reader.kind
+            && self.any_branch(reader.node, keyword, index, branch_constraints, path)?.is_empty()
+        {
+            return Ok(Problems::new());
+        }
+        self.constraint_from(reader, branch_constraints, path)
+    }
+
+    /// Tries all branches of the reader. It starts at `first_index`, and wraps around.
     fn any_branch(
         &mut self,
         reader: Node<'a>,
         keyword: &str,
-        first: usize,
-        written: &[Constraint<'a>],
+        first_index: usize,
+        writer_constraints: &[Constraint<'a>],
         path: &str,
     ) -> Checked {
         let branches = reader.items_of(keyword);
@@ -336,8 +380,12 @@ impl<'a> Comparison<'a> {
         }
 
         any_of((0..branches.len()).map(|attempt| {
-            let index = (first + attempt) % branches.len();
-            self.schema_from(reader.with(&branches[index]), written, &shortened(format!("{path}/{keyword}/{index}")))
+            let index = (first_index + attempt) % branches.len();
+            self.schema_from(
+                reader.with(&branches[index]),
+                writer_constraints,
+                &shortened(format!("{path}/{keyword}/{index}")),
+            )
         }))
     }
 
@@ -368,9 +416,9 @@ impl<'a> Comparison<'a> {
 
     /// The writer has to exclude at least what the reader excludes.
     fn negation(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
-        let Some(excluded) = reader.child("not") else { return Ok(Problems::new()) };
-        if let Some(written) = writer.child("not")
-            && self.implies(excluded, written)?
+        let Some(reader_negation) = reader.child("not") else { return Ok(Problems::new()) };
+        if let Some(writer_negation) = writer.child("not")
+            && self.implies(reader_negation, writer_negation)?
         {
             return Ok(Problems::new());
         }
@@ -379,46 +427,48 @@ impl<'a> Comparison<'a> {
 
     /// A reference with no known target, or with several, has to be the same on both sides.
     fn open_reference(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
-        let needed = reader.targets(keyword, self.budget)?;
-        if needed.len() == 1 {
+        let reader_targets = reader.targets(keyword, self.budget)?;
+        if reader_targets.len() == 1 {
             return Ok(Problems::new());
         }
 
-        let written = writer.targets(keyword, self.budget)?;
-        if reader.keyword(keyword) != writer.keyword(keyword) || needed.len() != written.len() {
+        let writer_targets = writer.targets(keyword, self.budget)?;
+        if reader.keyword(keyword) != writer.keyword(keyword) || reader_targets.len() != writer_targets.len() {
             return problem(
                 path,
                 format!("the writer does not have the reference {} with the same targets", reader.keyword(keyword)),
             );
         }
 
-        self.hold(needed.len())?;
-        all_of(needed.into_iter().zip(written).map(|(needed, written)| self.schemas(needed, written, path)))
+        self.hold(reader_targets.len())?;
+        let target_pairs = reader_targets.into_iter().zip(writer_targets);
+        all_of(target_pairs.map(|(reader_target, writer_target)| self.schemas(reader_target, writer_target, path)))
     }
 
     /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
     fn consequence(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
-        let (Some(condition), Some(needed)) = (reader.child("if"), reader.child(keyword)) else {
+        let (Some(reader_condition), Some(reader_consequence)) = (reader.child("if"), reader.child(keyword)) else {
             return Ok(Problems::new());
         };
-        let is_covered = match writer.node.child("if") {
-            Some(written) if keyword == "then" => self.implies(condition, written)?,
-            Some(written) => self.implies(written, condition)?,
+        let writer_applies_too = match writer.node.child("if") {
+            Some(writer_condition) if keyword == "then" => self.implies(reader_condition, writer_condition)?,
+            Some(writer_condition) => self.implies(writer_condition, reader_condition)?,
             None => false,
         };
 
-        let written = match writer.node.child(keyword) {
-            Some(written) if is_covered => written,
+        // Collect all that is known about a value to which the reader's subschema applies.
+        let writer_consequence = match writer.node.child(keyword) {
+            Some(consequence) if writer_applies_too => consequence,
             _ => reader.anything(),
         };
-        let mut known = self.constraints(written, writer.closing)?;
-        known.push(writer);
+        let mut premises = self.constraints(writer_consequence, writer.closing)?;
+        premises.push(writer);
         if keyword == "then" {
-            known.extend(self.constraints(condition, None)?);
+            premises.extend(self.own_constraints(reader_condition)?);
         }
 
-        let problems = self.schema_from(needed, &known, &shortened(format!("{path}/{keyword}")))?;
-        if problems.is_empty() || is_covered {
+        let problems = self.schema_from(reader_consequence, &premises, &shortened(format!("{path}/{keyword}")))?;
+        if problems.is_empty() || writer_applies_too {
             Ok(problems)
         } else {
             problem(&format!("{path}/if"), "the writer does not have this condition")
@@ -427,8 +477,8 @@ impl<'a> Comparison<'a> {
 
     /// Compares the subschemas of a keyword that allows anything if it is missing.
     pub(super) fn children(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
-        let Some(needed) = reader.child(keyword) else { return Ok(Problems::new()) };
-        self.schemas(needed, writer.child(keyword).unwrap_or(writer.anything()), &format!("{path}/{keyword}"))
+        let Some(reader_child) = reader.child(keyword) else { return Ok(Problems::new()) };
+        self.schemas(reader_child, writer.child(keyword).unwrap_or(writer.anything()), &format!("{path}/{keyword}"))
     }
 }
 

@@ -151,9 +151,9 @@ impl Documents {
         self.urls.insert(url.to_owned(), place);
     }
 
-    /// The root of the schema itself. `undeclared` is its dialect if it has no `$schema`.
-    pub(super) fn root(&self, undeclared: Dialect) -> Node<'_> {
-        Node::of_document(self, 0, Dialect::declared_by(&self.values[0]).unwrap_or(undeclared))
+    /// The root of the schema itself. `default_dialect` is its dialect if it has no `$schema`.
+    pub(super) fn root(&self, default_dialect: Dialect) -> Node<'_> {
+        Node::of_document(self, 0, Dialect::declared_by(&self.values[0]).unwrap_or(default_dialect))
     }
 
     /// Finds a schema by the longest known suffix of the URL: `a/b/c.json`, then `b/c.json`, then `c.json`. If no suffix is
@@ -171,6 +171,7 @@ impl Documents {
         self.file_names.get(file_name(url))
     }
 
+    /// The JSON of the schema that a URL names.
     pub(super) fn resource(&self, url: &str) -> Option<&Value> {
         let place = self.place_of(url)?;
         self.values[place.document].pointer(&place.pointer)
@@ -230,7 +231,7 @@ pub(super) fn visit<'a>(
     node: Node<'a>,
     pointer: &str,
     budget: &Budget,
-    each: &mut impl FnMut(Node<'a>, &str) -> Result<(), SchemaError>,
+    visitor: &mut impl FnMut(Node<'a>, &str) -> Result<(), SchemaError>,
 ) -> Result<(), SchemaError> {
     budget.spend(VISIT_STEPS + pointer.len() / BYTES_PER_HASH_STEP)?;
     if pointer.len() > MAX_POINTER_BYTES {
@@ -238,14 +239,14 @@ pub(super) fn visit<'a>(
     }
 
     let Some(keywords) = node.value.as_object() else { return Ok(()) };
-    each(node, pointer)?;
+    visitor(node, pointer)?;
     for (keyword, value) in keywords {
         if APPLICATORS.contains(&keyword.as_str()) {
             // The value is one schema or a list of schemas. For a list, this first call visits nothing.
-            visit(node.with(value), &format!("{pointer}/{keyword}"), budget, each)?;
+            visit(node.with(value), &format!("{pointer}/{keyword}"), budget, visitor)?;
             if let Value::Array(items) = value {
                 for (index, item) in items.iter().enumerate() {
-                    visit(node.with(item), &format!("{pointer}/{keyword}/{index}"), budget, each)?;
+                    visit(node.with(item), &format!("{pointer}/{keyword}/{index}"), budget, visitor)?;
                 }
             }
         } else if SCHEMA_MAPS.contains(&keyword.as_str())
@@ -254,7 +255,7 @@ pub(super) fn visit<'a>(
             for (key, entry) in entries {
                 // These are the escapes of a JSON pointer (RFC 6901).
                 let key = key.replace('~', "~0").replace('/', "~1");
-                visit(node.with(entry), &format!("{pointer}/{keyword}/{key}"), budget, each)?;
+                visit(node.with(entry), &format!("{pointer}/{keyword}/{key}"), budget, visitor)?;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Which subschemas apply to a property or an item, and so what is known about its value.
 //!
-//! A *member* is a property of an object or an item of an array. `needed` is a subschema of the reader, and `written` one of the writer.
+//! A *member* is a property of an object or an item of an array. It is not always known which patterns a property's name matches,
+//! so the writer's subschemas for a member are split into [`Case`]s. The reader has to accept the member in each case.
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, any_of};
 use super::node::Node;
@@ -19,7 +20,7 @@ pub(super) enum Member<'a, 'm> {
 /// What is known or assumed about a property's name.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Name<'a, 'm> {
-    /// `None` for names that are in no `properties`.
+    /// The name itself. `None` stands for all names that no `properties` declares.
     pub(super) text: Option<&'a str>,
     /// A pattern that the name is assumed to match.
     pub(super) matches: Option<&'a str>,
@@ -82,14 +83,18 @@ impl<'a> Applying<'a> {
 }
 
 impl<'a> Comparison<'a> {
+    /// Finds the subschemas that `schema` has for a member.
     pub(super) fn applying(&mut self, schema: Node<'a>, member: Member<'a, '_>) -> Result<Applying<'a>, SchemaError> {
-        let name = match member {
-            Member::Property(name) => name,
+        match member {
+            Member::Property(name) => self.applying_to_property(schema, name),
             Member::Item(index) => {
                 self.hold(1)?;
-                return Ok(Applying { certain: Vec::from_iter(item_schema(schema, index)), ..Applying::default() });
+                Ok(Applying { certain: Vec::from_iter(item_schema(schema, index)), ..Applying::default() })
             }
-        };
+        }
+    }
+
+    fn applying_to_property(&mut self, schema: Node<'a>, name: Name<'a, '_>) -> Result<Applying<'a>, SchemaError> {
         self.budget.spend(4 + name.text.unwrap_or_default().len() / BYTES_PER_LOOKUP_STEP)?;
 
         let mut certain = Vec::new();
@@ -130,22 +135,23 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Whether every value that the writer allows for a member satisfies `needed`.
+    /// Whether every value that the writer allows for a member satisfies `reader_schema`.
     pub(super) fn member(
         &mut self,
-        needed: Node<'a>,
+        reader_schema: Node<'a>,
         writer: Constraint<'a>,
         member: Member<'a, '_>,
         path: &str,
     ) -> Checked {
-        if *needed.value == true {
+        if *reader_schema.value == true {
             return Ok(Problems::new());
         }
-        self.each_case(writer, member, |this, case| this.case(needed, case, path))
+        self.each_case(writer, member, |this, case| this.case(reader_schema, case, path))
     }
 
-    pub(super) fn case(&mut self, needed: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
-        any_of(case.schemas.iter().map(|written| self.schemas(needed, *written, path)))
+    /// Checks that `reader_schema` follows from one of the writer's subschemas in this case.
+    pub(super) fn case(&mut self, reader_schema: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
+        any_of(case.schemas.iter().map(|writer_schema| self.schemas(reader_schema, *writer_schema, path)))
     }
 
     /// Checks each case in which the writer's own keywords allow the member. If that fails, and a schema with `unevaluatedProperties`
@@ -157,8 +163,8 @@ impl<'a> Comparison<'a> {
         mut check: impl FnMut(&mut Self, &Case<'a>) -> Checked,
     ) -> Checked {
         self.scoped(|this| {
-            let own = this.applying(writer.node, member)?.cases(Some(writer.node.anything()));
-            let problems = all_of(own.iter().map(|case| check(this, case)))?;
+            let own_cases = this.applying(writer.node, member)?.cases(Some(writer.node.anything()));
+            let problems = all_of(own_cases.iter().map(|case| check(this, case)))?;
             match writer.closing {
                 Some(closing) if !problems.is_empty() => {
                     let cases = this.cases_within(closing, writer.node, member)?;
@@ -172,10 +178,10 @@ impl<'a> Comparison<'a> {
 
 /// The subschema that an array's schema has for the item at this index.
 pub(super) fn item_schema(array: Node<'_>, index: usize) -> Option<Node<'_>> {
-    let (first, rest) = item_keywords(array);
-    match array.items_of(first).get(index) {
-        Some(own) => Some(array.with(own)),
-        None => array.child(rest),
+    let (prefix_keyword, rest_keyword) = item_keywords(array);
+    match array.items_of(prefix_keyword).get(index) {
+        Some(subschema) => Some(array.with(subschema)),
+        None => array.child(rest_keyword),
     }
 }
 

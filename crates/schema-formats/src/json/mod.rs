@@ -38,6 +38,7 @@ pub(crate) struct JsonSchema {
 impl JsonSchema {
     pub(crate) fn parse(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
         let root = documents::parse(text, budget)?;
+        // Room for the two texts of the schema, whose buffers may grow to twice their length.
         budget.reserve(4 * text.len())?;
         if !root.is_object() && !root.is_boolean() {
             return Err(SchemaError::new("a JSON Schema must be an object, true or false"));
@@ -83,15 +84,15 @@ impl Retrieve for ReferenceRetriever {
 fn without_whitespace(json: &str) -> String {
     let mut in_string = false;
     let mut escaped = false;
-    let mut kept = String::new();
+    let mut compact_text = String::new();
     for character in json.chars() {
         if character == '"' && !escaped {
             in_string = !in_string;
         }
         escaped = character == '\\' && !escaped;
         if in_string || !character.is_ascii_whitespace() {
-            kept.push(character);
+            compact_text.push(character);
         }
     }
-    kept
+    compact_text
 }

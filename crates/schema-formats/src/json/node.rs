@@ -24,6 +24,7 @@ pub(super) struct Node<'a> {
     pub(super) value: &'a Value,
     /// The nearest enclosing schema that has a URL, or else the document. `#` in a reference means that schema.
     pub(super) resource: &'a Value,
+    /// The index in `Documents::values` of the document that contains this subschema.
     pub(super) document: usize,
     dialect: Dialect,
     /// The dialect of documents that declare none.
@@ -131,20 +132,25 @@ impl<'a> Node<'a> {
         let Some(reference) = self.keyword(keyword).as_str() else { return Ok(Vec::new()) };
         // Resolving decodes the reference and follows it, so the work grows with its length.
         budget.spend(5 + reference.len() / 2)?;
-        let Some(named) = self.resolve(reference, budget)? else { return Ok(Vec::new()) };
+        let Some(static_target) = self.resolve(reference, budget)? else { return Ok(Vec::new()) };
 
         let fragment = reference.split_once('#').map_or("", |(_, fragment)| fragment);
         let is_dynamic = match keyword {
-            "$dynamicRef" => named.value["$dynamicAnchor"] == fragment,
-            "$recursiveRef" => named.value["$recursiveAnchor"] == true,
+            "$dynamicRef" => static_target.value["$dynamicAnchor"] == fragment,
+            "$recursiveRef" => static_target.value["$recursiveAnchor"] == true,
             _ => false,
         };
         if !is_dynamic {
-            return Ok(vec![named]);
+            return Ok(vec![static_target]);
         }
 
-        // The outermost resource with this anchor wins. Validation starts at the root, so an anchor there always wins.
         let anchor = if keyword == "$dynamicRef" { fragment } else { RECURSIVE_ANCHOR };
+        self.dynamic_targets(anchor, budget)
+    }
+
+    /// The subschemas with this dynamic anchor that a validator may choose. It takes the one in the outermost resource on its path.
+    /// Every path starts at the root, so an anchor there is the only candidate.
+    fn dynamic_targets(self, anchor: &str, budget: &Budget) -> Result<Vec<Self>, SchemaError> {
         let root = &self.documents.values[0];
         let mut candidates = Vec::new();
         let Some(places) = self.documents.dynamic_anchors.get(anchor) else { return Ok(candidates) };
@@ -158,6 +164,7 @@ impl<'a> Node<'a> {
         Ok(candidates)
     }
 
+    /// Finds the target of `url#fragment`, where the fragment is a JSON pointer or an anchor. `None` if there is no such schema.
     fn resolve(self, reference: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
         let (url, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let base = if url.is_empty() {
@@ -172,7 +179,8 @@ impl<'a> Node<'a> {
 
         let fragment = percent_decode_str(fragment).decode_utf8_lossy();
         let document = self.root_of(base.document);
-        // Generated schemas often give ids to subschemas, and still mean the whole document by `#`.
+        // A fragment that the resource lacks is looked up in its document: generated schemas often give ids to subschemas, and still
+        // mean the whole document by `#`.
         if fragment.is_empty() || fragment.starts_with('/') {
             return Ok(base.descend(&fragment).or_else(|| document.descend(&fragment)));
         }
@@ -206,7 +214,7 @@ impl<'a> Node<'a> {
         Ok(self.root_of(place.document).descend(&place.pointer))
     }
 
-    /// Follows a JSON pointer step by step, so that ids on the way count.
+    /// Follows a JSON pointer. It goes step by step, because each `$id` on the way begins a new resource.
     fn descend(self, pointer: &str) -> Option<Self> {
         let mut node = self;
         for segment in pointer.split('/').skip(1) {

@@ -34,16 +34,16 @@ impl Types {
             return Self::NONE;
         }
 
-        let declared = match schema.keyword("type") {
+        let declared_types = match schema.keyword("type") {
             Value::Null => Self::ALL,
             Value::Array(names) => names.iter().map(Self::named).fold(Self::NONE, Self::union),
             name => Self::named(name),
         };
-        let listed = match listed_values(schema) {
+        let listed_types = match listed_values(schema) {
             Some(values) => values.iter().map(Self::of_value).fold(Self::NONE, Self::union),
             None => Self::ALL,
         };
-        Self(declared.0 & listed.0)
+        Self(declared_types.0 & listed_types.0)
     }
 
     fn named(name: &Value) -> Self {
@@ -74,14 +74,16 @@ impl Types {
 
     /// All values, if this is the type null or boolean.
     pub(super) fn values(self) -> Option<&'static [Value]> {
-        static FEW: [Value; 3] = [Value::Null, Value::Bool(false), Value::Bool(true)];
+        static NULLS: [Value; 1] = [Value::Null];
+        static BOOLEANS: [Value; 2] = [Value::Bool(false), Value::Bool(true)];
         match self {
-            Self::NULL => Some(&FEW[..1]),
-            Self::BOOLEAN => Some(&FEW[1..]),
+            Self::NULL => Some(&NULLS),
+            Self::BOOLEAN => Some(&BOOLEANS),
             _ => None,
         }
     }
 
+    /// Whether the sets have a type in common.
     pub(super) fn has(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
@@ -91,7 +93,7 @@ impl Types {
     }
 
     pub(super) fn each(self) -> impl Iterator<Item = Self> {
-        (0..TYPE_NAMES.len()).map(|index| Self(1 << index)).filter(move |one| self.has(*one))
+        (0..TYPE_NAMES.len()).map(|index| Self(1 << index)).filter(move |single_type| self.has(*single_type))
     }
 }
 
@@ -100,7 +102,8 @@ impl fmt::Display for Types {
         if *self == Self::ALL {
             return formatter.write_str("any value");
         }
-        let names: Vec<_> = self.each().map(|one| TYPE_NAMES[one.0.trailing_zeros() as usize]).collect();
+        let names: Vec<_> =
+            self.each().map(|single_type| TYPE_NAMES[single_type.0.trailing_zeros() as usize]).collect();
         formatter.write_str(&names.join(", "))
     }
 }
@@ -111,8 +114,20 @@ const SIZES: [(&str, &str, Types); 3] = [
     ("minItems", "maxItems", Types::ARRAY),
     ("minProperties", "maxProperties", Types::OBJECT),
 ];
-/// Keywords for the limits of numbers, and the sign with which a greater limit is stricter.
-const BOUNDS: [([&str; 2], i8); 2] = [(["minimum", "exclusiveMinimum"], 1), (["maximum", "exclusiveMaximum"], -1)];
+
+/// The keywords that limit numbers from one side.
+#[derive(Clone, Copy)]
+struct BoundKeywords {
+    inclusive: &'static str,
+    exclusive: &'static str,
+    /// The factor that turns a limit into a [`Bound`]: 1 for a minimum, and -1 for a maximum.
+    sign: i8,
+}
+
+const BOUNDS: [BoundKeywords; 2] = [
+    BoundKeywords { inclusive: "minimum", exclusive: "exclusiveMinimum", sign: 1 },
+    BoundKeywords { inclusive: "maximum", exclusive: "exclusiveMaximum", sign: -1 },
+];
 /// The other keywords that restrict values, apart from references, `allOf`, `anyOf` and `oneOf`.
 const ASSERTIONS: [&str; 25] = [
     "additionalProperties",
@@ -171,15 +186,21 @@ pub(super) fn steps(schema: Node<'_>) -> usize {
     ["const", "enum", "pattern", "uniqueItems"].into_iter().map(|keyword| weight(schema.keyword(keyword))).sum()
 }
 
+/// Whether [`compare`] finds no problem.
+pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, types: Types) -> bool {
+    let unused_path = "";
+    compare(reader, writer, types, unused_path).is_empty()
+}
+
 /// Compares the keywords that apply to `types`.
 pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &str) -> Problems {
     let mut problems = Problems::new();
     for keyword in stricter_keywords(reader, writer, types) {
-        let written = match writer.get(keyword) {
+        let writer_value = match writer.get(keyword) {
             Some(value) if value.is_number() || value.is_boolean() || keyword == "pattern" => value.to_string(),
             _ => "none".to_owned(),
         };
-        let reason = format!("the reader has {}, the writer {written}", reader.keyword(keyword));
+        let reason = format!("the reader has {}, the writer {writer_value}", reader.keyword(keyword));
         problems.push(Incompatibility::new(&format!("{path}/{keyword}"), reason));
     }
 
@@ -192,36 +213,35 @@ pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &s
 /// The keywords with which the reader restricts values of these types more than the writer does.
 fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'static str> {
     let differs = |keyword: &str| reader.get(keyword).is_some_and(|value| value != writer.keyword(keyword));
-    let mut stricter = Vec::new();
+    let mut keywords = Vec::new();
     if types.has(Types::STRING) && differs("pattern") {
-        stricter.push("pattern");
+        keywords.push("pattern");
     }
     if types.has(Types::ARRAY) && *reader.keyword("uniqueItems") == true && differs("uniqueItems") {
-        stricter.push("uniqueItems");
+        keywords.push("uniqueItems");
     }
     if types.has(Types::NUMBER) && !is_multiple(writer.keyword("multipleOf"), reader.keyword("multipleOf")) {
-        stricter.push("multipleOf");
+        keywords.push("multipleOf");
     }
 
     for (min, max, _) in SIZES.into_iter().filter(|(_, _, sized)| types.has(*sized)) {
         if reader.number_or(min, 0.0) > writer.number_or(min, 0.0) {
-            stricter.push(min);
+            keywords.push(min);
         }
         if reader.number_or(max, f64::MAX) < writer.number_or(max, f64::MAX) {
-            stricter.push(max);
+            keywords.push(max);
         }
     }
 
     if types.has(Types::NUMBER) {
-        for (keywords, sign) in BOUNDS {
-            let needed = bound(reader, keywords, sign);
-            if needed > bound(writer, keywords, sign) {
-                let [inclusive, exclusive] = keywords;
-                stricter.push(if needed.is_exclusive { exclusive } else { inclusive });
+        for side in BOUNDS {
+            let reader_bound = bound(reader, side);
+            if reader_bound > bound(writer, side) {
+                keywords.push(if reader_bound.is_exclusive { side.exclusive } else { side.inclusive });
             }
         }
     }
-    stricter
+    keywords
 }
 
 /// Whether a value satisfies the keywords without subschemas, apart from `type`. `None` if that is not certain.
@@ -247,21 +267,23 @@ pub(super) fn is_within_limits(schema: Node<'_>, value: &Value) -> bool {
             lengths.contains(&(text.chars().count() as f64))
         }
         (_, Some(number)) => {
-            let divides = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
-            divides
-                && BOUNDS
-                    .into_iter()
-                    .all(|(keywords, sign)| bound(schema, keywords, sign) <= Bound::inclusive(number * f64::from(sign)))
+            let meets_multiple_of = number == 0.0 || is_multiple(&number.abs().into(), schema.keyword("multipleOf"));
+            meets_multiple_of && BOUNDS.into_iter().all(|side| is_within_bound(schema, side, number))
         }
         _ => true,
     };
 
     is_within
-        && schema.get("const").is_none_or(|only| is_same(only, value))
-        && schema.keyword("enum").as_array().is_none_or(|listed| listed.iter().any(|one| is_same(one, value)))
+        && schema.get("const").is_none_or(|constant| is_same(constant, value))
+        && schema.keyword("enum").as_array().is_none_or(|choices| choices.iter().any(|choice| is_same(choice, value)))
 }
 
-/// 1 and 1.0 are the same value.
+/// A number is within a bound if the number itself, taken as an inclusive bound, is at least as strict.
+fn is_within_bound(schema: Node<'_>, side: BoundKeywords, number: f64) -> bool {
+    bound(schema, side) <= Bound::inclusive(number * f64::from(side.sign))
+}
+
+/// Compares two values. Unlike with `==`, 1 and 1.0 are the same.
 pub(super) fn is_same(left: &Value, right: &Value) -> bool {
     left == right || (left.is_number() && left.as_f64() == right.as_f64())
 }
@@ -280,33 +302,39 @@ impl Bound {
     fn inclusive(float: f64) -> Self {
         Self { float, difference: 0, is_exclusive: false }
     }
-}
 
-/// The stricter of a schema's inclusive and exclusive limit on one side.
-fn bound(schema: Node<'_>, [inclusive, exclusive]: [&str; 2], sign: i8) -> Bound {
-    let limit = |keyword: &str, is_exclusive: bool| {
-        let number = schema.keyword(keyword).as_number()?;
+    /// The inclusive bound for a keyword's value. `None` if that is not a number.
+    fn of(limit: &Value, sign: i8) -> Option<Self> {
+        let number = limit.as_number()?;
         let float = number.as_f64()?;
         let difference = number.as_i128().map_or(0, |integer| integer - float as i128);
-        Some(Bound { float: float * f64::from(sign), difference: difference * i128::from(sign), is_exclusive })
-    };
-
-    // In draft 4 the exclusive keyword is a boolean.
-    let first = limit(inclusive, *schema.keyword(exclusive) == true).unwrap_or(Bound::inclusive(f64::MIN));
-    match limit(exclusive, true) {
-        Some(second) if second > first => second,
-        _ => first,
+        Some(Self { float: float * f64::from(sign), difference: difference * i128::from(sign), is_exclusive: false })
     }
 }
 
-/// Whether `written` is a multiple of `needed`. It calculates with decimal digits, because floats such as 0.1 are not exact.
-fn is_multiple(written: &Value, needed: &Value) -> bool {
-    let Some((divisor, needed_exponent)) = decimal(needed) else { return true };
-    let Some((digits, exponent)) = decimal(written) else { return false };
+/// The stricter of a schema's inclusive and exclusive limit on one side.
+fn bound(schema: Node<'_>, side: BoundKeywords) -> Bound {
+    let exclusive_value = schema.keyword(side.exclusive);
+    let plain_bound = match Bound::of(schema.keyword(side.inclusive), side.sign) {
+        // In draft 4 the exclusive keyword is a boolean, which makes `minimum` or `maximum` exclusive.
+        Some(bound) => Bound { is_exclusive: *exclusive_value == true, ..bound },
+        None => Bound::inclusive(f64::MIN),
+    };
 
-    if needed_exponent >= exponent {
+    let Some(bound) = Bound::of(exclusive_value, side.sign) else { return plain_bound };
+    let exclusive_bound = Bound { is_exclusive: true, ..bound };
+    if exclusive_bound > plain_bound { exclusive_bound } else { plain_bound }
+}
+
+/// Whether `number` is a multiple of `factor`. It calculates with decimal digits, because floats such as 0.1 are not exact.
+/// A missing `factor` allows everything. Otherwise a missing `number` is not a multiple.
+fn is_multiple(number: &Value, factor: &Value) -> bool {
+    let Some((divisor, divisor_exponent)) = decimal(factor) else { return true };
+    let Some((digits, exponent)) = decimal(number) else { return false };
+
+    if divisor_exponent >= exponent {
         // A scaled divisor that overflows is greater than `digits`, so it cannot divide them.
-        let power = 10u128.checked_pow(needed_exponent.abs_diff(exponent));
+        let power = 10u128.checked_pow(divisor_exponent.abs_diff(exponent));
         let scaled_divisor = power.and_then(|power| power.checked_mul(divisor));
         return scaled_divisor.is_some_and(|scaled_divisor| digits % scaled_divisor == 0);
     }
@@ -315,7 +343,7 @@ fn is_multiple(written: &Value, needed: &Value) -> bool {
     // 64 bits, so it has fewer than 64 of either, and further zeros change nothing.
     const MAX_USEFUL_ZEROS: i32 = 64;
     let mut remainder = digits;
-    for _ in 0..(exponent - needed_exponent).min(MAX_USEFUL_ZEROS) {
+    for _ in 0..(exponent - divisor_exponent).min(MAX_USEFUL_ZEROS) {
         remainder = remainder * 10 % divisor;
     }
     remainder == 0
@@ -330,6 +358,7 @@ fn decimal(number: &Value) -> Option<(u128, i32)> {
     Some((digits.replace('.', "").parse().ok()?, exponent.parse::<i32>().ok()? - places))
 }
 
+/// Checks that the reader's `const` or `enum` has all values of these types that the writer allows. `None` if it does.
 fn compare_listed(
     reader: Node<'_>,
     writer: Node<'_>,
@@ -337,20 +366,20 @@ fn compare_listed(
     types: Types,
     path: &str,
 ) -> Option<Incompatibility> {
-    let listed = reader.get(keyword)?;
-    let accepted: HashSet<_> =
-        if keyword == "const" { HashSet::from([listed]) } else { listed.as_array()?.iter().collect() };
+    let reader_list = reader.get(keyword)?;
+    let reader_values: HashSet<_> =
+        if keyword == "const" { HashSet::from([reader_list]) } else { reader_list.as_array()?.iter().collect() };
 
     let reason = match listed_values(writer) {
         None => "the reader accepts only listed values, and the writer has no list".to_owned(),
-        Some(written) => {
+        Some(writer_values) => {
             // A writer with both keywords allows only what is in both.
             let has_both = writer.get("const").is_some() && writer.get("enum").is_some();
-            let missing = written
+            let missing_value = writer_values
                 .iter()
-                .filter(|value| types.has(Types::of_value(value)) && !accepted.contains(value))
+                .filter(|value| types.has(Types::of_value(value)) && !reader_values.contains(value))
                 .find(|value| !has_both || writer.items_of("enum").contains(value))?;
-            format!("the reader lacks the writer's value {missing}")
+            format!("the reader lacks the writer's value {missing_value}")
         }
     };
     Some(Incompatibility::new(&format!("{path}/{keyword}"), reason))

@@ -23,9 +23,11 @@ const EVALUATOR_ENTRY_BYTES: usize = 4 * size_of::<Guard<'static>>();
 /// A condition under which a subschema counts.
 #[derive(Clone, Copy)]
 pub(super) enum Guard<'a> {
+    /// The value satisfies this schema.
     Holds(Node<'a>),
-    /// A branch of the `oneOf` in the schema with this address.
+    /// The value satisfies this branch of a `oneOf`. The number is the address of the schema that has the `oneOf`.
     Chosen(Node<'a>, usize),
+    /// The value fails this schema.
     Fails(Node<'a>),
     HasProperty(&'a str),
 }
@@ -61,18 +63,28 @@ impl<'a> Evaluator<'a> {
 
 pub(super) type Evaluators<'a> = Rc<[Evaluator<'a>]>;
 
+/// The state of the walk that collects the evaluators of a schema.
+#[derive(Default)]
+struct EvaluatorWalk<'a> {
+    evaluators: Vec<Evaluator<'a>>,
+    /// The addresses of the schemas around the current one. Meeting one again is a loop of references.
+    ancestors: Vec<usize>,
+    /// The addresses of the evaluators without guards. They always count, so meeting one again adds nothing.
+    unguarded_addresses: HashSet<usize>,
+}
+
 pub(super) fn is_closing(schema: Node<'_>) -> bool {
     schema.get("unevaluatedProperties").or(schema.get("unevaluatedItems")).is_some()
 }
 
 impl<'a> Comparison<'a> {
     pub(super) fn unevaluated_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        let Some(needed) = reader.child("unevaluatedProperties") else { return Ok(Problems::new()) };
-        let own = self.evaluators(reader)?;
-        let written = self.evaluators(writer.closing.unwrap_or(writer.node))?;
+        let Some(reader_schema) = reader.child("unevaluatedProperties") else { return Ok(Problems::new()) };
+        let reader_evaluators = self.evaluators(reader)?;
+        let writer_evaluators = self.evaluators(writer.closing.unwrap_or(writer.node))?;
 
         let mut names = BTreeSet::new();
-        for evaluator in own.iter().chain(written.iter()) {
+        for evaluator in reader_evaluators.iter().chain(writer_evaluators.iter()) {
             self.hold(1 + evaluator.node.entries("properties").count())?;
             names.extend(evaluator.node.entries("properties").map(|(name, _)| name));
         }
@@ -83,26 +95,35 @@ impl<'a> Comparison<'a> {
                 Some(name) => format!("{path}/properties/{name}"),
                 None => format!("{path}/unevaluatedProperties"),
             };
-            self.unevaluated(needed, &own, writer, Member::Property(Name { text, ..Name::default() }), &path)
+            self.unevaluated(
+                reader_schema,
+                &reader_evaluators,
+                writer,
+                Member::Property(Name { text, ..Name::default() }),
+                &path,
+            )
         }))
     }
 
     pub(super) fn unevaluated_items(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        let Some(needed) = reader.child("unevaluatedItems") else { return Ok(Problems::new()) };
-        let own = self.evaluators(reader)?;
+        let Some(reader_schema) = reader.child("unevaluatedItems") else { return Ok(Problems::new()) };
+        let reader_evaluators = self.evaluators(reader)?;
         let path = format!("{path}/unevaluatedItems");
-        let last = longest_prefix(&own).max(self.written_prefix(writer)?);
-        all_of((0..=last).map(|index| self.unevaluated(needed, &own, writer, Member::Item(index), &path)))
+        let rest_index = longest_prefix(&reader_evaluators).max(self.written_prefix(writer)?);
+        all_of(
+            (0..=rest_index)
+                .map(|index| self.unevaluated(reader_schema, &reader_evaluators, writer, Member::Item(index), &path)),
+        )
     }
 
-    /// The writer treats all items from this index on alike.
+    /// The index from which the writer treats all items alike.
     pub(super) fn written_prefix(&mut self, writer: Constraint<'a>) -> Result<usize, SchemaError> {
-        let own = prefix_length(writer.node);
-        let Some(closing) = writer.closing else { return Ok(own) };
-        Ok(own.max(longest_prefix(&self.evaluators(closing)?)))
+        let own_length = prefix_length(writer.node);
+        let Some(closing) = writer.closing else { return Ok(own_length) };
+        Ok(own_length.max(longest_prefix(&self.evaluators(closing)?)))
     }
 
-    /// The names that the writer's closing schema treats differently from all others.
+    /// The property names that the evaluators of the writer's closing schema declare.
     pub(super) fn names_around(&mut self, writer: Constraint<'a>) -> Result<Vec<&'a str>, SchemaError> {
         let mut names = Vec::new();
         let Some(closing) = writer.closing else { return Ok(names) };
@@ -113,10 +134,10 @@ impl<'a> Comparison<'a> {
         Ok(names)
     }
 
-    /// In each case in which the writer allows the member, the reader has to evaluate it, or its value has to satisfy `needed`.
+    /// In each case in which the writer allows the member, the reader has to evaluate it, or its value has to satisfy `reader_schema`.
     fn unevaluated(
         &mut self,
-        needed: Node<'a>,
+        reader_schema: Node<'a>,
         evaluators: &[Evaluator<'a>],
         writer: Constraint<'a>,
         member: Member<'a, '_>,
@@ -127,7 +148,7 @@ impl<'a> Comparison<'a> {
                 Member::Property(name) => Member::Property(Name { matches: case.pattern, ..name }),
                 Member::Item(_) => member,
             };
-            let problems = this.case(needed, case, path)?;
+            let problems = this.case(reader_schema, case, path)?;
             if problems.is_empty() {
                 return Ok(problems);
             }
@@ -152,7 +173,7 @@ impl<'a> Comparison<'a> {
         case: &Case<'a>,
     ) -> Result<bool, SchemaError> {
         let node = evaluator.node;
-        // An open reference is the same on both sides.
+        // A reference with an unknown target has to be the same on both sides, so it evaluates the same members as the writer's.
         let mut covers_member = evaluator.is_open
             || (is_nested && node.get(member.unevaluated_keyword()).is_some())
             || self.applying(node, member)?.is_total();
@@ -170,36 +191,38 @@ impl<'a> Comparison<'a> {
         }
 
         // Each of the evaluator's guards has to follow from what the writer guarantees in this case.
-        let mut known = vec![writer];
+        let mut writer_constraints = vec![writer];
         for guard in &case.guards {
             if let Guard::Holds(schema) | Guard::Chosen(schema, _) = guard {
-                known.extend(self.constraints(*schema, writer.closing)?);
+                writer_constraints.extend(self.constraints(*schema, writer.closing)?);
             }
         }
         for guard in &evaluator.guards {
-            if !self.guard_follows(*guard, &known, &case.guards)? {
+            if !self.guard_follows(*guard, &writer_constraints, &case.guards)? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Whether the reader's guard holds for all values with the writer's constraints `known` and the writer's `guards`.
+    /// Whether the reader's guard holds for all values for which the writer's constraints and guards hold.
     fn guard_follows(
         &mut self,
-        needed: Guard<'a>,
-        known: &[Constraint<'a>],
-        guards: &[Guard<'a>],
+        reader_guard: Guard<'a>,
+        writer_constraints: &[Constraint<'a>],
+        writer_guards: &[Guard<'a>],
     ) -> Result<bool, SchemaError> {
-        if let Guard::Holds(schema) | Guard::Chosen(schema, _) = needed {
-            return self.follows(schema, known);
+        if let Guard::Holds(schema) | Guard::Chosen(schema, _) = reader_guard {
+            return self.follows(schema, writer_constraints);
         }
 
-        self.budget.spend(guards.len())?;
-        for guard in guards {
-            match (needed, *guard) {
-                (Guard::HasProperty(name), Guard::HasProperty(written)) if name == written => return Ok(true),
-                (Guard::Fails(condition), Guard::Fails(written)) if self.implies(condition, written)? => {
+        self.budget.spend(writer_guards.len())?;
+        for guard in writer_guards {
+            match (reader_guard, *guard) {
+                (Guard::HasProperty(name), Guard::HasProperty(writer_name)) if name == writer_name => return Ok(true),
+                (Guard::Fails(condition), Guard::Fails(writer_condition))
+                    if self.implies(condition, writer_condition)? =>
+                {
                     return Ok(true);
                 }
                 _ => {}
@@ -208,119 +231,132 @@ impl<'a> Comparison<'a> {
         Ok(false)
     }
 
-    /// The ways in which `closing` allows a member, given that `inside` holds.
+    /// The ways in which `closing` allows a member, given that the value satisfies `nested_schema`, which is one of its evaluators.
     pub(super) fn cases_within(
         &mut self,
         closing: Node<'a>,
-        inside: Node<'a>,
+        nested_schema: Node<'a>,
         member: Member<'a, '_>,
     ) -> Result<Vec<Case<'a>>, SchemaError> {
         let evaluators = self.evaluators(closing)?;
-        let mut places = evaluators.iter().filter(|evaluator| address(evaluator.node.value) == address(inside.value));
-        // The guards of `inside` are known to hold only if it occurs once.
-        let given = match (places.next(), places.next()) {
-            (Some(only), None) => only.guards.as_slice(),
+        let mut occurrences =
+            evaluators.iter().filter(|evaluator| address(evaluator.node.value) == address(nested_schema.value));
+        // The guards of `nested_schema` are known to hold only if it occurs once.
+        let known_guards = match (occurrences.next(), occurrences.next()) {
+            (Some(occurrence), None) => occurrence.guards.as_slice(),
             _ => &[],
         };
 
         let mut cases = Vec::new();
-        let mut certain = Vec::new();
-        let mut is_total = false;
+        let mut certain_schemas = Vec::new();
+        let mut is_always_evaluated = false;
         for (index, evaluator) in evaluators.iter().enumerate() {
             let Evaluator { node, guards, .. } = evaluator;
-            self.budget.spend(1 + guards.len() * given.len())?;
-            if guards.iter().any(|guard| given.iter().any(|other| are_exclusive(*guard, *other))) {
+            self.budget.spend(1 + guards.len() * known_guards.len())?;
+            if guards.iter().any(|guard| known_guards.iter().any(|other| are_exclusive(*guard, *other))) {
                 continue;
             }
 
             let applying = self.applying(*node, member)?;
+            // An evaluator without guards counts in every case.
             if guards.is_empty() {
-                certain.extend(&applying.certain);
-                is_total |= applying.is_total();
+                certain_schemas.extend(&applying.certain);
+                is_always_evaluated |= applying.is_total();
             }
 
             let is_nested = index > 0;
-            let others = if applying.is_total() { Vec::new() } else { evaluator.other_cases(member, is_nested) };
-            for case in applying.cases(None).into_iter().chain(others) {
+            let other_cases = if applying.is_total() { Vec::new() } else { evaluator.other_cases(member, is_nested) };
+            let fallback_schema = None;
+            for case in applying.cases(fallback_schema).into_iter().chain(other_cases) {
                 self.hold(1 + guards.len())?;
                 cases.push(Case { guards: guards.clone(), ..case });
             }
         }
 
-        if !is_total {
-            let rest = closing.child(member.unevaluated_keyword()).unwrap_or(closing.anything());
-            cases.push(Case { schemas: vec![rest], ..Case::default() });
+        if !is_always_evaluated {
+            let unevaluated_schema = closing.child(member.unevaluated_keyword()).unwrap_or(closing.anything());
+            cases.push(Case { schemas: vec![unevaluated_schema], ..Case::default() });
         }
-        Ok(if certain.is_empty() { cases } else { vec![Case { schemas: certain, ..Case::default() }] })
+
+        // Subschemas that apply in every case make the distinction of cases unnecessary.
+        Ok(if certain_schemas.is_empty() { cases } else { vec![Case { schemas: certain_schemas, ..Case::default() }] })
     }
 
     /// The evaluators of a schema: first the schema itself, then the nested ones.
     fn evaluators(&mut self, schema: Node<'a>) -> Result<Evaluators<'a>, SchemaError> {
-        if let Some(known) = self.evaluators.get(&address(schema.value)) {
-            return Ok(known.clone());
+        if let Some(evaluators) = self.evaluators.get(&address(schema.value)) {
+            return Ok(evaluators.clone());
         }
 
-        let mut found = Vec::new();
-        let mut unguarded = HashSet::new();
-        self.add_evaluators(schema, &[], &mut Vec::new(), &mut unguarded, &mut found)?;
-        let found = Evaluators::from(found);
-        self.evaluators.insert(address(schema.value), found.clone());
-        Ok(found)
+        let mut walk = EvaluatorWalk::default();
+        let no_guards = &[];
+        self.add_evaluators(schema, no_guards, &mut walk)?;
+        let evaluators = Evaluators::from(walk.evaluators);
+        self.evaluators.insert(address(schema.value), evaluators.clone());
+        Ok(evaluators)
     }
 
-    /// `ancestors` has the addresses of the enclosing schemas, and `unguarded` those of the evaluators without guards so far.
+    /// Adds `node` as an evaluator with these guards, and then the evaluators that are nested in it.
     fn add_evaluators(
         &mut self,
         node: Node<'a>,
         guards: &[Guard<'a>],
-        ancestors: &mut Vec<usize>,
-        unguarded: &mut HashSet<usize>,
-        found: &mut Vec<Evaluator<'a>>,
+        walk: &mut EvaluatorWalk<'a>,
     ) -> Result<(), SchemaError> {
-        self.budget.spend(NODE_STEPS + guards.len() + ancestors.len() / ANCESTORS_PER_STEP)?;
-        if ancestors.len() > MAX_COMPARISON_DEPTH {
+        self.budget.spend(NODE_STEPS + guards.len() + walk.ancestors.len() / ANCESTORS_PER_STEP)?;
+        if walk.ancestors.len() > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
         }
         let node_address = address(node.value);
-        if ancestors.contains(&node_address) || unguarded.contains(&node_address) {
+        if walk.ancestors.contains(&node_address) || walk.unguarded_addresses.contains(&node_address) {
             return Ok(());
         }
         if guards.is_empty() {
-            unguarded.insert(node_address);
+            walk.unguarded_addresses.insert(node_address);
         }
 
-        // List the subschemas for the same value, each with the guard that it adds.
-        let mut inner: Vec<_> = node.list("allOf").map(|part| (part, None)).collect();
+        let mut unguarded_parts: Vec<_> = node.list("allOf").collect();
         let mut is_open = false;
         for keyword in node.reference_keywords() {
             match node.targets(keyword, self.budget)?.as_slice() {
-                [target] => inner.push((*target, None)),
+                [target] => unguarded_parts.push(*target),
                 _ => is_open = true,
             }
         }
+        let guarded_parts = guarded_parts(node);
 
-        inner.extend(node.list("anyOf").map(|branch| (branch, Some(Guard::Holds(branch)))));
-        inner.extend(node.list("oneOf").map(|branch| (branch, Some(Guard::Chosen(branch, node_address)))));
-        if let Some(condition) = node.child("if") {
-            inner.push((condition, Some(Guard::Holds(condition))));
-            if let Some(part) = node.child("then") {
-                inner.push((part, Some(Guard::Holds(condition))));
-            }
-            if let Some(part) = node.child("else") {
-                inner.push((part, Some(Guard::Fails(condition))));
-            }
-        }
-        inner.extend(node.entries("dependentSchemas").map(|(name, part)| (part, Some(Guard::HasProperty(name)))));
+        let entry_count = 1 + guards.len() + unguarded_parts.len() + guarded_parts.len();
+        self.budget.reserve(entry_count * EVALUATOR_ENTRY_BYTES)?;
+        walk.evaluators.push(Evaluator { node, guards: guards.to_vec(), is_open });
 
-        self.budget.reserve((1 + guards.len() + inner.len()) * EVALUATOR_ENTRY_BYTES)?;
-        found.push(Evaluator { node, guards: guards.to_vec(), is_open });
-        ancestors.push(node_address);
-        for (part, guard) in inner {
-            self.add_evaluators(part, &[guards, guard.as_slice()].concat(), ancestors, unguarded, found)?;
+        walk.ancestors.push(node_address);
+        for part in unguarded_parts {
+            self.add_evaluators(part, guards, walk)?;
         }
-        ancestors.pop();
+        for (part, guard) in guarded_parts {
+            self.add_evaluators(part, &[guards, &[guard]].concat(), walk)?;
+        }
+        walk.ancestors.pop();
         Ok(())
     }
+}
+
+/// The subschemas for the same value that count only under a condition, each with that condition.
+fn guarded_parts(node: Node<'_>) -> Vec<(Node<'_>, Guard<'_>)> {
+    let mut parts = Vec::new();
+    parts.extend(node.list("anyOf").map(|branch| (branch, Guard::Holds(branch))));
+    parts.extend(node.list("oneOf").map(|branch| (branch, Guard::Chosen(branch, address(node.value)))));
+    if let Some(condition) = node.child("if") {
+        parts.push((condition, Guard::Holds(condition)));
+        if let Some(part) = node.child("then") {
+            parts.push((part, Guard::Holds(condition)));
+        }
+        if let Some(part) = node.child("else") {
+            parts.push((part, Guard::Fails(condition)));
+        }
+    }
+    parts.extend(node.entries("dependentSchemas").map(|(name, part)| (part, Guard::HasProperty(name))));
+    parts
 }
 
 /// Whether they are different branches of one `oneOf`.

@@ -17,12 +17,16 @@ const COMPARISONS_PER_WEIGHT: usize = 8;
 /// Items of a list among which the cause of an error is searched.
 const MAX_SEARCHED_ITEMS: usize = 1_000;
 
+/// The JSON pointer to a whole document.
+const ROOT_POINTER: &str = "";
+
 pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result<(), SchemaError> {
-    visit(root, "", budget, &mut |node, _| budget.spend(validation_steps(node.value)))?;
+    // The validator cannot be interrupted, so all its work is charged beforehand.
+    visit(root, ROOT_POINTER, budget, &mut |node, _| budget.spend(validation_steps(node.value)))?;
 
     if !meta_validator(dialect).is_valid(root.value) {
         // The error is searched one subschema at a time. Given the whole schema, the validator would collect all errors.
-        visit(root, "", budget, &mut |node, pointer| {
+        visit(root, ROOT_POINTER, budget, &mut |node, pointer| {
             budget.spend(validation_steps(node.value))?;
             match first_error(&without_subschemas(node.value), dialect) {
                 Some(error) => Err(SchemaError::new(format!("#{pointer}{error}"))),
@@ -32,16 +36,21 @@ pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result
         return Err(SchemaError::new("the schema is not valid for its draft of JSON Schema"));
     }
 
-    visit(root, "", budget, &mut |node, pointer| match node.value["$ref"].as_str() {
+    visit(root, ROOT_POINTER, budget, &mut |node, pointer| check_reference(node, pointer, budget))
+}
+
+/// Refuses a `$ref` without a target, unless it refers to a meta-schema.
+fn check_reference(node: Node<'_>, pointer: &str, budget: &Budget) -> Result<(), SchemaError> {
+    match node.value["$ref"].as_str() {
         Some(url) if node.targets("$ref", budget)?.is_empty() && !url.contains("://json-schema.org/") => {
             Err(SchemaError::new(format!("#{pointer}: $ref {url:?} is neither in the schema nor in its references")))
         }
         _ => Ok(()),
-    })
+    }
 }
 
-/// The validator cannot be interrupted. It may compare all lists and objects in a list with each other, and parse a pattern again for
-/// each escape.
+/// Estimates the validator's work for one subschema. It may compare all lists and objects in a list with each other, and parse a
+/// pattern again for each escape.
 fn validation_steps(schema: &Value) -> usize {
     let mut steps = SUBSCHEMA_STEPS;
     for keyword in ["enum", "required", "type"] {
@@ -91,19 +100,24 @@ fn without_subschemas(schema: &Value) -> Value {
     keywords.iter().map(|(keyword, value)| (keyword.clone(), pruned_keyword(keyword, value))).collect()
 }
 
+/// Copies the value of a keyword without its subschemas.
 fn pruned_keyword(keyword: &str, value: &Value) -> Value {
     match value {
         Value::Object(entries) if SCHEMA_MAPS.contains(&keyword) => {
             entries.iter().map(|(key, entry)| (key.clone(), emptied(entry))).collect()
         }
         _ if APPLICATORS.contains(&keyword) => emptied(value),
-        _ => pruned(value, usize::MAX),
+        _ => {
+            let all_levels = usize::MAX;
+            pruned(value, all_levels)
+        }
     }
 }
 
 /// Replaces a subschema, or each one in a list, by `{}`.
 fn emptied(value: &Value) -> Value {
-    if value.is_array() { pruned(value, 1) } else { pruned(value, 0) }
+    let kept_levels = if value.is_array() { 1 } else { 0 };
+    pruned(value, kept_levels)
 }
 
 /// A copy whose lists are short, and whose lists and objects are empty below this number of levels.
@@ -111,11 +125,11 @@ fn pruned(value: &Value, levels: usize) -> Value {
     match (value, levels.checked_sub(1)) {
         (Value::Array(_), None) => json!([]),
         (Value::Object(_), None) => json!({}),
-        (Value::Array(items), Some(below)) => {
-            items.iter().take(MAX_SEARCHED_ITEMS).map(|item| pruned(item, below)).collect()
+        (Value::Array(items), Some(levels_left)) => {
+            items.iter().take(MAX_SEARCHED_ITEMS).map(|item| pruned(item, levels_left)).collect()
         }
-        (Value::Object(entries), Some(below)) => {
-            entries.iter().map(|(key, entry)| (key.clone(), pruned(entry, below))).collect()
+        (Value::Object(entries), Some(levels_left)) => {
+            entries.iter().map(|(key, entry)| (key.clone(), pruned(entry, levels_left))).collect()
         }
         (scalar, _) => scalar.clone(),
     }

@@ -1,4 +1,5 @@
-//! Changes to a parsed file that the descriptor pool would refuse, although `protoc` or another registry accepts it.
+//! Changes a parsed file so that the descriptor pool accepts it. The *pool* is `prost_reflect`'s `DescriptorPool`, which resolves
+//! names and options. It refuses some files that `protoc` or another registry accepts.
 
 use std::collections::{HashMap, HashSet};
 
@@ -43,13 +44,14 @@ fn separate_json_names(fields: &mut [FieldDescriptorProto]) {
     }
 }
 
+/// Whether the first value of every enum is 0, as proto3 demands. The file is mutable only for [`each_message`], and is not changed.
 fn enums_start_with_zero(file: &mut FileDescriptorProto) -> bool {
-    let check = |enums: &[EnumDescriptorProto]| {
-        enums.iter().all(|values| values.value.first().is_none_or(|first| first.number() == 0))
+    let start_with_zero = |enums: &[EnumDescriptorProto]| {
+        enums.iter().all(|enumeration| enumeration.value.first().is_none_or(|first| first.number() == 0))
     };
-    let mut all = check(&file.enum_type);
-    each_message(&mut file.message_type, &mut |message| all &= check(&message.enum_type));
-    all
+    let mut all_start_with_zero = start_with_zero(&file.enum_type);
+    each_message(&mut file.message_type, &mut |message| all_start_with_zero &= start_with_zero(&message.enum_type));
+    all_start_with_zero
 }
 
 /// Removes the faults that do not keep records from being read, and that other registries do not check.
@@ -64,17 +66,17 @@ pub(super) fn repair(file: &mut FileDescriptorProto, budget: &Budget) -> Result<
         file.syntax = None;
     }
 
-    let mut repaired = repair_enums(&mut file.enum_type, file.message_type.iter().map(DescriptorProto::name), budget);
+    let mut result = repair_enums(&mut file.enum_type, file.message_type.iter().map(DescriptorProto::name), budget);
     each_message(&mut file.message_type, &mut |message| {
         message.reserved_range.clear();
         separate_json_names(&mut message.field);
         let names =
             message.field.iter().map(|field| field.name()).chain(message.nested_type.iter().map(DescriptorProto::name));
-        if repaired.is_ok() {
-            repaired = repair_enums(&mut message.enum_type, names, budget);
+        if result.is_ok() {
+            result = repair_enums(&mut message.enum_type, names, budget);
         }
     });
-    repaired
+    result
 }
 
 /// Allows duplicate numbers in enums, and resolves collisions of names. In Protobuf, unlike in Java, an enum's values are names in
@@ -89,13 +91,13 @@ fn repair_enums<'a>(
     }
 
     let mut names: HashSet<_> = siblings.map(str::to_owned).collect();
-    names.extend(enums.iter().map(|values| values.name().to_owned()));
+    names.extend(enums.iter().map(|enumeration| enumeration.name().to_owned()));
 
-    for values in enums {
-        values.reserved_range.clear();
-        let prefix = values.name().to_owned();
+    for enumeration in enums {
+        enumeration.reserved_range.clear();
+        let prefix = enumeration.name().to_owned();
         let mut numbers = HashSet::new();
-        for value in &mut values.value {
+        for value in &mut enumeration.value {
             let is_name_taken = !names.insert(value.name().to_owned());
             if is_name_taken {
                 budget.reserve(prefix.len())?;
@@ -103,7 +105,7 @@ fn repair_enums<'a>(
             }
             let is_number_taken = !numbers.insert(value.number());
             if is_number_taken {
-                values.options.get_or_insert_default().allow_alias = Some(true);
+                enumeration.options.get_or_insert_default().allow_alias = Some(true);
             }
         }
     }
@@ -113,7 +115,7 @@ fn repair_enums<'a>(
 /// Removes the options for which `keep` is false, anywhere in the file. Returns whether it kept all.
 pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&UninterpretedOption) -> bool) -> bool {
     let mut kept_all = true;
-    // Each kind of definition has its own type of options.
+    // This is a macro, because each kind of definition has its own type of options.
     macro_rules! retain_in {
         ($definitions:expr) => {
             for options in $definitions.into_iter().filter_map(|definition| definition.options.as_mut()) {
@@ -128,7 +130,7 @@ pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&Unin
     retain_in!(&mut file.service);
     retain_in!(file.service.iter_mut().flat_map(|service| &mut service.method));
     retain_in!(&mut file.enum_type);
-    retain_in!(file.enum_type.iter_mut().flat_map(|values| &mut values.value));
+    retain_in!(file.enum_type.iter_mut().flat_map(|enumeration| &mut enumeration.value));
 
     each_message(&mut file.message_type, &mut |message| {
         retain_in!([&mut *message]);
@@ -136,7 +138,7 @@ pub(super) fn retain_options(file: &mut FileDescriptorProto, keep: impl Fn(&Unin
         retain_in!(&mut message.oneof_decl);
         retain_in!(&mut message.extension_range);
         retain_in!(&mut message.enum_type);
-        retain_in!(message.enum_type.iter_mut().flat_map(|values| &mut values.value));
+        retain_in!(message.enum_type.iter_mut().flat_map(|enumeration| &mut enumeration.value));
     });
     kept_all
 }

@@ -1,6 +1,7 @@
 //! Protobuf's rules for changing messages. Fields are matched by their numbers, messages by their names.
 //!
-//! In this file, `own` is a message or field of the reader, and `written` its counterpart in the writer's schema.
+//! The comparison works through a queue of pairs of a reader's and a writer's message. It starts with the writer's top-level
+//! messages. Each pair adds its nested messages, and the messages in its fields.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -15,65 +16,87 @@ use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError};
 const MEMBER_STEPS: usize = 15;
 const PAIR_BYTES: usize = 256;
 
+/// Two messages that are still to be compared.
+struct PendingPair {
+    /// `None` if the reader lacks the message.
+    reader_message: Option<MessageDescriptor>,
+    writer_message: MessageDescriptor,
+}
+
+impl PendingPair {
+    /// Pairs a writer's message with the reader's message of the same full name.
+    fn by_name(reader: &ProtobufSchema, writer_message: MessageDescriptor) -> Self {
+        let reader_message = reader.file.parent_pool().get_message_by_name(writer_message.full_name());
+        Self { reader_message, writer_message }
+    }
+}
+
 pub(crate) fn compare(
     reader: &ProtobufSchema,
     writer: &ProtobufSchema,
     budget: &Budget,
 ) -> Result<Vec<Incompatibility>, SchemaError> {
-    let own = reader.file.package_name();
-    let written = writer.file.package_name();
-    if own != written {
-        return Ok(vec![Incompatibility::new("package", format!("the writer has {written:?}, the reader {own:?}"))]);
+    let reader_package = reader.file.package_name();
+    let writer_package = writer.file.package_name();
+    if reader_package != writer_package {
+        return Ok(vec![Incompatibility::new(
+            "package",
+            format!("the writer has {writer_package:?}, the reader {reader_package:?}"),
+        )]);
     }
 
     let name_bytes = reader.longest_name + writer.longest_name;
     let steps_per_member = MEMBER_STEPS + name_bytes / BYTES_PER_HASH_STEP;
     let mut problems = Vec::new();
     let mut seen = HashSet::new();
-    let by_name =
-        |written: MessageDescriptor| (reader.file.parent_pool().get_message_by_name(written.full_name()), written);
-    let mut pending: VecDeque<_> = writer.file.messages().map(by_name).collect();
+    let mut pending: VecDeque<_> =
+        writer.file.messages().map(|message| PendingPair::by_name(reader, message)).collect();
 
     while problems.len() < MAX_INCOMPATIBILITIES
-        && let Some((own, written)) = pending.pop_front()
+        && let Some(PendingPair { reader_message, writer_message }) = pending.pop_front()
     {
         budget.spend(steps_per_member)?;
-        let Some(own) = own else {
-            problems.push(Incompatibility::new(written.full_name(), "the reader lacks this message"));
+        let Some(reader_message) = reader_message else {
+            problems.push(Incompatibility::new(writer_message.full_name(), "the reader lacks this message"));
             continue;
         };
-        let is_new_pair = seen.insert([&own, &written].map(|message| message.full_name().to_owned()));
+        let is_new_pair = seen.insert((reader_message.full_name().to_owned(), writer_message.full_name().to_owned()));
         if !is_new_pair {
             continue;
         }
 
         // Each pair is charged, because a message can be compared with every message that has the same short name.
-        let members = own.fields().len() + written.fields().len() + written.child_messages().len();
-        budget.spend(members * steps_per_member)?;
-        problems.extend(compare_messages(&own, &written));
+        let member_count =
+            reader_message.fields().len() + writer_message.fields().len() + writer_message.child_messages().len();
+        budget.spend(member_count * steps_per_member)?;
+        problems.extend(compare_messages(&reader_message, &writer_message));
 
         let pending_before = pending.len();
-        pending.extend(
-            written
-                .child_messages()
-                .filter(|child| !child.is_map_entry() && child.parent_file() == writer.file)
-                .map(by_name),
-        );
-        // Imported messages count as far as both sides use them. They may move to another package.
-        for field in written.fields() {
-            if let Some(own_field) = own.get_field(field.number())
-                && encoding(&own_field.kind()) == encoding(&field.kind())
-                && let Some(inner) = message_of(&field.kind())
-            {
-                pending.push_back((message_of(&own_field.kind()), inner));
+        for child in writer_message.child_messages() {
+            if !child.is_map_entry() && child.parent_file() == writer.file {
+                pending.push_back(PendingPair::by_name(reader, child));
             }
         }
+        queue_field_messages(&reader_message, &writer_message, &mut pending);
 
         // The memory is for this pair's entry in `seen`, and for the pairs that were just queued.
         let queued_pairs = pending.len() - pending_before;
         budget.reserve((1 + queued_pairs) * PAIR_BYTES + name_bytes)?;
     }
     Ok(problems)
+}
+
+/// Queues the messages in the fields that both sides have. Imported messages are compared only this way, and not by their full
+/// names, so they may move to another package.
+fn queue_field_messages(reader: &MessageDescriptor, writer: &MessageDescriptor, pending: &mut VecDeque<PendingPair>) {
+    for writer_field in writer.fields() {
+        if let Some(reader_field) = reader.get_field(writer_field.number())
+            && encoding(&reader_field.kind()) == encoding(&writer_field.kind())
+            && let Some(writer_message) = message_of(&writer_field.kind())
+        {
+            pending.push_back(PendingPair { reader_message: message_of(&reader_field.kind()), writer_message });
+        }
+    }
 }
 
 /// The message in a field, or in the values of its map.
@@ -95,32 +118,32 @@ fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> V
     };
     let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
 
-    for own in reader.fields() {
-        let written = writer.get_field(own.number());
-        if is_required(&own) && !written.as_ref().is_some_and(is_required) {
-            report(own.full_name(), "the reader requires this field, and the writer does not");
+    for reader_field in reader.fields() {
+        let writer_field = writer.get_field(reader_field.number());
+        if is_required(&reader_field) && !writer_field.as_ref().is_some_and(is_required) {
+            report(reader_field.full_name(), "the reader requires this field, and the writer does not");
         }
-        if let Some(written) = written
-            && let Some(reason) = compare_fields(&own, &written)
+        if let Some(writer_field) = writer_field
+            && let Some(reason) = compare_fields(&reader_field, &writer_field)
         {
-            report(own.full_name(), &reason);
+            report(reader_field.full_name(), &reason);
         }
     }
 
     let oneofs = oneofs_of_reader(reader, writer);
-    for written in writer.fields().filter(|written| reader.get_field(written.number()).is_none()) {
-        if is_required(&written) {
-            report(written.full_name(), "the reader lacks this required field");
-        } else if declared_oneof(&written).is_some_and(|oneof| oneofs.contains(oneof.name())) {
-            report(written.full_name(), "the reader's oneof lacks this field, and would look unset");
+    for writer_field in writer.fields().filter(|writer_field| reader.get_field(writer_field.number()).is_none()) {
+        if is_required(&writer_field) {
+            report(writer_field.full_name(), "the reader lacks this required field");
+        } else if declared_oneof(&writer_field).is_some_and(|oneof| oneofs.contains(oneof.name())) {
+            report(writer_field.full_name(), "the reader's oneof lacks this field, and would look unset");
         }
     }
 
     for oneof in reader.oneofs() {
         let slots: HashSet<_> = oneof
             .fields()
-            .filter_map(|own| writer.get_field(own.number()))
-            .map(|written| slot_name(&written))
+            .filter_map(|reader_field| writer.get_field(reader_field.number()))
+            .map(|writer_field| slot_name(&writer_field))
             .collect();
         if slots.len() > 1 {
             report(oneof.full_name(), "the writer may set several fields of the reader's oneof");
@@ -132,9 +155,9 @@ fn compare_messages(reader: &MessageDescriptor, writer: &MessageDescriptor) -> V
 /// The names of the reader's oneofs, and the names that the writer has for them.
 fn oneofs_of_reader(reader: &MessageDescriptor, writer: &MessageDescriptor) -> HashSet<String> {
     let mut names: HashSet<_> = reader.oneofs().map(|oneof| oneof.name().to_owned()).collect();
-    for own in reader.fields().filter(|own| declared_oneof(own).is_some()) {
-        if let Some(written) = writer.get_field(own.number())
-            && let Some(oneof) = declared_oneof(&written)
+    for reader_field in reader.fields().filter(|reader_field| declared_oneof(reader_field).is_some()) {
+        if let Some(writer_field) = writer.get_field(reader_field.number())
+            && let Some(oneof) = declared_oneof(&writer_field)
         {
             names.insert(oneof.name().to_owned());
         }
@@ -152,15 +175,20 @@ fn slot_name(field: &FieldDescriptor) -> String {
 
 /// Why the reader's field cannot read the writer's, or `None` if it can.
 fn compare_fields(reader: &FieldDescriptor, writer: &FieldDescriptor) -> Option<String> {
-    let own = reader.kind();
-    let written = writer.kind();
+    let reader_kind = reader.kind();
+    let writer_kind = writer.kind();
     let number = reader.number();
-    if encoding(&own) != encoding(&written) || reader.is_group() != writer.is_group() {
-        return Some(format!("field {number} of type {} cannot be read as {}", type_name(&written), type_name(&own)));
+    if encoding(&reader_kind) != encoding(&writer_kind) || reader.is_group() != writer.is_group() {
+        return Some(format!(
+            "field {number} of type {} cannot be read as {}",
+            type_name(&writer_kind),
+            type_name(&reader_kind)
+        ));
     }
 
-    // Repeated numbers are packed into one value. Of other types, a reader takes the last one.
-    let is_number = !matches!(own, Kind::String | Kind::Bytes | Kind::Message(_));
+    // Repeated numbers are packed into one value, so both sides have to agree on `repeated`. For other types they need not, because
+    // the reader of a single field takes the last item.
+    let is_number = !matches!(reader_kind, Kind::String | Kind::Bytes | Kind::Message(_));
     (is_number && reader.is_list() != writer.is_list()).then(|| format!("field {number} is repeated on one side only"))
 }
 

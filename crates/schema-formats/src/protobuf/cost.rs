@@ -4,6 +4,9 @@
 //! The pool copies full names for each definition and each use, collects all errors, and searches ranges, enum values and extensions
 //! one by one. A small factor in front of a size is the number of copies that the estimate allows for. The tests compare the
 //! estimate of memory with what is really allocated.
+//!
+//! [`Count`] first walks the file and counts its definitions, names and uses of types. [`Count::charge`] then turns these counts
+//! into steps and bytes.
 
 use prost::Message;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
@@ -12,11 +15,13 @@ use super::source::SourceFile;
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
-/// The cost of a message, field, enum value or other definition: work (steps), memory that stays, and memory for copies and
-/// errors (bytes).
+/// The work for a message, field, enum value or other definition.
 const DEFINITION_STEPS: usize = 50;
+/// The memory that a definition keeps.
 const DEFINITION_BYTES: usize = 1_000;
+/// The further memory that a definition needs while its file is added.
 const DEFINITION_PEAK_BYTES: usize = 800;
+/// The memory for an error that the pool collects, apart from its file name and path.
 const ERROR_BYTES: usize = 600;
 const OPTION_TOKEN_STEPS: usize = 10;
 const OPTION_TOKEN_BYTES: usize = 256;
@@ -30,16 +35,29 @@ const MOVES_PER_STEP: usize = 256;
 const PATH_BYTES_PER_LEVEL: usize = 8;
 /// This many ranges or reserved names cost as much as one definition.
 const SMALL_PARTS_PER_DEFINITION: usize = 4;
+/// The copies of each definition's name, and of each used type's name, that the estimate allows the pool to keep.
+const KEPT_NAME_COPIES: usize = 3;
+const KEPT_TYPE_NAME_COPIES: usize = 2;
+/// The further copies that it allows for while a file is added.
+const TEMPORARY_NAME_COPIES: usize = 6;
+const TEMPORARY_TYPE_NAME_COPIES: usize = 4;
+/// It allows for this many lasting copies of the encoded file, and as many temporary ones.
+const FILE_COPIES: usize = 4;
 
 /// Sizes in all files so far, on which the cost of the next one depends.
 #[derive(Default)]
 pub(super) struct Sizes {
     /// The longest full name, or name of a file.
     pub(super) longest_name: usize,
+    /// The longest default of a field (bytes).
     longest_default: usize,
+    /// The number of extension fields.
     extensions: usize,
+    /// The largest number of reserved and extension ranges in one message.
     most_ranges: usize,
+    /// The largest number of values in one enum.
     most_values: usize,
+    /// The largest number of fields in the oneofs of one message.
     most_oneof_fields: usize,
 }
 
@@ -57,8 +75,9 @@ struct Count<'a> {
     definitions: usize,
     /// Full names and paths of all definitions.
     name_bytes: usize,
-    /// Uses of types, and the scopes in which they are looked up.
+    /// How often a type is referred to by its name.
     uses: usize,
+    /// The lookups for these uses: one in each enclosing scope.
     lookups: usize,
     /// Fields with a named type and a default, which is searched among an enum's values.
     defaults: usize,
@@ -90,11 +109,11 @@ impl Sizes {
 
         count.members(scope, &file.message_type, &file.enum_type, &file.extension)?;
         for service in &file.service {
-            let inner = count.define(scope, service.name());
+            let service_scope = count.define(scope, service.name());
             for method in &service.method {
-                let own = count.define(inner, method.name());
+                let method_scope = count.define(service_scope, method.name());
                 // A method names the types of its input and of its output.
-                count.use_types(own, 2);
+                count.use_types(method_scope, 2);
             }
         }
 
@@ -125,17 +144,22 @@ impl Count<'_> {
 
         // This memory stays in use.
         let type_name_bytes = uses * longest_name;
-        budget.reserve(definitions * DEFINITION_BYTES + 3 * name_bytes + 4 * file_bytes + 2 * type_name_bytes)?;
+        let text_bytes =
+            KEPT_NAME_COPIES * name_bytes + FILE_COPIES * file_bytes + KEPT_TYPE_NAME_COPIES * type_name_bytes;
+        budget.reserve(definitions * DEFINITION_BYTES + text_bytes)?;
 
         // This memory is free again afterwards.
         let possible_errors = errors + extensions * sizes.most_ranges;
         let path_bytes = PATH_BYTES_PER_LEVEL * deepest;
         let error_bytes = possible_errors * (ERROR_BYTES + 2 * (file_name_bytes + path_bytes));
-        let copy_bytes = definitions * (DEFINITION_PEAK_BYTES + 6 * file_name_bytes) + 6 * name_bytes + 4 * file_bytes;
+        let definition_bytes = definitions * (DEFINITION_PEAK_BYTES + TEMPORARY_NAME_COPIES * file_name_bytes);
+        let copy_bytes = TEMPORARY_NAME_COPIES * name_bytes
+            + FILE_COPIES * file_bytes
+            + TEMPORARY_TYPE_NAME_COPIES * type_name_bytes;
         let option_bytes = tokens * (OPTION_TOKEN_BYTES + 2 * longest_name + path_bytes);
-        let peak = copy_bytes + error_bytes + 4 * type_name_bytes + option_bytes;
-        budget.reserve(peak)?;
-        Ok(peak)
+        let temporary_bytes = definition_bytes + copy_bytes + error_bytes + option_bytes;
+        budget.reserve(temporary_bytes)?;
+        Ok(temporary_bytes)
     }
 
     /// Counts one definition, and returns the scope inside it.
@@ -165,8 +189,8 @@ impl Count<'_> {
         for extension in extensions {
             self.field(scope, extension);
         }
-        for values in enums {
-            self.enumeration(scope, values)?;
+        for enumeration in enums {
+            self.enumeration(scope, enumeration)?;
         }
         for message in messages {
             self.message(scope, message)?;
@@ -185,8 +209,8 @@ impl Count<'_> {
             self.define(scope, oneof.name());
         }
 
-        let in_oneofs = message.field.iter().filter(|field| field.oneof_index.is_some() && !field.proto3_optional());
-        self.sizes.most_oneof_fields = self.sizes.most_oneof_fields.max(in_oneofs.count());
+        let oneof_fields = message.field.iter().filter(|field| field.oneof_index.is_some() && !field.proto3_optional());
+        self.sizes.most_oneof_fields = self.sizes.most_oneof_fields.max(oneof_fields.count());
         let ranges = message.reserved_range.len() + message.extension_range.len();
         self.sizes.most_ranges = self.sizes.most_ranges.max(ranges);
         self.small_parts(scope, ranges + message.reserved_name.len());
@@ -201,12 +225,12 @@ impl Count<'_> {
     }
 
     fn field(&mut self, scope: Scope, field: &FieldDescriptorProto) {
-        let own = self.define(scope, field.name());
+        let field_scope = self.define(scope, field.name());
         if field.extendee.is_some() {
-            self.use_types(own, 1);
+            self.use_types(field_scope, 1);
         }
         if field.type_name.is_some() {
-            self.use_types(own, 1);
+            self.use_types(field_scope, 1);
             if field.default_value.is_some() {
                 self.defaults += 1;
             }
@@ -214,18 +238,18 @@ impl Count<'_> {
         self.sizes.longest_default = self.sizes.longest_default.max(field.default_value().len());
     }
 
-    fn enumeration(&mut self, scope: Scope, values: &EnumDescriptorProto) -> Result<(), SchemaError> {
-        self.define(scope, values.name());
-        let count = values.value.len();
-        let ranges = &values.reserved_range;
+    fn enumeration(&mut self, scope: Scope, enumeration: &EnumDescriptorProto) -> Result<(), SchemaError> {
+        self.define(scope, enumeration.name());
+        let count = enumeration.value.len();
+        let ranges = &enumeration.reserved_range;
         self.sizes.most_values = self.sizes.most_values.max(count);
-        self.small_parts(scope, ranges.len() + values.reserved_name.len());
+        self.small_parts(scope, ranges.len() + enumeration.reserved_name.len());
 
         // Each value is inserted into a sorted list, which moves all greater ones.
-        let moved_values = count_out_of_order(values) * count;
+        let moved_values = count_out_of_order(enumeration) * count;
         self.budget.spend(count * ranges.len() / SEARCHES_PER_STEP + moved_values / MOVES_PER_STEP)?;
 
-        for value in &values.value {
+        for value in &enumeration.value {
             self.define(scope, value.name());
             self.errors += ranges.iter().filter(|range| (range.start..=range.end).contains(&value.number)).count();
         }
@@ -240,10 +264,10 @@ impl Count<'_> {
 }
 
 /// The number of an enum's values that are not greater than all before them.
-fn count_out_of_order(values: &EnumDescriptorProto) -> usize {
+fn count_out_of_order(enumeration: &EnumDescriptorProto) -> usize {
     let mut greatest: Option<i32> = None;
     let mut count = 0;
-    for value in &values.value {
+    for value in &enumeration.value {
         match value.number {
             Some(number) if greatest.is_none_or(|greatest| number > greatest) => greatest = Some(number),
             _ => count += 1,

@@ -1,6 +1,7 @@
 //! The indexes at the start of a record, which name its message: one for each level of nesting.
 //!
-//! Serializers disagree about nested messages that follow a map, so a record can have two readings.
+//! A map field implicitly defines a nested message for its entries. Serializers disagree about whether that message has an index.
+//! So the same indexes can name two different messages, and the record then has two *readings*.
 
 use prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
@@ -39,6 +40,7 @@ impl ProtobufSchema {
 
         let mut bytes = Vec::new();
         for number in std::iter::once(indexes.len()).chain(indexes) {
+            // For a number that is not negative, the zigzag encoding is a shift by one bit.
             encode_varint((number as u64) << 1, &mut bytes);
         }
         bytes
@@ -52,11 +54,12 @@ impl ProtobufSchema {
         }
     }
 
-    /// Decodes a record as the message that it names. Of two readings, the second counts only if it fits better.
+    /// Decodes a record as the message that it names. Of two readings, the one with fewer unknown fields wins, and in a tie the one
+    /// with the schema's own numbering.
     pub(super) fn decode_message(&self, record: &[u8]) -> Result<DynamicMessage, SchemaError> {
         let mut readings: Vec<_> = [self.numbering, self.numbering.other()]
             .into_iter()
-            .filter_map(|one| self.named_message(record, one))
+            .filter_map(|numbering| self.named_message(record, numbering))
             .collect();
         readings.dedup_by(|(left, _), (right, _)| left == right);
 
@@ -64,6 +67,7 @@ impl ProtobufSchema {
         let decoded = readings.into_iter().map(|(message, bytes)| DynamicMessage::decode(message, bytes));
         let best = decoded.min_by_key(|decoded| match decoded {
             Ok(message) if is_ambiguous => unknown_fields(message),
+            // A failed reading comes last. A single reading needs no rank.
             _ => usize::MAX,
         });
         best.ok_or_else(|| SchemaError::new("the record names no message of its schema"))?.map_err(SchemaError::new)
@@ -71,19 +75,25 @@ impl ProtobufSchema {
 
     /// The message, and the bytes after the indexes.
     fn named_message<'a>(&self, mut bytes: &'a [u8], numbering: Numbering) -> Option<(MessageDescriptor, &'a [u8])> {
-        let mut next = || usize::try_from(decode_varint(&mut bytes).ok()? >> 1).ok();
-        let count = next()?;
-        let outermost = if count == 0 { 0 } else { next()? };
+        let count = take_index(&mut bytes)?;
+        let outermost = if count == 0 { 0 } else { take_index(&mut bytes)? };
 
         let mut message = self.file.messages().nth(outermost)?;
         for _ in 1..count {
-            let child = numbering.children(&message).nth(next()?)?;
+            let child = numbering.children(&message).nth(take_index(&mut bytes)?)?;
             message = child;
         }
         if message.is_map_entry() { None } else { Some((message, bytes)) }
     }
 }
 
+/// Takes a zigzag varint from the front of `bytes`, and drops its sign bit.
+fn take_index(bytes: &mut &[u8]) -> Option<usize> {
+    let zigzag = decode_varint(bytes).ok()?;
+    usize::try_from(zigzag >> 1).ok()
+}
+
+/// Counts the fields that the schema lacks, also in nested messages.
 fn unknown_fields(message: &DynamicMessage) -> usize {
     let values = message.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
     message.unknown_fields().count() + values.filter_map(Value::as_message).map(unknown_fields).sum::<usize>()

@@ -32,10 +32,11 @@ pub(super) struct Lexer<'a> {
     pub(super) token: Token,
     pub(super) start: usize,
     end: usize,
-    /// In the value of an option, `#` starts a comment.
+    /// Set while the parser is in the bracketed value of an option. That is in Protobuf's text format, where `#` starts a comment.
     pub(super) in_text_format: bool,
-    /// Tokens so far.
+    /// The number of tokens that were charged so far.
     pub(super) count: usize,
+    /// The memory that was reserved for them.
     pub(super) reserved_bytes: usize,
     budget: &'a Budget,
 }
@@ -66,7 +67,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Counts tokens, or copies of them, with this number of bytes in all.
+    /// Charges the budget for tokens, or for copies of them. `bytes` is their total length.
     pub(super) fn charge(&mut self, tokens: usize, bytes: usize) -> Result<(), SchemaError> {
         let memory = tokens * TOKEN_BYTES + 2 * bytes;
         self.count += tokens;
@@ -101,6 +102,7 @@ impl<'a> Lexer<'a> {
         Ok(spelling)
     }
 
+    /// Moves `start` past the current token, and past the whitespace and comments after it.
     fn skip_space(&mut self) -> Result<(), SchemaError> {
         let mut rest = &self.text[self.end..];
         loop {
@@ -128,7 +130,8 @@ fn number_length(text: &[u8]) -> usize {
     let mut length = 1;
     while let Some(&byte) = text.get(length) {
         let is_sign_of_exponent = !is_hex && matches!((text[length - 1], byte), (b'e' | b'E', b'+' | b'-'));
-        if !is_in_word(byte) && byte != b'.' && !is_sign_of_exponent {
+        let is_in_number = is_in_word(byte) || byte == b'.' || is_sign_of_exponent;
+        if !is_in_number {
             break;
         }
         length += 1;
@@ -138,12 +141,13 @@ fn number_length(text: &[u8]) -> usize {
 
 /// The string at the start of `text`, and its length there.
 fn unquoted(text: &[u8]) -> Result<(Token, usize), &'static str> {
+    let quote = text[0];
     let mut rest = &text[1..];
     let mut value = Vec::new();
     loop {
         match rest.split_off_first() {
             None | Some(b'\n') => return Err("the string has no end on its line"),
-            Some(byte) if *byte == text[0] => return Ok((Token::Quoted(value), text.len() - rest.len())),
+            Some(byte) if *byte == quote => return Ok((Token::Quoted(value), text.len() - rest.len())),
             Some(b'\\') => match unescape(&mut rest).ok_or("the string has an invalid escape sequence")? {
                 Unescaped::Byte(byte) => value.push(byte),
                 Unescaped::Character(character) => value.extend(character.encode_utf8(&mut [0; 4]).bytes()),

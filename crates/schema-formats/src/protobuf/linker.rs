@@ -46,6 +46,7 @@ pub(super) struct LinkedFile {
     pub(super) declares_map_entries: bool,
     /// Why `protoc` would refuse the file.
     pub(super) defect: Option<SchemaError>,
+    /// The length of the longest full name or file name in all files (bytes).
     pub(super) longest_name: usize,
 }
 
@@ -56,13 +57,13 @@ pub(super) fn link(
     mut fidelity: Fidelity,
     budget: &Budget,
 ) -> Result<LinkedFile, SchemaError> {
-    let referenced =
+    let reference_texts =
         references.iter().map(|reference| (&*reference.name, reference.text.trim_start_matches('\u{feff}')));
-    let texts = referenced.chain([(MAIN_FILE, text)]).collect();
+    let texts = reference_texts.chain([(MAIN_FILE, text)]).collect();
 
     let mut defect = None;
     loop {
-        // A pool that has refused a file is not usable any more.
+        // Each attempt has a new linker, because a pool that has refused a file is not usable any more.
         let mut linker = Linker::new(&texts, budget);
         let error = match budget.attempt(|| linker.link_main(fidelity)) {
             Ok(linked) => return Ok(LinkedFile { defect: linked.defect.or(defect), ..linked }),
@@ -95,7 +96,7 @@ struct Linker<'a> {
     exports: HashMap<String, Exports>,
     /// The error for the first import that was not found. The schema is usable if it needs nothing from that file.
     missing_import: Option<SchemaError>,
-    /// The fidelity to try next if this attempt fails.
+    /// The fidelity to try next if this attempt fails. `None` if a lower fidelity would not help.
     next_attempt: Option<Fidelity>,
 }
 
@@ -127,18 +128,19 @@ impl<'a> Linker<'a> {
             if fidelity == Fidelity::Complete { self.import_meta(&mut source, &extensions)? } else { false };
 
         // A custom option is defined by an extension. Options without a definition are dropped.
-        let defined: HashSet<_> = match fidelity {
+        let extension_names: HashSet<_> = match fidelity {
             Fidelity::Complete => {
-                let imported = self.pool.all_extensions().map(|extension| extension.name().to_owned());
-                imported.chain(extensions.into_iter().filter_map(|extension| extension.name)).collect()
+                let imported_names = self.pool.all_extensions().map(|extension| extension.name().to_owned());
+                imported_names.chain(extensions.into_iter().filter_map(|extension| extension.name)).collect()
             }
             Fidelity::WithoutCustomOptions | Fidelity::Repaired => HashSet::new(),
         };
-        let kept_all = adaptation::retain_options(&mut source.descriptor, |option| is_defined(option, &defined));
+        let kept_all =
+            adaptation::retain_options(&mut source.descriptor, |option| is_defined(option, &extension_names));
         let is_complete = kept_all && fidelity != Fidelity::Repaired;
 
         self.next_attempt = match fidelity {
-            Fidelity::Complete if !defined.is_empty() => Some(Fidelity::WithoutCustomOptions),
+            Fidelity::Complete if !extension_names.is_empty() => Some(Fidelity::WithoutCustomOptions),
             Fidelity::Repaired => None,
             // Only a text can be repaired, not a serialized descriptor.
             Fidelity::Complete | Fidelity::WithoutCustomOptions if source.serialized.is_some() => None,
@@ -167,8 +169,8 @@ impl<'a> Linker<'a> {
         }
 
         // A reference may already have brought in the definitions, under any file name.
-        let loaded = self.pool.all_extensions().find(|extension| extension.number() == META_NUMBER);
-        let name = match loaded {
+        let meta_extension = self.pool.all_extensions().find(|extension| extension.number() == META_NUMBER);
+        let name = match meta_extension {
             Some(extension) => extension.parent_file().name().to_owned(),
             None => META_FILE.to_owned(),
         };
@@ -211,14 +213,14 @@ impl<'a> Linker<'a> {
     fn load_imports(&mut self, source: &mut SourceFile) -> Result<(), SchemaError> {
         let file = &mut source.descriptor;
         let public_indexes: HashSet<_> = std::mem::take(&mut file.public_dependency).into_iter().collect();
-        let mut visible = BTreeSet::new();
+        let mut visible_files = BTreeSet::new();
         let mut exports = BTreeSet::from([file.name().to_owned()]);
-        let mut declared = HashSet::new();
+        let mut seen_imports = HashSet::new();
         self.exports.insert(file.name().to_owned(), Exports::Loading);
 
         for (name, index) in file.dependency.iter().zip(0..) {
             self.budget.spend(IMPORT_STEPS)?;
-            let is_duplicate = !declared.insert(name);
+            let is_duplicate = !seen_imports.insert(name);
             if is_duplicate {
                 source.defect.get_or_insert_with(|| SchemaError::new(format!("{name:?} is imported twice")));
                 continue;
@@ -234,19 +236,19 @@ impl<'a> Linker<'a> {
             }
 
             let Exports::Loaded(exported_files) = &self.exports[name] else { continue };
-            for exported in exported_files {
-                self.budget.spend(VISIBLE_FILE_STEPS + exported.len() / BYTES_PER_HASH_STEP)?;
-                let is_new = visible.insert(exported.clone());
+            for exported_file in exported_files {
+                self.budget.spend(VISIBLE_FILE_STEPS + exported_file.len() / BYTES_PER_HASH_STEP)?;
+                let is_new = visible_files.insert(exported_file.clone());
                 if is_new {
-                    self.budget.reserve(NAME_COPIES * (NAME_OVERHEAD_BYTES + exported.len()))?;
+                    self.budget.reserve(NAME_COPIES * (NAME_OVERHEAD_BYTES + exported_file.len()))?;
                 }
                 if public_indexes.contains(&index) {
-                    exports.insert(exported.clone());
+                    exports.insert(exported_file.clone());
                 }
             }
         }
 
-        file.dependency = visible.into_iter().collect();
+        file.dependency = visible_files.into_iter().collect();
         file.weak_dependency = Vec::new();
         self.exports.insert(file.name().to_owned(), Exports::Loaded(exports));
         Ok(())
@@ -263,10 +265,10 @@ impl<'a> Linker<'a> {
         let name = source.descriptor.name().to_owned();
         let source_bytes = source.reserved_bytes;
         let temporary_bytes = self.sizes.charge(&source, self.budget)?;
-        let added = source.add_to(&mut self.pool);
+        let result = source.add_to(&mut self.pool);
         self.budget.release(source_bytes + temporary_bytes);
 
-        added.map_err(|error| self.explain_refusal(&name, error.path().unwrap_or_default(), error.to_string()))
+        result.map_err(|error| self.explain_refusal(&name, error.path().unwrap_or_default(), error.to_string()))
     }
 
     /// The error for a file that the pool has refused. `path` leads to the refused element of its descriptor.
@@ -285,8 +287,8 @@ impl<'a> Linker<'a> {
     }
 }
 
-/// Whether each custom part of an option's name is one of the `defined` extensions.
-fn is_defined(option: &UninterpretedOption, defined: &HashSet<String>) -> bool {
-    let mut custom = option.name.iter().filter(|part| part.is_extension);
-    custom.all(|part| part.name_part.rsplit('.').next().is_some_and(|name| defined.contains(name)))
+/// Whether each custom part of an option's name is among the `extension_names`.
+fn is_defined(option: &UninterpretedOption, extension_names: &HashSet<String>) -> bool {
+    let mut custom_parts = option.name.iter().filter(|part| part.is_extension);
+    custom_parts.all(|part| part.name_part.rsplit('.').next().is_some_and(|name| extension_names.contains(name)))
 }

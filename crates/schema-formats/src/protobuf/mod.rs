@@ -33,13 +33,34 @@ pub(crate) struct ProtobufSchema {
     /// The text as it was given, with its comments; for a serialized descriptor the normalized text.
     pub(crate) text: String,
     pub(crate) normalized: String,
+    /// See [`crate::Schema::normalized_without_meta`].
     pub(crate) normalized_without_meta: Option<String>,
     /// Why `protoc` would refuse the schema.
     pub(crate) defect: Option<SchemaError>,
     file: FileDescriptor,
     header: Header,
     numbering: Numbering,
+    /// The length of the longest full name or file name (bytes), from which the cost of a comparison is estimated.
     longest_name: usize,
+}
+
+/// A serialized descriptor, converted to text.
+struct PrintedDescriptor {
+    text: String,
+    /// See [`LinkedFile::lacks_meta_import`].
+    lacks_meta_import: bool,
+}
+
+fn print_descriptor(
+    base64: &str,
+    references: &[ReferencedText],
+    fidelity: Fidelity,
+    budget: &Budget,
+) -> Result<PrintedDescriptor, SchemaError> {
+    budget.temporarily(|| {
+        let linked = link(base64, references, fidelity, budget)?;
+        Ok(PrintedDescriptor { text: printer::print(&linked, budget)?, lacks_meta_import: linked.lacks_meta_import })
+    })
 }
 
 impl ProtobufSchema {
@@ -48,31 +69,26 @@ impl ProtobufSchema {
             return Self::parse_text(text, references, budget);
         }
 
-        // A descriptor can hold what no text can, and the text is what gets stored.
-        let print = |fidelity| {
-            budget.temporarily(|| {
-                let linked = link(text, references, fidelity, budget)?;
-                Ok::<_, SchemaError>((printer::print(&linked, budget)?, linked.lacks_meta_import))
-            })
-        };
-        let (printed, lacks_meta_import) = print(Fidelity::Complete)?;
+        // A descriptor can hold what no text can, but only its text gets stored. So it is printed, and the schema is parsed from that.
+        let descriptor = print_descriptor(text, references, Fidelity::Complete, budget)?;
 
         let mut normalized_without_meta = None;
-        if lacks_meta_import {
-            let (printed, _) = print(Fidelity::WithoutCustomOptions)?;
-            let without_meta = budget.temporarily(|| Self::parse_text(&printed, references, budget))?;
-            normalized_without_meta = Some(without_meta.normalized);
+        if descriptor.lacks_meta_import {
+            let plain_descriptor = print_descriptor(text, references, Fidelity::WithoutCustomOptions, budget)?;
+            let plain_schema = budget.temporarily(|| Self::parse_text(&plain_descriptor.text, references, budget))?;
+            normalized_without_meta = Some(plain_schema.normalized);
         }
-        Ok(Self { normalized_without_meta, ..Self::parse_text(&printed, references, budget)? })
+        Ok(Self { normalized_without_meta, ..Self::parse_text(&descriptor.text, references, budget)? })
     }
 
     fn parse_text(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<Self, SchemaError> {
         budget.reserve(2 * text.len())?;
         let linked = link(text, references, Fidelity::Complete, budget)?;
-        // Printing would lose what the pool did not get.
+        // If the linker has dropped or repaired something, the printed text would lack it, so the original text is used.
         let normalized = if linked.is_complete { printer::print(&linked, budget)? } else { text.to_owned() };
 
-        // The printer's text usually stands for a descriptor, as the serializer for Python sends it.
+        // A text in the printer's own form was usually registered as a descriptor, as the serializer for Python does. So its records
+        // probably number their messages as a descriptor does.
         let is_printed = linked.is_complete && normalized == text;
         let numbering =
             if linked.declares_map_entries || is_printed { Numbering::Descriptor } else { Numbering::Declared };

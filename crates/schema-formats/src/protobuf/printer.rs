@@ -78,6 +78,7 @@ impl Printer<'_> {
         }
     }
 
+    /// Prints `head { … }`, with the options before the body. A blank line precedes each top-level block.
     fn block(&mut self, head: String, options: Option<DynamicMessage>, body: impl FnOnce(&mut Self)) {
         if self.depth == 0 {
             self.line("");
@@ -104,21 +105,22 @@ impl Printer<'_> {
             self.line(format!("package {};", file.package_name()));
         }
 
-        let public: HashSet<_> = header.public_dependency.iter().collect();
+        let public_indexes: HashSet<_> = header.public_dependency.iter().collect();
         let mut imports: Vec<_> = header.dependency.iter().zip(0..).collect();
         imports.sort();
         for (name, index) in imports {
-            let public = if public.contains(&index) { "public " } else { "" };
-            self.line(format!("import {public}{};", quoted(name)));
+            let modifier = if public_indexes.contains(&index) { "public " } else { "" };
+            self.line(format!("import {modifier}{};", quoted(name)));
         }
         self.options(&file.options());
 
+        // The message of a group is printed with its extension field, so it is skipped here.
         let groups = group_names(file.extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind()));
         for message in file.messages().filter(|message| !groups.contains(message.full_name())) {
             self.message(&message);
         }
-        for values in file.enums() {
-            self.enumeration(&values);
+        for enumeration in file.enums() {
+            self.enumeration(&enumeration);
         }
         for extension in file.extensions() {
             self.extension(&extension);
@@ -133,15 +135,15 @@ impl Printer<'_> {
     }
 
     fn reservations(&mut self, message: &MessageDescriptor) {
-        let last = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32);
+        let last_number = |end: u32| end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32);
         for range in message.reserved_ranges() {
-            self.line(format!("reserved {} to {};", range.start, last(range.end)));
+            self.line(format!("reserved {} to {};", range.start, last_number(range.end)));
         }
         for name in message.reserved_names() {
             self.line(format!("reserved {};", quoted(name)));
         }
         for range in message.extension_ranges() {
-            self.line(format!("extensions {} to {};", range.start, last(range.end)));
+            self.line(format!("extensions {} to {};", range.start, last_number(range.end)));
         }
     }
 
@@ -158,38 +160,47 @@ impl Printer<'_> {
     fn members(&mut self, message: &MessageDescriptor) {
         self.reservations(message);
 
-        // A map or group field also defines a nested message. It is printed at that message's position, to keep the indexes.
-        let is_nested = |field: &FieldDescriptor| field.is_map() || field.is_group();
         let fields: Vec<_> = message.fields().filter(|field| declared_oneof(field).is_none()).collect();
-        for field in fields.iter().filter(|field| !is_nested(field)) {
+        for field in fields.iter().filter(|field| !defines_message(field)) {
             self.own_field(field);
         }
         for oneof in message.oneofs().filter(|oneof| oneof.fields().any(|field| declared_oneof(&field).is_some())) {
             self.oneof(&oneof);
         }
 
-        let extended = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
-        let groups =
-            group_names(message.fields().filter(FieldDescriptor::is_group).map(|field| field.kind()).chain(extended));
-        let defining: HashMap<_, _> =
-            fields.iter().filter(|field| is_nested(field)).map(|field| (named_type(&field.kind()), field)).collect();
-        for child in message.child_messages() {
-            match defining.get(&format!(".{}", child.full_name())) {
-                Some(field) => self.own_field(field),
-                // A group in a oneof or in an extension is printed there.
-                None if groups.contains(child.full_name()) => {}
-                None => self.message(&child),
-            }
-        }
-
-        for values in message.child_enums() {
-            self.enumeration(&values);
+        self.nested_messages(message, &fields);
+        for enumeration in message.child_enums() {
+            self.enumeration(&enumeration);
         }
         for extension in message.child_extensions() {
             self.extension(&extension);
         }
     }
 
+    /// Prints the nested messages in their order. If one of `fields` defines the message, that field is printed in its place, so that
+    /// all messages keep their indexes.
+    fn nested_messages(&mut self, message: &MessageDescriptor, fields: &[FieldDescriptor]) {
+        let field_groups = message.fields().filter(FieldDescriptor::is_group).map(|field| field.kind());
+        let extension_groups =
+            message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
+        let groups = group_names(field_groups.chain(extension_groups));
+        let fields_by_type: HashMap<_, _> = fields
+            .iter()
+            .filter(|field| defines_message(field))
+            .map(|field| (named_type(&field.kind()), field))
+            .collect();
+
+        for child in message.child_messages() {
+            match fields_by_type.get(&format!(".{}", child.full_name())) {
+                Some(field) => self.own_field(field),
+                // A group in a oneof or in an extension is printed there.
+                None if groups.contains(child.full_name()) => {}
+                None => self.message(&child),
+            }
+        }
+    }
+
+    /// Prints a field that is not an extension.
     fn own_field(&mut self, field: &FieldDescriptor) {
         let has_label = !field.is_map() && declared_oneof(field).is_none();
         self.field(field.field_descriptor_proto(), &field.kind(), &field.options(), has_label);
@@ -204,22 +215,7 @@ impl Printer<'_> {
             Label::Optional => "",
         };
 
-        let mut options = assignments(options);
-        if let Some(default) = &field.default_value {
-            options.push(match kind {
-                Kind::String => format!("default = {}", quoted(default)),
-                // Descriptors hold these in escaped form.
-                Kind::Bytes => format!("default = \"{default}\""),
-                _ => format!("default = {default}"),
-            });
-        }
-        if let Some(name) = &field.json_name
-            && field.extendee.is_none()
-            && *name != camel_case(field.name())
-        {
-            options.push(format!("json_name = {}", quoted(name)));
-        }
-
+        let options = field_options(field, kind, options);
         let suffix = format!("= {}{}", field.number(), bracketed(&options));
         if let Kind::Message(group) = kind
             && field.r#type() == Type::Group
@@ -237,24 +233,25 @@ impl Printer<'_> {
     }
 
     fn extension(&mut self, extension: &ExtensionDescriptor) {
-        self.block(format!("extend .{}", extension.containing_message().full_name()), None, |printer| {
+        let options = None;
+        self.block(format!("extend .{}", extension.containing_message().full_name()), options, |printer| {
             let has_label = true;
             printer.field(extension.field_descriptor_proto(), &extension.kind(), &extension.options(), has_label);
         });
     }
 
-    fn enumeration(&mut self, values: &EnumDescriptor) {
-        self.block(format!("enum {}", values.name()), Some(values.options()), |printer| {
-            for range in values.reserved_ranges() {
+    fn enumeration(&mut self, enumeration: &EnumDescriptor) {
+        self.block(format!("enum {}", enumeration.name()), Some(enumeration.options()), |printer| {
+            for range in enumeration.reserved_ranges() {
                 printer.line(format!("reserved {} to {};", range.start(), range.end()));
             }
-            for name in values.reserved_names() {
+            for name in enumeration.reserved_names() {
                 printer.line(format!("reserved {};", quoted(name)));
             }
 
             // The values keep their declared order: the first value is the default.
-            for declared in &values.enum_descriptor_proto().value {
-                let Some(value) = values.get_value_by_name(declared.name()) else { continue };
+            for declaration in &enumeration.enum_descriptor_proto().value {
+                let Some(value) = enumeration.get_value_by_name(declaration.name()) else { continue };
                 let options = bracketed(&assignments(&value.options()));
                 printer.line(format!("{} = {}{options};", value.name(), value.number()));
             }
@@ -262,21 +259,46 @@ impl Printer<'_> {
     }
 
     fn service(&mut self, service: &ServiceDescriptor) {
-        let side = |streams: bool, message: MessageDescriptor| {
-            format!("({}.{})", if streams { "stream " } else { "" }, message.full_name())
-        };
         self.block(format!("service {}", service.name()), Some(service.options()), |printer| {
             for method in service.methods() {
-                let input = side(method.is_client_streaming(), method.input());
-                let output = side(method.is_server_streaming(), method.output());
-                printer.block(
-                    format!("rpc {} {input} returns {output}", method.name()),
-                    Some(method.options()),
-                    |_| {},
-                );
+                let input = method_type(&method.input(), method.is_client_streaming());
+                let output = method_type(&method.output(), method.is_server_streaming());
+                let head = format!("rpc {} {input} returns {output}", method.name());
+                // The block of a method has only options, and no body.
+                printer.block(head, Some(method.options()), |_| {});
             }
         });
     }
+}
+
+/// Whether the field also defines a nested message.
+fn defines_message(field: &FieldDescriptor) -> bool {
+    field.is_map() || field.is_group()
+}
+
+/// All that goes into the brackets after a field: its options, its default and its JSON name.
+fn field_options(field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage) -> Vec<String> {
+    let mut options = assignments(options);
+    if let Some(default) = &field.default_value {
+        options.push(match kind {
+            Kind::String => format!("default = {}", quoted(default)),
+            // Descriptors hold these in escaped form.
+            Kind::Bytes => format!("default = \"{default}\""),
+            _ => format!("default = {default}"),
+        });
+    }
+    if let Some(name) = &field.json_name
+        && field.extendee.is_none()
+        && *name != camel_case(field.name())
+    {
+        options.push(format!("json_name = {}", quoted(name)));
+    }
+    options
+}
+
+fn method_type(message: &MessageDescriptor, is_stream: bool) -> String {
+    let modifier = if is_stream { "stream " } else { "" };
+    format!("({modifier}.{})", message.full_name())
 }
 
 fn group_names(kinds: impl Iterator<Item = Kind>) -> HashSet<String> {
@@ -308,6 +330,7 @@ fn entries(message: &DynamicMessage, [open, close]: [char; 2]) -> Vec<(String, S
     entries
 }
 
+/// The text of an option's value. A list or a map gives one text for each item.
 fn literals(value: &Value, kind: &Kind) -> Vec<String> {
     let literal = match (value, kind) {
         (Value::List(items), _) => return items.iter().flat_map(|item| literals(item, kind)).collect(),

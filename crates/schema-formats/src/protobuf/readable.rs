@@ -1,6 +1,8 @@
 //! Protobuf records as JSON for people. Unlike Protobuf's own mapping, it has the fields in the order of the schema, also those with
 //! their default value, and integers, decimals, dates and times of day as they are usually written.
 
+use std::collections::HashMap;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost_reflect::{DynamicMessage, Kind, MapKey, ReflectMessage, Value};
@@ -94,24 +96,28 @@ impl Printer<'_> {
                 }
                 self.out.push(']');
             }
-            Value::Map(entries) => {
-                let kind = kind.as_message().map_or(Kind::Bytes, |entry| entry.map_entry_value_field().kind());
-                let mut entries: Vec<_> = entries.iter().collect();
-                entries.sort_unstable_by_key(|(key, _)| *key);
-
-                out.push('{');
-                for (key, item) in entries {
-                    push_key(&mut self.out, &key_text(key));
-                    self.value(item, &kind)?;
-                }
-                self.out.push('}');
-            }
+            Value::Map(entries) => self.map(entries, kind)?,
         }
+        Ok(())
+    }
+
+    /// Prints a map as an object with sorted keys. `entry_kind` is the message for the map's entries.
+    fn map(&mut self, entries: &HashMap<MapKey, Value>, entry_kind: &Kind) -> Result<(), SchemaError> {
+        let value_kind = entry_kind.as_message().map_or(Kind::Bytes, |entry| entry.map_entry_value_field().kind());
+        let mut entries: Vec<_> = entries.iter().collect();
+        entries.sort_unstable_by_key(|(key, _)| *key);
+
+        self.out.push('{');
+        for (key, item) in entries {
+            push_key(&mut self.out, &key_text(key));
+            self.value(item, &value_kind)?;
+        }
+        self.out.push('}');
         Ok(())
     }
 }
 
-/// JSON has no numbers for NaN and infinity.
+/// Prints NaN and infinity as strings, because JSON has no numbers for them.
 fn push_float<F: Copy + Into<f64> + serde::Serialize>(out: &mut String, number: F) {
     let double: f64 = number.into();
     match serde_json::to_string(&number) {
@@ -134,7 +140,7 @@ fn key_text(key: &MapKey) -> String {
 /// The JSON of a type of Google or Confluent that has a notation of its own. `None` also if the value is invalid for its type.
 fn common_type(message: &DynamicMessage) -> Option<String> {
     let field = |name: &str| message.get_field_by_name(name);
-    let within = |name: &str, max: i32| field(name)?.as_i32().filter(|number| (0..=max).contains(number));
+    let field_up_to = |name: &str, max: i32| field(name)?.as_i32().filter(|number| (0..=max).contains(number));
 
     match message.descriptor().full_name() {
         "confluent.type.Decimal" => {
@@ -144,14 +150,17 @@ fn common_type(message: &DynamicMessage) -> Option<String> {
             let number = Decimal::parse(field("value")?.as_str()?)?;
             (number.scale().unsigned_abs() <= MAX_DECIMAL_DIGITS as u64).then(|| number.to_string())
         }
-        "google.type.Date" => {
-            Some(format!("\"{:04}-{:02}-{:02}\"", within("year", 9_999)?, within("month", 12)?, within("day", 31)?))
-        }
+        "google.type.Date" => Some(format!(
+            "\"{:04}-{:02}-{:02}\"",
+            field_up_to("year", 9_999)?,
+            field_up_to("month", 12)?,
+            field_up_to("day", 31)?
+        )),
         "google.type.TimeOfDay" => {
-            let hours = within("hours", 24)?;
-            let minutes = within("minutes", 59)?;
-            let seconds = within("seconds", 60)?;
-            let fraction = format!(".{:09}", within("nanos", 999_999_999)?);
+            let hours = field_up_to("hours", 24)?;
+            let minutes = field_up_to("minutes", 59)?;
+            let seconds = field_up_to("seconds", 60)?;
+            let fraction = format!(".{:09}", field_up_to("nanos", 999_999_999)?);
             Some(format!(
                 "\"{hours:02}:{minutes:02}:{seconds:02}{}\"",
                 fraction.trim_end_matches('0').trim_end_matches('.')

@@ -7,8 +7,11 @@ use serde_json::Value;
 use super::ProtobufSchema;
 use crate::SchemaError;
 
-/// Nested messages of a record. The decoder's own limit restarts in each `Any`.
+/// Nested messages of a record. The decoder's own limit is not enough, because it restarts in each `Any`.
 const MAX_DEPTH: usize = 64;
+/// The field numbers of `google.protobuf.Any`.
+const ANY_TYPE_URL: u32 = 1;
+const ANY_VALUE: u32 = 2;
 
 impl ProtobufSchema {
     pub(crate) fn encode(&self, record: &Value, name: Option<&str>) -> Result<Vec<u8>, SchemaError> {
@@ -32,7 +35,7 @@ impl ProtobufSchema {
         let message = self.decode_within_depth(bytes)?;
         let options = SerializeOptions::new().use_proto_field_name(true);
 
-        // A `Value` would turn the float 0.1 into 0.10000000149011612.
+        // The text is written directly, because a `Value` would turn the float 0.1 into 0.10000000149011612.
         let mut text = Vec::new();
         let mut printer = serde_json::Serializer::new(&mut text);
         message.serialize_with_options(&mut printer, &options).map_err(SchemaError::new)?;
@@ -74,9 +77,10 @@ impl ProtobufSchema {
             return None;
         }
 
-        let url = message.get_field_by_number(1)?;
-        let bytes = message.get_field_by_number(2)?;
-        let inner = self.file.parent_pool().get_message_by_name(url.as_str()?.rsplit('/').next()?)?;
-        DynamicMessage::decode(inner, bytes.as_bytes()?.clone()).ok()
+        let url = message.get_field_by_number(ANY_TYPE_URL)?;
+        let bytes = message.get_field_by_number(ANY_VALUE)?;
+        let type_name = url.as_str()?.rsplit('/').next()?;
+        let descriptor = self.file.parent_pool().get_message_by_name(type_name)?;
+        DynamicMessage::decode(descriptor, bytes.as_bytes()?.clone()).ok()
     }
 }

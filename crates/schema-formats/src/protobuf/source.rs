@@ -1,4 +1,5 @@
-//! The files that a schema can import: its references and well-known files. Never the file system.
+//! Reads one Protobuf file from its text, from a serialized descriptor in base64, or from the built-in well-known files.
+//! Nothing is read from the file system.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -81,7 +82,7 @@ impl SourceFile {
     /// Walks a serialized descriptor to set `option_tokens` and `uses_meta`.
     fn inspect_options(&mut self, message: &DynamicMessage) -> Result<(), SchemaError> {
         for (field, value) in message.fields() {
-            // Such options are text, which would reach a parser without the limit of depth.
+            // Such options are refused, because they are text that the pool would parse without a limit of depth.
             if field.name() == "uninterpreted_option" {
                 return Err(SchemaError::new(
                     "the descriptor has uninterpreted options; send the text of the .proto file",
@@ -100,6 +101,8 @@ impl SourceFile {
         Ok(())
     }
 
+    /// Adds the file to the pool. A serialized file is added in that form, to keep its custom options. So the linker's changes to
+    /// `descriptor`, which are in the header and the JSON names, are copied to it first.
     pub(super) fn add_to(self, pool: &mut DescriptorPool) -> Result<(), DescriptorError> {
         let Some(mut serialized) = self.serialized else { return pool.add_file_descriptor_proto(self.descriptor) };
         Header::of(&self.descriptor).write_to(&mut serialized);
@@ -108,7 +111,7 @@ impl SourceFile {
     }
 }
 
-/// A file's syntax and imports. The pool may be given others than those that the file declares.
+/// A descriptor with only a file's syntax and imports. The linker changes these for the pool, so the declared ones are kept apart.
 pub(super) struct Header(pub(super) FileDescriptorProto);
 
 impl Header {
@@ -130,6 +133,7 @@ impl Header {
     }
 }
 
+/// Copies the JSON names of all fields of `messages` to their counterparts, which are in the field `list` of `parent`.
 fn copy_json_names(messages: &[DescriptorProto], parent: &mut DynamicMessage, list: &str) {
     for (message, target) in messages.iter().zip(messages_in(parent, list)) {
         for (field, target) in message.field.iter().zip(messages_in(target, "field")) {
@@ -180,6 +184,7 @@ fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
     while depth <= MAX_DEPTH
         && let Ok((_, kind)) = decode_key(&mut bytes)
     {
+        // The bytes of the value that are still to be skipped. Decoding a varint consumes all of it.
         let length = match kind {
             WireType::Varint => decode_varint(&mut bytes).ok().map(|_| 0),
             WireType::LengthDelimited => decode_varint(&mut bytes).ok().and_then(|length| usize::try_from(length).ok()),
@@ -196,6 +201,6 @@ fn decoded_size(mut bytes: &[u8], depth: usize) -> usize {
         };
     }
 
-    // Bytes that are not a message may be packed numbers.
+    // The remaining bytes are not a message. They may be packed numbers, so two of them count as one value.
     size + bytes.len() * VALUE_BYTES / 2
 }

@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 
 use super::Search;
-use super::validator::{Key, limits, members, size, size_limits};
+use super::validator::{Key, contains_limits, members, size, size_limits};
 use crate::SchemaError;
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::json::node::Node;
@@ -14,9 +14,10 @@ use crate::json::node::Node;
 const MAX_NESTING: usize = 200;
 /// Members that one change adds at most.
 pub(super) const MAX_ADDED_MEMBERS: usize = 2_000;
-/// An address that no value has. The validator does not take a scope entry with it for a loop of references.
+/// An address that no value has. A scope entry with this address never looks like a loop of references to the validator.
 const NO_VALUE_ADDRESS: usize = 0;
 
+/// The result of a change. `Ok` does not mean that the change has reached its goal.
 pub(super) type Changed = Result<(), SchemaError>;
 
 pub(super) fn member_at<'v>(value: &'v mut Value, key: &Key) -> Option<&'v mut Value> {
@@ -29,7 +30,9 @@ pub(super) fn member_at<'v>(value: &'v mut Value, key: &Key) -> Option<&'v mut V
 /// Removes a property, or an item with all that follow it.
 pub(super) fn remove(value: &mut Value, key: &Key) {
     match (value, key) {
-        (Value::Object(entries), Key::Name(name)) => drop(entries.remove(name)),
+        (Value::Object(entries), Key::Name(name)) => {
+            entries.remove(name);
+        }
         (Value::Array(items), Key::Index(index)) => items.truncate(*index),
         _ => {}
     }
@@ -47,7 +50,8 @@ impl<'a> Search<'a> {
         if self.remaining == 0 || self.validator.scope.len() >= MAX_NESTING {
             return Ok(());
         }
-        self.remember_names(schema, 1)?;
+        let name_count = 1;
+        self.remember_names(schema, name_count)?;
         if self.validator.accepts(schema, value)? == wants_valid {
             return Ok(());
         }
@@ -55,15 +59,22 @@ impl<'a> Search<'a> {
         self.remaining -= 1;
         // The schema has to be in the validator's scope, by which dynamic references are resolved.
         let held_bytes = self.validator.enter(schema, NO_VALUE_ADDRESS)?;
-        let changed = change(self, value);
+        let result = change(self, value);
         self.validator.leave(held_bytes);
-        changed
+        result
     }
 
-    pub(super) fn make(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Changed {
-        if is_valid { self.satisfy(schema, value) } else { self.violate(schema, value, &[]) }
+    /// Tries to make the value valid or invalid for the schema.
+    pub(super) fn make(&mut self, schema: Node<'a>, value: &mut Value, wants_valid: bool) -> Changed {
+        if wants_valid { self.satisfy(schema, value) } else { self.violate_anywhere(schema, value) }
     }
 
+    /// Tries to make the value invalid, without a route to the member that should fail.
+    fn violate_anywhere(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
+        self.violate(schema, value, &[])
+    }
+
+    /// Tries to make the value valid. It repairs its type and bounds, then its size, and then what the subschemas ask for.
     pub(super) fn satisfy(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         let wants_valid = true;
         self.change(schema, wants_valid, value, |this, value| {
@@ -71,11 +82,11 @@ impl<'a> Search<'a> {
                 this.replace(schema, value, wants_valid)?;
             }
 
-            let (least, most) = size_limits(schema, value);
+            let (min_size, max_size) = size_limits(schema, value);
             for name in this.validator.missing_names(schema, value)? {
                 this.insert(value, &Key::Name(name.to_owned()))?;
             }
-            this.resize(schema, value, size(value).max(least).min(most))?;
+            this.resize(schema, value, size(value).max(min_size).min(max_size))?;
 
             this.satisfy_in_place(schema, value)?;
             this.satisfy_members(schema, value)
@@ -90,45 +101,44 @@ impl<'a> Search<'a> {
         for keyword in ["anyOf", "oneOf"] {
             self.satisfy_choice(schema, keyword, value)?;
         }
-
-        if let Some(condition) = schema.child("if") {
-            let holds = self.validator.accepts(condition, value)?;
-            if let Some(consequence) = schema.child(if holds { "then" } else { "else" })
-                && !self.validator.accepts(consequence, value)?
-            {
-                // Sometimes the condition is flipped, so that this consequence no longer applies.
-                if self.one_in(4) {
-                    self.make(condition, value, !holds)?;
-                } else {
-                    self.satisfy(consequence, value)?;
-                }
-            }
-        }
-
-        if let Some(excluded) = schema.child("not") {
-            self.violate(excluded, value, &[])?;
+        self.satisfy_consequence(schema, value)?;
+        if let Some(negated_schema) = schema.child("not") {
+            self.violate_anywhere(negated_schema, value)?;
         }
         Ok(())
     }
 
+    /// Satisfies `then` or `else`, whichever applies to the value.
+    fn satisfy_consequence(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
+        let Some(condition) = schema.child("if") else { return Ok(()) };
+        let holds = self.validator.accepts(condition, value)?;
+        let Some(consequence) = schema.child(if holds { "then" } else { "else" }) else { return Ok(()) };
+        if self.validator.accepts(consequence, value)? {
+            return Ok(());
+        }
+
+        // Sometimes the condition is flipped, so that this consequence no longer applies.
+        if self.one_in(4) { self.make(condition, value, !holds) } else { self.satisfy(consequence, value) }
+    }
+
     /// Makes a branch of `anyOf` or `oneOf` valid if none is, and one of `oneOf` invalid if several are valid.
     fn satisfy_choice(&mut self, schema: Node<'a>, keyword: &str, value: &mut Value) -> Changed {
-        let mut valid = Vec::new();
+        let mut valid_branches = Vec::new();
         for branch in schema.list(keyword) {
             if self.validator.accepts(branch, value)? {
-                valid.push(branch);
+                valid_branches.push(branch);
             }
         }
 
-        if valid.is_empty() {
+        if valid_branches.is_empty() {
             if let Some(branch) = self.choose(schema.list(keyword))? {
                 self.satisfy(branch, value)?;
             }
-        } else if valid.len() > 1
+        } else if valid_branches.len() > 1
             && keyword == "oneOf"
-            && let Some(branch) = self.choose(valid)?
+            && let Some(branch) = self.choose(valid_branches)?
         {
-            self.violate(branch, value, &[])?;
+            self.violate_anywhere(branch, value)?;
         }
         Ok(())
     }
@@ -136,27 +146,10 @@ impl<'a> Search<'a> {
     fn satisfy_members(&mut self, schema: Node<'a>, value: &mut Value) -> Changed {
         let keys: Vec<_> = members(value).map(|(key, _)| key).collect();
         for (key, is_evaluated) in keys.into_iter().zip(self.validator.evaluated(schema, value)?) {
-            let mut is_kept = self.validator.accepts_name(schema, &key)?;
-            for needed in self.validator.applying(schema, &key, is_evaluated)? {
-                let Some(member) = member_at(value, &key) else { break };
-                if !self.validator.accepts(needed, member)? {
-                    self.satisfy(needed, member)?;
-                    // Another schema may undo this change every time, so sometimes the member is dropped.
-                    if *needed.value == false || self.one_in(16) {
-                        is_kept = false;
-                    }
-                }
-            }
-
-            if is_kept {
-                continue;
-            }
-            let may_be_evaluated = self.let_evaluate(schema, value, &key)?;
-            if !may_be_evaluated {
-                remove(value, &key);
-            }
+            self.satisfy_member(schema, value, &key, is_evaluated)?;
         }
 
+        // Replacing a random item may remove a duplicate.
         if *schema.keyword("uniqueItems") == true
             && !self.validator.accepts(schema, value)?
             && let Some(item) = self.choose(value.as_array_mut().into_iter().flatten())?
@@ -167,49 +160,74 @@ impl<'a> Search<'a> {
         if value.is_array()
             && let Some(contained) = schema.child("contains")
         {
-            let (least, most) = limits(schema, ["minContains", "maxContains"], 1);
-            self.set_contained(contained, value, |count| count.max(least).min(most))?;
+            let (min_count, max_count) = contains_limits(schema);
+            self.set_contained(contained, value, |count| count.max(min_count).min(max_count))?;
         }
         Ok(())
     }
 
-    /// Sometimes satisfies a subschema that may then evaluate the member. Returns whether it has tried.
+    /// Repairs the member at `key`, or removes it. `is_evaluated` says whether it is exempt from the `unevaluated…` keywords.
+    fn satisfy_member(&mut self, schema: Node<'a>, value: &mut Value, key: &Key, is_evaluated: bool) -> Changed {
+        let mut is_kept = self.validator.accepts_name(schema, key)?;
+        for subschema in self.validator.applying(schema, key, is_evaluated)? {
+            let Some(member) = member_at(value, key) else { break };
+            if !self.validator.accepts(subschema, member)? {
+                self.satisfy(subschema, member)?;
+                // Another schema may undo this change every time, so sometimes the member is dropped.
+                if *subschema.value == false || self.one_in(16) {
+                    is_kept = false;
+                }
+            }
+        }
+        if is_kept {
+            return Ok(());
+        }
+
+        let may_be_evaluated = self.let_evaluate(schema, value, key)?;
+        if !may_be_evaluated {
+            remove(value, key);
+        }
+        Ok(())
+    }
+
+    /// Sometimes satisfies `if` or a branch of `anyOf`, which may then exempt the member from `unevaluatedProperties` or
+    /// `unevaluatedItems`. Returns whether it has tried that.
     fn let_evaluate(&mut self, schema: Node<'a>, value: &mut Value, key: &Key) -> Result<bool, SchemaError> {
         if schema.get(key.unevaluated_keyword()).is_none() || self.one_in(2) {
             return Ok(false);
         }
-        let Some(optional) = self.choose(schema.list("anyOf").chain(schema.child("if")))? else { return Ok(false) };
-        self.satisfy(optional, value)?;
+        let Some(subschema) = self.choose(schema.list("anyOf").chain(schema.child("if")))? else { return Ok(false) };
+        self.satisfy(subschema, value)?;
         Ok(true)
     }
 
-    /// Changes the number of items that satisfy a schema.
+    /// Changes the number of items that satisfy the schema `contained`. `new_count` maps their current number to the wanted one.
     pub(super) fn set_contained(
         &mut self,
         contained: Node<'a>,
         array: &mut Value,
-        wanted: impl Fn(usize) -> usize,
+        new_count: impl Fn(usize) -> usize,
     ) -> Changed {
-        let mut accepted = Vec::new();
-        let mut refused = Vec::new();
+        let mut matching_indexes = Vec::new();
+        let mut other_indexes = Vec::new();
         for (index, item) in array.as_array().into_iter().flatten().enumerate() {
             if self.validator.accepts(contained, item)? {
-                accepted.push(index);
+                matching_indexes.push(index);
             } else {
-                refused.push(index);
+                other_indexes.push(index);
             }
         }
 
-        let count = accepted.len();
-        let wanted = wanted(count);
-        let needs_fewer = wanted < count;
-        let mut changeable = if needs_fewer { accepted } else { refused };
-        self.shuffle(&mut changeable);
+        let count = matching_indexes.len();
+        let wanted_count = new_count(count);
+        let needs_fewer = wanted_count < count;
+        let mut changeable_indexes = if needs_fewer { matching_indexes } else { other_indexes };
+        self.shuffle(&mut changeable_indexes);
 
-        for _ in 0..count.abs_diff(wanted).min(MAX_ADDED_MEMBERS) {
+        for _ in 0..count.abs_diff(wanted_count).min(MAX_ADDED_MEMBERS) {
             // An existing item is changed. If more matching items are needed, half of them are appended instead.
-            let changes_existing = !changeable.is_empty() && (needs_fewer || self.one_in(2));
-            let existing_index = if changes_existing { changeable.pop() } else { None };
+            let changes_existing = !changeable_indexes.is_empty() && (needs_fewer || self.one_in(2));
+            let existing_index = if changes_existing { changeable_indexes.pop() } else { None };
             let index = existing_index.unwrap_or(size(array));
             if let Some(item) = self.insert(array, &Key::Index(index))? {
                 self.make(contained, item, !needs_fewer)?;
@@ -219,6 +237,7 @@ impl<'a> Search<'a> {
     }
 
     /// Adds a member unless it exists, and returns it. The value becomes an object or an array if it is not one.
+    /// `None` if an index lies more than [`MAX_ADDED_MEMBERS`] beyond the end of the array.
     pub(super) fn insert<'v>(&mut self, value: &'v mut Value, key: &Key) -> Result<Option<&'v mut Value>, SchemaError> {
         match (&mut *value, key) {
             (Value::Object(entries), Key::Name(name)) => {
@@ -228,9 +247,9 @@ impl<'a> Search<'a> {
                 }
             }
             (Value::Array(items), Key::Index(index)) => {
-                let missing = (index + 1).saturating_sub(items.len()).min(MAX_ADDED_MEMBERS);
-                self.hold(missing)?;
-                for _ in 0..missing {
+                let missing_count = (index + 1).saturating_sub(items.len()).min(MAX_ADDED_MEMBERS);
+                self.hold(missing_count)?;
+                for _ in 0..missing_count {
                     items.push(self.new_member(items.last())?);
                 }
             }
@@ -250,7 +269,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether the value's next member is an item. For a value without members, that is decided at random.
+    /// Whether to add an item to the value, and not a property. For a scalar, that is decided at random.
     pub(super) fn treats_as_array(&mut self, value: &Value) -> bool {
         match value {
             Value::Array(_) => true,
@@ -261,11 +280,11 @@ impl<'a> Search<'a> {
 
     /// Makes a random change at any depth, regardless of the schemas. This finds documents that no single keyword leads to.
     pub(super) fn disturb(&mut self, value: &mut Value) -> Changed {
-        let existing = self.choose(members(value).map(|(key, _)| key))?;
+        let existing_key = self.choose(members(value).map(|(key, _)| key))?;
         let is_array = self.treats_as_array(value);
 
         // Out of six calls, one removes a member, two descend into one, one replaces one, and two add one.
-        match (existing, self.below(6)) {
+        match (existing_key, self.below(6)) {
             (Some(key), 0) => remove(value, &key),
             (Some(key), 1 | 2) => {
                 if let Some(member) = member_at(value, &key) {
@@ -285,14 +304,14 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    pub(super) fn resize(&mut self, schema: Node<'a>, value: &mut Value, wanted: usize) -> Changed {
-        for _ in size(value)..wanted.min(size(value) + MAX_ADDED_MEMBERS) {
+    pub(super) fn resize(&mut self, schema: Node<'a>, value: &mut Value, wanted_size: usize) -> Changed {
+        for _ in size(value)..wanted_size.min(size(value) + MAX_ADDED_MEMBERS) {
             let key = if value.is_array() { Key::Index(size(value)) } else { Key::Name(self.name_for(schema)?) };
             self.insert(value, &key)?;
         }
 
-        let surplus: Vec<_> = members(value).skip(wanted).map(|(key, _)| key).collect();
-        for key in &surplus {
+        let surplus_keys: Vec<_> = members(value).skip(wanted_size).map(|(key, _)| key).collect();
+        for key in &surplus_keys {
             remove(value, key);
         }
         Ok(())
@@ -302,8 +321,8 @@ impl<'a> Search<'a> {
     pub(super) fn name_for(&mut self, schema: Node<'a>) -> Result<String, SchemaError> {
         let mut name = Value::from(self.any_name()?);
         match (self.below(3), self.choose(schema.entries("properties"))?) {
-            (0, Some((declared, _))) => return Ok(declared.to_owned()),
-            (1, _) if let Some(needed) = schema.child("propertyNames") => self.satisfy(needed, &mut name)?,
+            (0, Some((declared_name, _))) => return Ok(declared_name.to_owned()),
+            (1, _) if let Some(name_schema) = schema.child("propertyNames") => self.satisfy(name_schema, &mut name)?,
             _ => {}
         }
         Ok(name.as_str().unwrap_or_default().to_owned())

@@ -52,18 +52,19 @@ enum Step {
 
 pub(super) struct Search<'a> {
     validator: Validator<'a>,
+    /// The state of the pseudo-random generator.
     random: u64,
-    /// Subschemas that this attempt may still work on. Recursive schemas can ask for endless documents.
+    /// How many more subschemas this attempt may work on. It is limited, because recursive schemas can ask for endless documents.
     remaining: usize,
     /// Memory of this attempt's values.
     held_bytes: usize,
-    /// The schema that a value was last chosen to fail. Repairs keep it failing if they can.
+    /// The schema against which a value was last replaced by an invalid one. Later replacements prefer values that fail it too.
     violated: Option<Node<'a>>,
     /// Names that the schemas have, and texts for their patterns.
     words: IndexSet<String>,
     /// The words that were used last, as indexes in `words`.
     recent_words: [usize; RECENT_WORDS],
-    /// Texts that match a pattern.
+    /// Cached texts that match a pattern. `None` if no text was found.
     examples: HashMap<ExampleKey<'a>, Option<String>>,
 }
 
@@ -71,6 +72,7 @@ pub(super) struct Search<'a> {
 struct ExampleKey<'a> {
     pattern: &'a str,
     least_length: usize,
+    /// Selects one of several texts for the same pattern and length.
     variant: usize,
 }
 
@@ -98,16 +100,8 @@ pub(super) fn by_changes<'a>(
     step_limit: usize,
 ) -> Result<Option<Value>, SchemaError> {
     let mut search = Search::new(budget);
-    for root in [reader, writer] {
-        let mut visited = 0;
-        visit(root, "", budget, &mut |schema, _| {
-            visited += 1;
-            if visited <= FIRST_SUBSCHEMAS {
-                search.remember_names(schema, NAMES_PER_SUBSCHEMA)?;
-            }
-            Ok(())
-        })?;
-    }
+    search.remember_first_names(reader)?;
+    search.remember_first_names(writer)?;
 
     let routes: Vec<_> = problems.iter().map(|problem| route(&problem.path)).collect();
     for attempt in 1..=MAX_COUNTEREXAMPLE_ATTEMPTS {
@@ -115,6 +109,7 @@ pub(super) fn by_changes<'a>(
             break;
         }
 
+        // The factors are 1, 2, 1, 4, 1, 2, 1, 8 and so on.
         search.remaining = SHORTEST_ATTEMPT << attempt.trailing_zeros();
         search.violated = None;
         // For variety, some attempts assume that unknown patterns do not match, and some follow only the start of their route.
@@ -122,9 +117,9 @@ pub(super) fn by_changes<'a>(
         let route = &routes[search.below(routes.len())];
         let length = if search.one_in(4) { search.below(route.len() + 1) } else { route.len() };
 
-        let found = search.attempt(reader, writer, &route[..length]);
+        let outcome = search.attempt(reader, writer, &route[..length]);
         budget.release(std::mem::take(&mut search.held_bytes));
-        if let Some(document) = found? {
+        if let Some(document) = outcome? {
             return Ok(Some(document));
         }
     }
@@ -145,34 +140,49 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Adds names from the first subschemas of `root` to the words.
+    fn remember_first_names(&mut self, root: Node<'a>) -> Result<(), SchemaError> {
+        let budget = self.validator.budget;
+        let root_pointer = "";
+        let mut visit_count = 0;
+        visit(root, root_pointer, budget, &mut |schema, _| {
+            visit_count += 1;
+            if visit_count <= FIRST_SUBSCHEMAS {
+                self.remember_names(schema, NAMES_PER_SUBSCHEMA)?;
+            }
+            Ok(())
+        })
+    }
+
     pub(super) fn accepts(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
         self.validator.accepts(schema, value)
     }
 
     /// A short attempt to give the value this validity.
-    pub(super) fn repair(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Result<(), SchemaError> {
+    pub(super) fn repair(&mut self, schema: Node<'a>, value: &mut Value, wants_valid: bool) -> Result<(), SchemaError> {
         self.remaining = SHORTEST_ATTEMPT;
-        self.make(schema, value, is_valid)
+        self.make(schema, value, wants_valid)
     }
 
+    /// Changes a random value until only the writer accepts it. `None` if that takes more than [`TURNS`] changes.
     fn attempt(&mut self, reader: Node<'a>, writer: Node<'a>, route: &[Step]) -> Result<Option<Value>, SchemaError> {
         let mut document = self.any_value();
         if self.one_in(3) {
-            // Repairing this violation later adds members that only the writer mentions.
+            // Violating the writer can add members that only the writer mentions. The turns below repair the violation.
             self.satisfy(writer, &mut document)?;
             self.violate(writer, &mut document, route)?;
         }
 
-        let is_disturbed = self.one_in(2);
+        let makes_random_changes = self.one_in(2);
         for _ in 0..TURNS {
-            let is_written = self.validator.accepts(writer, &document)?;
-            if is_written && !self.validator.accepts(reader, &document)? {
+            let writer_accepts = self.validator.accepts(writer, &document)?;
+            if writer_accepts && !self.validator.accepts(reader, &document)? {
                 return Ok(Some(document));
             }
 
-            if is_disturbed && !self.one_in(3) {
+            if makes_random_changes && !self.one_in(3) {
                 self.disturb(&mut document)?;
-            } else if is_written {
+            } else if writer_accepts {
                 self.violate(reader, &mut document, route)?;
             } else {
                 self.satisfy(writer, &mut document)?;
@@ -181,7 +191,7 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
-    /// The next number of SplitMix64, below a limit that is not 0.
+    /// A pseudo-random number in `0..limit`, from the generator SplitMix64. `limit` must not be 0.
     fn below(&mut self, limit: usize) -> usize {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -194,6 +204,7 @@ impl<'a> Search<'a> {
         self.below(calls) == 0
     }
 
+    /// A random one of the items. `None` if there are none.
     fn choose<T>(&mut self, items: impl IntoIterator<Item = T>) -> Result<Option<T>, SchemaError> {
         let mut items: Vec<_> = items.into_iter().collect();
         self.validator.budget.spend(1 + items.len())?;
@@ -209,7 +220,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Counts values that this attempt creates.
+    /// Charges the budget for new values of this total [`weight`]. Their memory is released when the attempt ends.
     fn hold(&mut self, weight: usize) -> Result<(), SchemaError> {
         self.validator.budget.spend(2 * weight)?;
         self.held_bytes += weight * VALUE_BYTES;
@@ -222,7 +233,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The way through a document to the value that the path of a problem is about. It only guides the search, so it may be wrong.
+/// Converts a problem's path in the schema to a route in a document: `#/properties/a/items/2` leads to the item 2 of the property
+/// `a`. A wrong route does no harm, because it only guides the search.
 fn route(path: &str) -> Vec<Step> {
     let mut segments = path.split('/').peekable();
     let mut steps = Vec::new();

@@ -37,8 +37,8 @@ impl Key {
 }
 
 pub(super) fn members(value: &Value) -> impl Iterator<Item = (Key, &Value)> {
-    let properties = value.as_object().into_iter().flatten().map(|(name, own)| (Key::Name(name.clone()), own));
-    let items = value.as_array().into_iter().flatten().enumerate().map(|(index, own)| (Key::Index(index), own));
+    let properties = value.as_object().into_iter().flatten().map(|(name, member)| (Key::Name(name.clone()), member));
+    let items = value.as_array().into_iter().flatten().enumerate().map(|(index, member)| (Key::Index(index), member));
     properties.chain(items)
 }
 
@@ -50,16 +50,22 @@ pub(super) fn size(value: &Value) -> usize {
     }
 }
 
-/// The least and the greatest number that these keywords allow.
-pub(super) fn limits(schema: Node<'_>, [min, max]: [&str; 2], default_min: usize) -> (usize, usize) {
-    let limit = |keyword, otherwise| schema.keyword(keyword).as_f64().map_or(otherwise, |limit| limit as usize);
-    (limit(min, default_min), limit(max, usize::MAX))
+/// The minimum and the maximum that these keywords allow.
+fn limits(schema: Node<'_>, min_keyword: &str, max_keyword: &str, default_min: usize) -> (usize, usize) {
+    let limit = |keyword| schema.keyword(keyword).as_f64().map(|limit| limit as usize);
+    (limit(min_keyword).unwrap_or(default_min), limit(max_keyword).unwrap_or(usize::MAX))
 }
 
+/// The minimum and the maximum number of items that satisfy `contains`.
+pub(super) fn contains_limits(schema: Node<'_>) -> (usize, usize) {
+    limits(schema, "minContains", "maxContains", 1)
+}
+
+/// The minimum and the maximum number of members for a value of this type.
 pub(super) fn size_limits(schema: Node<'_>, value: &Value) -> (usize, usize) {
     match value {
-        Value::Array(_) => limits(schema, ["minItems", "maxItems"], 0),
-        Value::Object(_) => limits(schema, ["minProperties", "maxProperties"], 0),
+        Value::Array(_) => limits(schema, "minItems", "maxItems", 0),
+        Value::Object(_) => limits(schema, "minProperties", "maxProperties", 0),
         _ => (0, 0),
     }
 }
@@ -85,10 +91,11 @@ pub(super) struct ScopeEntry<'a> {
 
 impl<'a> Validator<'a> {
     pub(super) fn accepts(&mut self, schema: Node<'a>, value: &Value) -> Result<bool, SchemaError> {
-        self.accepts_and_marks(schema, value, &mut [])
+        let mut no_marks = [];
+        self.accepts_and_marks(schema, value, &mut no_marks)
     }
 
-    /// Adds a schema to the scope, and reserves memory for lists of its subschemas. Returns how much.
+    /// Adds a schema to the scope, and reserves memory for lists of its subschemas. Returns these bytes, for [`Self::leave`].
     pub(super) fn enter(&mut self, schema: Node<'a>, value_address: usize) -> Result<usize, SchemaError> {
         let lists = ["allOf", "anyOf", "oneOf", "required"].into_iter().chain(DEPENDENCIES);
         let bytes = 2 * ENTRY_BYTES * lists.map(|keyword| size(schema.keyword(keyword))).sum::<usize>();
@@ -102,7 +109,7 @@ impl<'a> Validator<'a> {
         self.budget.release(held_bytes);
     }
 
-    /// If the value is valid, marks the members that the schema evaluates.
+    /// Returns whether the value is valid. If it is, also marks the members that the schema evaluates.
     fn accepts_and_marks(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
         self.budget.spend(1 + self.scope.len() / SCOPE_ENTRIES_PER_STEP + size(value))?;
         if let Some(accepts) = schema.value.as_bool() {
@@ -120,15 +127,17 @@ impl<'a> Validator<'a> {
             return Ok(true);
         }
 
-        let held = self.enter(schema, address(value))?;
-        let mut evaluated = vec![false; size(value)];
+        let held_bytes = self.enter(schema, address(value))?;
+        let mut own_marks = vec![false; size(value)];
         let is_valid = self.accepts_itself(schema, value)?
-            && self.accepts_in_place(schema, value, &mut evaluated)?
-            && self.accepts_members(schema, value, &mut evaluated)?;
-        self.leave(held);
+            && self.accepts_in_place(schema, value, &mut own_marks)?
+            && self.accepts_members(schema, value, &mut own_marks)?;
+        self.leave(held_bytes);
 
-        for (mark, is_evaluated) in marks.iter_mut().zip(evaluated) {
-            *mark |= is_valid && is_evaluated;
+        if is_valid {
+            for (mark, is_evaluated) in marks.iter_mut().zip(own_marks) {
+                *mark |= is_evaluated;
+            }
         }
         Ok(is_valid)
     }
@@ -141,9 +150,9 @@ impl<'a> Validator<'a> {
         };
         self.budget.spend(if unique_items.is_empty() { 0 } else { unique_items.len() * weight(value) })?;
 
-        let (least, most) = size_limits(schema, value);
+        let (min_size, max_size) = size_limits(schema, value);
         Ok(self.accepts_kind(schema, value)?
-            && (least..=most).contains(&size(value))
+            && (min_size..=max_size).contains(&size(value))
             && !has_duplicates(unique_items)
             && self.missing_names(schema, value)?.is_empty())
     }
@@ -162,12 +171,13 @@ impl<'a> Validator<'a> {
         }
     }
 
+    /// The properties that the value lacks although `required` or a dependency asks for them.
     pub(super) fn missing_names(&self, schema: Node<'a>, value: &Value) -> Result<Vec<&'a str>, SchemaError> {
         let Some(object) = value.as_object() else { return Ok(Vec::new()) };
         let mut lists = vec![schema.keyword("required")];
-        for needed in self.dependencies(schema, value)? {
-            if needed.value.is_array() {
-                lists.push(needed.value);
+        for dependency in self.dependencies(schema, value)? {
+            if dependency.value.is_array() {
+                lists.push(dependency.value);
             }
         }
         self.budget.spend(lists.iter().copied().map(weight).sum())?;
@@ -176,11 +186,11 @@ impl<'a> Validator<'a> {
         Ok(names.filter(|name| !object.contains_key(*name)).collect())
     }
 
-    /// The schemas and lists of names that the value's properties bring in.
+    /// The dependencies of the properties that the value has. Each is a schema or a list of names.
     fn dependencies(&self, schema: Node<'a>, value: &Value) -> Result<Vec<Node<'a>>, SchemaError> {
-        let declared = schema.dependencies();
+        let dependencies = schema.dependencies();
         self.budget.spend(DEPENDENCIES.into_iter().map(|keyword| 2 * size(schema.keyword(keyword))).sum())?;
-        Ok(declared.filter(|(name, _)| value.get(name).is_some()).map(|(_, needed)| needed).collect())
+        Ok(dependencies.filter(|(name, _)| value.get(name).is_some()).map(|(_, dependency)| dependency).collect())
     }
 
     pub(super) fn matches(&mut self, pattern: &'a str, text: &str) -> Result<bool, SchemaError> {
@@ -204,20 +214,20 @@ impl<'a> Validator<'a> {
             parts.extend(outermost.or(targets.first()));
         }
 
-        parts.extend(self.dependencies(schema, value)?.into_iter().filter(|needed| !needed.value.is_array()));
+        parts.extend(self.dependencies(schema, value)?.into_iter().filter(|dependency| !dependency.value.is_array()));
         Ok(parts)
     }
 
     /// Checks the subschemas that apply to the value itself, and not to its members.
     fn accepts_in_place(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
-        for (keyword, most) in [("anyOf", usize::MAX), ("oneOf", 1)] {
-            let mut valid = 0;
+        for (keyword, max_valid) in [("anyOf", usize::MAX), ("oneOf", 1)] {
+            let mut valid_count = 0;
             for branch in schema.list(keyword) {
                 if self.accepts_and_marks(branch, value, marks)? {
-                    valid += 1;
+                    valid_count += 1;
                 }
             }
-            if schema.keyword(keyword).is_array() && !(1..=most).contains(&valid) {
+            if schema.keyword(keyword).is_array() && !(1..=max_valid).contains(&valid_count) {
                 return Ok(false);
             }
         }
@@ -237,7 +247,7 @@ impl<'a> Validator<'a> {
         }
     }
 
-    /// Which members the subschemas for the same value evaluate.
+    /// Returns the marks that `allOf`, `anyOf` and the other subschemas for the value itself set. The value need not be valid.
     pub(super) fn evaluated(&mut self, schema: Node<'a>, value: &Value) -> Result<Vec<bool>, SchemaError> {
         let mut marks = vec![false; size(value)];
         self.accepts_in_place(schema, value, &mut marks)?;
@@ -246,29 +256,29 @@ impl<'a> Validator<'a> {
 
     fn accepts_members(&mut self, schema: Node<'a>, value: &Value, marks: &mut [bool]) -> Result<bool, SchemaError> {
         let contained = if value.is_array() { schema.child("contains") } else { None };
-        let mut count = 0;
+        let mut contained_count = 0;
         for ((key, member), is_evaluated) in members(value).zip(marks) {
             if let Some(contained) = contained
                 && self.accepts(contained, member)?
             {
-                count += 1;
+                contained_count += 1;
                 *is_evaluated |= schema.evaluating_contains().is_some();
             }
 
-            let applying = self.applying(schema, &key, *is_evaluated)?;
-            *is_evaluated |= !applying.is_empty();
-            if !self.accepts_name(schema, &key)? || !all(applying, |needed| self.accepts(needed, member))? {
+            let subschemas = self.applying(schema, &key, *is_evaluated)?;
+            *is_evaluated |= !subschemas.is_empty();
+            if !self.accepts_name(schema, &key)? || !all(subschemas, |subschema| self.accepts(subschema, member))? {
                 return Ok(false);
             }
         }
 
-        let (least, most) = limits(schema, ["minContains", "maxContains"], 1);
-        Ok(contained.is_none() || (least..=most).contains(&count))
+        let (min_count, max_count) = contains_limits(schema);
+        Ok(contained.is_none() || (min_count..=max_count).contains(&contained_count))
     }
 
     pub(super) fn accepts_name(&mut self, schema: Node<'a>, key: &Key) -> Result<bool, SchemaError> {
         match (schema.child("propertyNames"), key) {
-            (Some(needed), Key::Name(name)) => self.accepts(needed, &name.as_str().into()),
+            (Some(name_schema), Key::Name(name)) => self.accepts(name_schema, &name.as_str().into()),
             _ => Ok(true),
         }
     }
@@ -280,32 +290,32 @@ impl<'a> Validator<'a> {
         key: &Key,
         is_evaluated: bool,
     ) -> Result<Vec<Node<'a>>, SchemaError> {
-        let (own, rest) = match key {
+        let (declared_schema, rest_keyword) = match key {
             Key::Name(name) => (schema.keyword("properties").get(name), "additionalProperties"),
             Key::Index(index) => {
-                let (first, rest) = item_keywords(schema);
-                (schema.items_of(first).get(*index), rest)
+                let (prefix_keyword, rest_keyword) = item_keywords(schema);
+                (schema.items_of(prefix_keyword).get(*index), rest_keyword)
             }
         };
-        let mut found = Vec::from_iter(own.map(|own| schema.with(own)));
+        let mut subschemas = Vec::from_iter(declared_schema.map(|declared_schema| schema.with(declared_schema)));
 
         self.budget.spend(MEMBER_STEPS)?;
         if let Key::Name(name) = key {
             self.budget.spend(name.len() / BYTES_PER_LOOKUP_STEP)?;
             for (pattern, subschema) in schema.entries("patternProperties") {
                 if self.matches(pattern, name)? {
-                    found.push(subschema);
+                    subschemas.push(subschema);
                 }
             }
         }
 
-        if found.is_empty() {
-            if let Some(additional) = schema.child(rest) {
-                found.push(additional);
+        if subschemas.is_empty() {
+            if let Some(additional) = schema.child(rest_keyword) {
+                subschemas.push(additional);
             } else if !is_evaluated && let Some(unevaluated) = schema.child(key.unevaluated_keyword()) {
-                found.push(unevaluated);
+                subschemas.push(unevaluated);
             }
         }
-        Ok(found)
+        Ok(subschemas)
     }
 }

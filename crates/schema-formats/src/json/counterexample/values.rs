@@ -25,6 +25,8 @@ const VARIANTS: usize = 4;
 const TEXT_BYTES_PER_STEP: usize = 8;
 /// The memory for a remembered word or example, apart from its text.
 const TEXT_ENTRY_BYTES: usize = 128;
+/// Filtering listed values by their type costs one step for this many of them.
+const LISTED_VALUES_PER_STEP: usize = 8;
 
 fn simple_values() -> Vec<Value> {
     let scalars = [json!(null), json!(true), json!(false), json!(0), json!(1), json!(-1), json!(0.5), json!(1.5)];
@@ -41,30 +43,31 @@ fn numbers_near_limits(schema: Node<'_>, current: &Value) -> Vec<Value> {
     let bounds = ["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"].map(|name| schema.keyword(name));
     let factors = [schema.keyword("multipleOf").as_f64(), Some(1.0)];
 
-    let mut found = Vec::new();
+    let mut numbers = Vec::new();
     for limit in bounds.into_iter().chain([current, schema.keyword("multipleOf")]) {
         let Some(float) = limit.as_f64() else { continue };
-        found.extend([-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0].map(|change| number(float + change)));
+        numbers.extend([-1.0, -0.5, -0.001, 0.0, 0.001, 0.5, 1.0].map(|change| number(float + change)));
         for factor in factors.into_iter().flatten() {
-            found.extend([-1.0, 0.0, 1.0].map(|more| number(((float / factor).round() + more) * factor)));
+            let nearest_quotient = (float / factor).round();
+            numbers.extend([-1.0, 0.0, 1.0].map(|change| number((nearest_quotient + change) * factor)));
         }
     }
-    found
+    numbers
 }
 
 /// Lengths around each limit of the schema, the length of the current text, and 0.
 fn lengths_near_limits(schema: Node<'_>, current: &Value) -> impl Iterator<Item = usize> {
-    let near = ["minLength", "maxLength"]
+    let lengths = ["minLength", "maxLength"]
         .into_iter()
         .filter_map(move |keyword| schema.keyword(keyword).as_u64())
         .flat_map(|limit| [limit.saturating_sub(1), limit, limit.saturating_add(1)])
         .map(|length| length as usize);
     let current_length = current.as_str().map(str::len);
-    near.chain(current_length).chain([0]).filter(|length| *length <= MAX_TEXT_BYTES)
+    lengths.chain(current_length).chain([0]).filter(|length| *length <= MAX_TEXT_BYTES)
 }
 
 fn words_of(pattern: &str) -> impl Iterator<Item = &str> {
-    pattern.split(|one: char| !one.is_alphanumeric() && !"-_".contains(one))
+    pattern.split(|character: char| !character.is_alphanumeric() && !"-_".contains(character))
 }
 
 impl<'a> Search<'a> {
@@ -73,65 +76,76 @@ impl<'a> Search<'a> {
         values.swap_remove(self.below(values.len()))
     }
 
-    /// Replaces a value by one whose validity is `is_valid`, judged by the keywords without subschemas. The value stays if none is found.
-    pub(super) fn replace(&mut self, schema: Node<'a>, value: &mut Value, is_valid: bool) -> Result<(), SchemaError> {
-        let mut simple = simple_values();
-        simple.extend(self.near_limits(schema, value)?);
-        let listed = if is_valid { listed_values(schema).unwrap_or_default() } else { &[] };
-        let first = self.below(listed.len().saturating_sub(MAX_LISTED) + 1);
-        let mut candidates: Vec<_> = listed[first..].iter().take(MAX_LISTED).chain(&simple).collect();
+    /// Replaces a value by one whose validity is `wants_valid`, judged by the keywords without subschemas. The value stays if none is found.
+    pub(super) fn replace(
+        &mut self,
+        schema: Node<'a>,
+        value: &mut Value,
+        wants_valid: bool,
+    ) -> Result<(), SchemaError> {
+        let mut generated_values = simple_values();
+        generated_values.extend(self.near_limits(schema, value)?);
+        let enum_values = if wants_valid { listed_values(schema).unwrap_or_default() } else { &[] };
+        // Of a long `enum`, only a random window is tried.
+        let window_start = self.below(enum_values.len().saturating_sub(MAX_LISTED) + 1);
+        let mut candidates: Vec<_> =
+            enum_values[window_start..].iter().take(MAX_LISTED).chain(&generated_values).collect();
         self.shuffle(&mut candidates);
 
         // The best candidate also fails the schema that was violated last. If there is none, the first fitting candidate is used.
-        let keeps_failing = is_valid && self.violated.is_some() && !self.one_in(4);
-        let violated = if keeps_failing { self.violated } else { None };
-        let mut has_one = false;
+        let keeps_failing = wants_valid && self.violated.is_some() && !self.one_in(4);
+        let schema_to_fail = if keeps_failing { self.violated } else { None };
+        let mut is_replaced = false;
         for candidate in candidates {
-            if self.validator.accepts_kind(schema, candidate)? != is_valid {
+            if self.validator.accepts_kind(schema, candidate)? != wants_valid {
                 continue;
             }
-            let is_best = match violated {
-                Some(violated) => !self.validator.accepts_kind(violated, candidate)?,
+            let is_best = match schema_to_fail {
+                Some(other_schema) => !self.validator.accepts_kind(other_schema, candidate)?,
                 None => true,
             };
-            if is_best || !has_one {
+            if is_best || !is_replaced {
                 *value = self.copy(candidate)?;
-                has_one = true;
+                is_replaced = true;
             }
             if is_best {
                 break;
             }
         }
 
-        if !is_valid {
+        if !wants_valid {
             self.violated = Some(schema);
         }
         Ok(())
     }
 
-    /// Values of one type that the keywords without subschemas of these schemas may tell apart.
-    pub(in crate::json) fn candidates(&mut self, schemas: &[Node<'a>], only: Types) -> Result<Vec<Value>, SchemaError> {
-        let is_wanted = |value: &Value| only.has(Types::of_value(value));
-        let mut found: IndexSet<_> = simple_values().into_iter().filter(is_wanted).collect();
+    /// Values of one type that are worth trying for these schemas: simple values, listed values, and values near their limits.
+    pub(in crate::json) fn candidates(
+        &mut self,
+        schemas: &[Node<'a>],
+        json_type: Types,
+    ) -> Result<Vec<Value>, SchemaError> {
+        let is_wanted = |value: &Value| json_type.has(Types::of_value(value));
+        let mut candidates: IndexSet<_> = simple_values().into_iter().filter(is_wanted).collect();
         for schema in schemas {
-            let listed = listed_values(*schema).unwrap_or_default();
-            let near = self.near_limits(*schema, &Value::Null)?;
-            self.validator.budget.spend(listed.len() / 8 + 2 * near.len())?;
-            for value in listed.iter().filter(|value| is_wanted(value)).take(MAX_LISTED) {
-                found.insert(self.copy(value)?);
+            let enum_values = listed_values(*schema).unwrap_or_default();
+            let boundary_values = self.near_limits(*schema, &Value::Null)?;
+            self.validator.budget.spend(enum_values.len() / LISTED_VALUES_PER_STEP + 2 * boundary_values.len())?;
+            for value in enum_values.iter().filter(|value| is_wanted(value)).take(MAX_LISTED) {
+                candidates.insert(self.copy(value)?);
             }
-            for value in near.iter().filter(|value| is_wanted(value)) {
-                found.insert(self.copy(value)?);
+            for value in boundary_values.iter().filter(|value| is_wanted(value)) {
+                candidates.insert(self.copy(value)?);
             }
         }
-        Ok(found.into_iter().collect())
+        Ok(candidates.into_iter().collect())
     }
 
-    /// Up to `count` names of up to three words, which match or fail each pattern as stated and are not declared.
+    /// Finds up to `count` undeclared names of up to three words. Each pattern comes with whether the names must match or fail it.
     pub(in crate::json) fn names_matching(
         &mut self,
         patterns: &[(&'a str, bool)],
-        declared: &IndexSet<&str>,
+        declared_names: &IndexSet<&str>,
         count: usize,
     ) -> Result<Vec<String>, SchemaError> {
         let mut words = IndexSet::from(FIRST_WORDS.map(str::to_owned));
@@ -143,47 +157,47 @@ impl<'a> Search<'a> {
             words.extend(words_of(pattern).map(str::to_owned));
         }
 
-        // Each number stands for a name: its three digits select the words.
+        // Count through all triples of words: the three digits of a number in this base are indexes into `words`.
         let base = words.len();
-        let mut found = IndexSet::new();
+        let mut names = IndexSet::new();
         for number in 0..base.saturating_pow(3).min(MAX_TRIED_NAMES) {
             let digits = [number, number / base, number / base / base];
             let name = digits.map(|digit| words[digit % base].as_str()).concat();
             self.validator.budget.spend(digits.len() + name.len() / TEXT_BYTES_PER_STEP)?;
 
-            let fits = !declared.contains(name.as_str())
+            let fits = !declared_names.contains(name.as_str())
                 && all(patterns, |(pattern, must_match)| Ok(self.validator.matches(pattern, &name)? == *must_match))?;
             if !fits {
                 continue;
             }
-            let is_new = found.insert(name);
-            if is_new && found.len() == count {
+            let is_new = names.insert(name);
+            if is_new && names.len() == count {
                 break;
             }
         }
-        Ok(found.into_iter().collect())
+        Ok(names.into_iter().collect())
     }
 
     /// Numbers and texts on both sides of the schema's limits, and near the current value.
     fn near_limits(&mut self, schema: Node<'a>, current: &Value) -> Result<Vec<Value>, SchemaError> {
-        let mut found = numbers_near_limits(schema, current);
+        let mut values = numbers_near_limits(schema, current);
         for length in lengths_near_limits(schema, current) {
             self.validator.budget.spend(length / TEXT_BYTES_PER_STEP)?;
-            found.push("a".repeat(length).into());
+            values.push("a".repeat(length).into());
             if let Some(pattern) = schema.keyword("pattern").as_str() {
-                found.push(self.text_for(pattern, length)?.into());
+                values.push(self.text_for(pattern, length)?.into());
             }
         }
-        found.push(self.any_name()?.into());
-        Ok(found)
+        values.push(self.any_name()?.into());
+        Ok(values)
     }
 
-    /// A text that probably matches the pattern, with at least this length.
-    pub(super) fn text_for(&mut self, pattern: &'a str, length: usize) -> Result<String, SchemaError> {
-        let key = ExampleKey { pattern, least_length: length, variant: self.below(VARIANTS) };
-        self.validator.budget.spend(5 + (pattern.len() + length) / TEXT_BYTES_PER_STEP)?;
+    /// A text that probably matches the pattern, with at least this length. The text is also remembered as a word.
+    pub(super) fn text_for(&mut self, pattern: &'a str, min_length: usize) -> Result<String, SchemaError> {
+        let key = ExampleKey { pattern, least_length: min_length, variant: self.below(VARIANTS) };
+        self.validator.budget.spend(5 + (pattern.len() + min_length) / TEXT_BYTES_PER_STEP)?;
         if !self.examples.contains_key(&key) {
-            let example = self.validator.patterns.example(pattern, length, key.variant)?;
+            let example = self.validator.patterns.example(pattern, min_length, key.variant)?;
             self.validator.budget.reserve(TEXT_ENTRY_BYTES + example.as_ref().map_or(0, String::len))?;
             self.examples.insert(key, example);
         }
@@ -191,13 +205,23 @@ impl<'a> Search<'a> {
         let text = match self.examples[&key].clone() {
             Some(example) => example,
             // Without an example, a random half of the pattern's words may match.
-            None => words_of(pattern).filter(|_| self.one_in(2)).collect(),
+            None => self.random_words_of(pattern),
         };
         self.remember(&text)?;
         Ok(text)
     }
 
-    /// Keeps some of the names that a schema mentions, and texts for some of its patterns.
+    fn random_words_of(&mut self, pattern: &str) -> String {
+        let mut text = String::new();
+        for word in words_of(pattern) {
+            if self.one_in(2) {
+                text.push_str(word);
+            }
+        }
+        text
+    }
+
+    /// Adds to the words: `count` times, a random name that the schema mentions, and a text for a random one of its patterns.
     pub(super) fn remember_names(&mut self, schema: Node<'a>, count: usize) -> Result<(), SchemaError> {
         for _ in 0..count {
             let keys = DEPENDENCIES.into_iter().chain(["properties"]).flat_map(|keyword| schema.entries(keyword));
@@ -206,6 +230,7 @@ impl<'a> Search<'a> {
                 self.remember(name)?;
             }
             if let Some((pattern, _)) = self.choose(schema.entries("patternProperties"))? {
+                // `text_for` remembers the text that it builds.
                 self.text_for(pattern, 0)?;
             }
         }
@@ -225,7 +250,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// One known word or several: a name may have to match two patterns, or one and not another.
+    /// Joins one to three random words. A name may need several words to match two patterns, or one and not another.
     pub(super) fn any_name(&mut self) -> Result<String, SchemaError> {
         let mut name = String::new();
         let word_count = [1, 1, 2, 3][self.below(4)];

@@ -1,14 +1,20 @@
 //! Builds a document from a solution of the formulas, for a pair whose proof has failed.
 //!
-//! A solution names all members that a counterexample needs at once, which random changes rarely bring together. The formulas count
-//! a value as possible in doubt, so each value that is built is validated.
+//! A *solution* says, for each [`Group`] of *members* (properties or items), how many of them satisfy or fail which subschemas. So
+//! it names all members that a counterexample needs at once, which random changes rarely bring together.
+//!
+//! To build a value for a [`Query`], the builder does this for each JSON type:
+//! 1. Try simple values, and those that the schemas suggest.
+//! 2. For an object or an array, solve the formula, and build each member from a query of its own.
+//! 3. Validate the result, and repair it if necessary: the formulas also allow some values that cannot exist.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
 use indexmap::IndexMap;
 use serde_json::Value;
 
-use super::formulas::Term;
+use super::formulas::{AtomValue, Term};
 use super::translation::{Atom, Group, Translation};
 use super::{BYTES_PER_STEP, Literal, MAX_LEVELS, Query, Search, Statement};
 use crate::json::counterexample;
@@ -26,12 +32,21 @@ const CACHE_ENTRY_STEPS: usize = 5;
 /// `None` if nothing could be built.
 type Built<T> = Result<Option<T>, SchemaError>;
 type StatementsByGroup<'l> = BTreeMap<Group, Vec<Statement<'l>>>;
+/// Property names that were found, by their group and by the number that was asked for.
+type NameCache = HashMap<(Group, usize), Vec<String>>;
+
+/// The members of an object or an array.
+struct Contents {
+    /// The name of each member. Empty for an array.
+    names: Vec<String>,
+    members: Vec<Value>,
+}
 
 /// A document that only the writer accepts. `None` proves nothing.
 pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget: &Budget) -> Built<Value> {
     let memory_bytes = BYTES_PER_STEP * MAX_CONSTRUCTION_STEPS;
-    // As in the proof, half of the memory is for the formulas. If it is lacking, the request goes on, because the search by
-    // random changes needs less.
+    // Check that the request has room for the builder's own budget, and as much again for the formulas. A lack of memory is not an
+    // error here, because the search by random changes needs less and can still run.
     if budget.temporarily(|| budget.reserve(2 * memory_bytes)).is_err() {
         return Ok(None);
     }
@@ -49,9 +64,11 @@ pub(in crate::json) fn counterexample(reader: Node<'_>, writer: Node<'_>, budget
 
 struct Builder<'a> {
     search: Search<'a>,
+    /// The random search, which here only proposes, validates and repairs values.
     values: counterexample::Search<'a>,
     /// The value that was built for each query. A query in progress has `None`, like a failed one, which ends recursion.
     known: IndexMap<Query, Option<Value>>,
+    /// The number of objects and arrays around the value that is being built.
     levels: usize,
 }
 
@@ -59,8 +76,8 @@ impl<'a> Builder<'a> {
     /// Builds a value that fits the query, of the first type for which that succeeds.
     fn value(&mut self, mut query: Query) -> Built<Value> {
         query.normalize(self.search.comparison.budget)?;
-        if let Some(known) = self.known.get(&query) {
-            return known.as_ref().map(|value| self.values.copy(value)).transpose();
+        if let Some(cached_value) = self.known.get(&query) {
+            return cached_value.as_ref().map(|value| self.values.copy(value)).transpose();
         }
         if self.levels == MAX_LEVELS {
             return Ok(None);
@@ -72,136 +89,155 @@ impl<'a> Builder<'a> {
         }
 
         self.levels += 1;
-        let mut found = None;
-        for only in Types::ALL.each() {
-            found = self.value_as(only, &query)?;
-            if found.is_some() {
+        let mut example = None;
+        for json_type in Types::ALL.each() {
+            example = self.value_as(json_type, &query)?;
+            if example.is_some() {
                 break;
             }
         }
         self.levels -= 1;
 
-        if let Some(value) = &found {
+        if let Some(value) = &example {
             // Later queries may have failed only because this one was in progress, so their failures are forgotten.
-            let later = self.known.split_off(index);
-            self.search.comparison.budget.spend(CACHE_ENTRY_STEPS * later.len())?;
-            self.known.extend(later.into_iter().filter(|(_, value)| value.is_some()));
+            let later_queries = self.known.split_off(index);
+            self.search.comparison.budget.spend(CACHE_ENTRY_STEPS * later_queries.len())?;
+            self.known.extend(later_queries.into_iter().filter(|(_, value)| value.is_some()));
             self.known.insert(query, Some(self.values.copy(value)?));
         }
-        Ok(found)
+        Ok(example)
     }
 
-    fn value_as(&mut self, only: Types, query: &Query) -> Built<Value> {
-        let (goal, translation) = Translation::of(&mut self.search, only, query)?;
+    fn value_as(&mut self, json_type: Types, query: &Query) -> Built<Value> {
+        let (goal, translation) = Translation::of(&mut self.search, json_type, query)?;
         if goal == Term::FALSE {
             return Ok(None);
         }
 
-        for candidate in self.values.candidates(&translation.own, only)? {
+        for candidate in self.values.candidates(&translation.own, json_type)? {
             if self.fits(&candidate, query)? {
                 return Ok(Some(candidate));
             }
         }
 
-        if only == Types::OBJECT || only == Types::ARRAY {
-            self.container(only, query, goal, &translation)
+        if json_type == Types::OBJECT || json_type == Types::ARRAY {
+            self.container(json_type, query, goal, &translation)
         } else {
             Ok(None)
         }
     }
 
     /// Builds an object or an array from the first solution of the formulas whose members can be built.
-    fn container(&mut self, only: Types, query: &Query, goal: Term, translation: &Translation<'a>) -> Built<Value> {
+    fn container(
+        &mut self,
+        json_type: Types,
+        query: &Query,
+        goal: Term,
+        translation: &Translation<'a>,
+    ) -> Built<Value> {
         let budget = self.search.comparison.budget;
-        let mut found = None;
-        let mut solutions = 0;
-        let mut known_names = HashMap::new();
+        let mut example = None;
+        let mut solution_count = 0;
+        let mut name_cache = NameCache::new();
 
         // The callback returns false to make the solver try other values. True for a complete solution ends the search.
         translation.formulas.is_satisfiable(goal, budget, |values, is_complete| {
             budget.spend(values.len())?;
             let Some(groups) = statements_by_group(translation, values) else { return Ok(false) };
-
-            let mut names = Vec::new();
-            let mut members = Vec::new();
-            for (group, statements) in groups {
-                let Some(built) = self.members(group, &statements)? else { return Ok(false) };
-                if only == Types::OBJECT {
-                    let key = (group, built.len());
-                    let group_names = match known_names.remove(&key) {
-                        Some(cached) => cached,
-                        None => self.names(translation, group, built.len())?,
-                    };
-                    names.extend(group_names.iter().cloned());
-                    known_names.insert(key, group_names);
-                    let lacks_names = names.len() < members.len() + built.len();
-                    if lacks_names {
-                        return Ok(false);
-                    }
-                }
-                members.extend(built);
-            }
+            let Some(contents) = self.contents(json_type, groups, translation, &mut name_cache)? else {
+                return Ok(false);
+            };
             if !is_complete {
                 return Ok(true);
             }
 
-            let value = match only {
-                Types::OBJECT => names.into_iter().zip(members).collect(),
-                _ => Value::Array(members),
+            let value = match json_type {
+                Types::OBJECT => contents.names.into_iter().zip(contents.members).collect(),
+                _ => Value::Array(contents.members),
             };
-            found = self.repaired(value, query)?;
-            solutions += 1;
-            Ok(found.is_some() || solutions == MAX_SOLUTIONS)
+            example = self.repaired(value, query)?;
+            solution_count += 1;
+            Ok(example.is_some() || solution_count == MAX_SOLUTIONS)
         })?;
-        Ok(found)
+        Ok(example)
+    }
+
+    /// Builds the members of all groups, and for an object also their names.
+    fn contents(
+        &mut self,
+        json_type: Types,
+        groups: StatementsByGroup<'_>,
+        translation: &Translation<'a>,
+        name_cache: &mut NameCache,
+    ) -> Built<Contents> {
+        let mut names = Vec::new();
+        let mut members = Vec::new();
+        for (group, statements) in groups {
+            let Some(group_members) = self.members(group, &statements)? else { return Ok(None) };
+            let count = group_members.len();
+            members.extend(group_members);
+            if json_type != Types::OBJECT {
+                continue;
+            }
+
+            let group_names = match name_cache.entry((group, count)) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(self.names(translation, group, count)?),
+            };
+            names.extend(group_names.iter().cloned());
+            if names.len() < members.len() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Contents { names, members }))
     }
 
     /// Builds as few members as the statements about their group allow.
     fn members(&mut self, group: Group, statements: &[Statement<'_>]) -> Built<Vec<Value>> {
-        let (mut present, absent): (Vec<Statement<'_>>, Vec<_>) =
+        let (mut true_statements, false_statements): (Vec<Statement<'_>>, Vec<_>) =
             statements.iter().partition(|statement| statement.is_true);
-        let each = Query::for_each_member(statements);
+        let base_query = Query::for_each_member(statements);
 
-        let mut together = each.clone();
-        together.holding.extend(present.iter().flat_map(|statement| statement.literals));
+        let mut combined_query = base_query.clone();
+        combined_query.holding.extend(true_statements.iter().flat_map(|statement| statement.literals));
         if matches!(group, Group::One(_)) {
-            return Ok(self.value(together)?.map(|value| vec![value]));
+            return Ok(self.value(combined_query)?.map(|value| vec![value]));
         }
 
-        // If the number of members is limited, one member should serve all statements.
-        let limited: Vec<_> = absent.iter().filter(|statement| statement.count > 1).collect();
+        // A false "at least n members" is an upper bound. To stay below it, first try one member that serves all true statements.
+        let upper_bounds: Vec<_> = false_statements.iter().filter(|statement| statement.count > 1).collect();
         let mut members = Vec::new();
-        if !limited.is_empty() && present.len() > 1 {
-            members.extend(self.value(together)?);
+        if !upper_bounds.is_empty() && true_statements.len() > 1 {
+            members.extend(self.value(combined_query)?);
         }
 
         // The most specific statements come first, because their members may also count for the others.
-        present.sort_by_key(|statement| std::cmp::Reverse(statement.literals.len()));
-        for Statement { literals, count, .. } in present {
-            let mut missing = count;
+        true_statements.sort_by_key(|statement| std::cmp::Reverse(statement.literals.len()));
+        for Statement { literals, count, .. } in true_statements {
+            let mut missing_count = count;
             for member in &members {
                 if self.holds(member, literals)? {
-                    missing = missing.saturating_sub(1);
+                    missing_count = missing_count.saturating_sub(1);
                 }
             }
-            for _ in 0..missing {
-                let Some(member) = self.member(&each, literals, &limited)? else { return Ok(None) };
+            for _ in 0..missing_count {
+                let Some(member) = self.member(&base_query, literals, &upper_bounds)? else { return Ok(None) };
                 members.push(member);
             }
         }
         Ok(Some(members))
     }
 
-    /// Builds one member with these literals. If possible, it is of none of the kinds whose number is `limited`.
-    fn member(&mut self, each: &Query, literals: &[Literal], limited: &[&Statement<'_>]) -> Built<Value> {
-        let mut query = each.clone();
+    /// Builds one member with these literals. If possible, it counts towards none of the `upper_bounds`.
+    fn member(&mut self, base_query: &Query, literals: &[Literal], upper_bounds: &[&Statement<'_>]) -> Built<Value> {
+        let mut query = base_query.clone();
         query.holding.extend(literals);
 
-        let mut uncounted = query.clone();
-        for other in limited.iter().filter(|other| !other.literals.is_empty()) {
-            uncounted.exclude(other.literals);
+        let mut preferred_query = query.clone();
+        for bound in upper_bounds.iter().filter(|bound| !bound.literals.is_empty()) {
+            preferred_query.exclude(bound.literals);
         }
-        match self.value(uncounted)? {
+        match self.value(preferred_query)? {
             Some(member) => Ok(Some(member)),
             None => self.value(query),
         }
@@ -240,6 +276,7 @@ impl<'a> Builder<'a> {
         self.holds(value, &query.holding)
     }
 
+    /// Whether all these literals are true for the value.
     fn holds(&mut self, value: &Value, literals: &[Literal]) -> Result<bool, SchemaError> {
         self.search.comparison.budget.spend(1)?;
         for literal in literals {
@@ -251,20 +288,17 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// What the values of atoms say about the groups that have members. `None` if they ask for one of a schema's listed values,
-/// which were already tried as candidates.
-fn statements_by_group<'l>(
-    translation: &'l Translation<'_>,
-    values: &[(usize, bool)],
-) -> Option<StatementsByGroup<'l>> {
+/// Collects the statements of a solution for each group that has members. `None` if the solution asks for a value of `enum` or
+/// `const`, because those were already tried as candidates.
+fn statements_by_group<'l>(translation: &'l Translation<'_>, values: &[AtomValue]) -> Option<StatementsByGroup<'l>> {
     let mut groups = StatementsByGroup::new();
-    for (atom, value) in values {
-        match &translation.atoms[*atom] {
-            Atom::Keywords(own) if *value && scalars::listed_values(translation.own[*own]).is_some() => {
+    for &AtomValue { atom, is_true } in values {
+        match &translation.atoms[atom] {
+            Atom::Keywords(index) if is_true && scalars::listed_values(translation.own[*index]).is_some() => {
                 return None;
             }
             Atom::Members(group, literals, count) if *group != Group::Names => {
-                let statement = Statement { literals: literals.as_slice(), count: *count, is_true: *value };
+                let statement = Statement { literals: literals.as_slice(), count: *count, is_true };
                 groups.entry(*group).or_default().push(statement);
             }
             _ => {}

@@ -48,8 +48,22 @@ impl Not for Term {
 #[derive(PartialEq, Eq, Hash)]
 enum Gate {
     Atom(usize),
-    /// Its inputs are earlier gates.
+    /// The AND of its inputs, which are earlier gates.
     All(Vec<Term>),
+}
+
+/// The truth value that the search has given to an atom.
+pub(super) struct AtomValue {
+    /// The number of the atom.
+    pub(super) atom: usize,
+    pub(super) is_true: bool,
+}
+
+/// The outcome of deriving values from others.
+#[derive(PartialEq, Eq)]
+enum Propagation {
+    Consistent,
+    Contradiction,
 }
 
 pub(super) struct Formulas {
@@ -64,33 +78,37 @@ impl Formulas {
         Self { gates: IndexSet::from([Gate::All(Vec::new())]), size: 1 }
     }
 
-    fn add(&mut self, gate: Gate, inputs: usize) -> Term {
+    /// Returns the term of a gate, and adds the gate unless an equal one exists.
+    fn add(&mut self, gate: Gate) -> Term {
+        let input_count = match &gate {
+            Gate::Atom(_) => 0,
+            Gate::All(inputs) => inputs.len(),
+        };
         let (gate, is_new) = self.gates.insert_full(gate);
         if is_new {
-            self.size += 1 + inputs;
+            self.size += 1 + input_count;
         }
         Term { gate, is_negated: false }
     }
 
     pub(super) fn atom(&mut self, number: usize) -> Term {
-        self.add(Gate::Atom(number), 0)
+        self.add(Gate::Atom(number))
     }
 
+    /// The AND of the terms.
     pub(super) fn all(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
         let mut inputs: Vec<_> = terms.into_iter().filter(|term| *term != Term::TRUE).collect();
         inputs.sort_unstable();
         inputs.dedup();
         match inputs[..] {
-            // A constant is sorted to the front.
+            // `FALSE` is gate 0, so it comes first if it is among the inputs.
             [Term::FALSE, ..] => Term::FALSE,
             [only] => only,
-            _ => {
-                let count = inputs.len();
-                self.add(Gate::All(inputs), count)
-            }
+            _ => self.add(Gate::All(inputs)),
         }
     }
 
+    /// The OR of the terms, by De Morgan's law.
     pub(super) fn any(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
         !self.all(terms.into_iter().map(Term::not))
     }
@@ -102,27 +120,26 @@ impl Formulas {
         &self,
         goal: Term,
         budget: &Budget,
-        mut is_consistent: impl FnMut(&[(usize, bool)], bool) -> Result<bool, SchemaError>,
+        mut is_consistent: impl FnMut(&[AtomValue], bool) -> Result<bool, SchemaError>,
     ) -> Result<bool, SchemaError> {
-        let mut pending = vec![vec![None; self.gates.len()]];
-        goal.set(&mut pending[0], true);
+        let mut initial_values = vec![None; self.gates.len()];
+        goal.set(&mut initial_values, true);
 
+        // The guesses that are still to be tried. To backtrack is to take the next one.
+        let mut pending = vec![initial_values];
         while let Some(mut values) = pending.pop() {
-            let has_contradiction = !self.propagate(&mut values, budget)?;
-            if has_contradiction {
+            let propagation = self.propagate(&mut values, budget)?;
+            if propagation == Propagation::Contradiction {
                 continue;
             }
 
-            let atoms = self.gates.iter().zip(&values).filter_map(|(gate, value)| match gate {
-                Gate::Atom(number) => value.map(|value| (*number, value)),
-                Gate::All(_) => None,
-            });
-            let undecided = self.undecided(&values);
-            if !is_consistent(&atoms.collect::<Vec<_>>(), undecided.is_none())? {
+            let next_guess = self.undecided(&values);
+            let is_complete = next_guess.is_none();
+            if !is_consistent(&self.decided_atoms(&values), is_complete)? {
                 continue;
             }
 
-            let Some(input) = undecided else { return Ok(true) };
+            let Some(input) = next_guess else { return Ok(true) };
             for value in [true, false] {
                 input.set(&mut values, value);
                 pending.push(values.clone());
@@ -131,67 +148,86 @@ impl Formulas {
         Ok(false)
     }
 
-    /// The next term to guess: an undecided input of the last AND gate that has to be false but has no false input yet.
-    fn undecided(&self, values: &[Option<bool>]) -> Option<Term> {
-        self.gates.iter().zip(values).rev().find_map(|(gate, value)| match gate {
-            Gate::All(inputs) if *value == Some(false) && inputs.iter().all(|one| one.value(values) != Some(false)) => {
-                inputs.iter().rfind(|input| input.value(values).is_none()).copied()
+    fn decided_atoms(&self, values: &[Option<bool>]) -> Vec<AtomValue> {
+        let mut atoms = Vec::new();
+        for (gate, value) in self.gates.iter().zip(values) {
+            if let Gate::Atom(atom) = *gate
+                && let Some(is_true) = *value
+            {
+                atoms.push(AtomValue { atom, is_true });
             }
-            _ => None,
-        })
+        }
+        atoms
     }
 
-    /// Sets the values that follow from the others. False if they contradict each other.
-    fn propagate(&self, values: &mut [Option<bool>], budget: &Budget) -> Result<bool, SchemaError> {
+    /// The next term to guess: an undecided input of the last AND gate that has to be false but has no false input yet.
+    fn undecided(&self, values: &[Option<bool>]) -> Option<Term> {
+        for (gate, value) in self.gates.iter().zip(values).rev() {
+            let Gate::All(inputs) = gate else { continue };
+            let needs_false_input =
+                *value == Some(false) && inputs.iter().all(|input| input.value(values) != Some(false));
+            if needs_false_input && let Some(input) = inputs.iter().rfind(|input| input.value(values).is_none()) {
+                return Some(*input);
+            }
+        }
+        None
+    }
+
+    /// Sets the values that follow from the others, until no more follow.
+    fn propagate(&self, values: &mut [Option<bool>], budget: &Budget) -> Result<Propagation, SchemaError> {
         loop {
             budget.spend(2 + self.size / SIZE_PER_STEP)?;
             let decided_before = values.iter().flatten().count();
 
             // One pass goes from the outputs to the inputs, and one goes back.
             for index in (0..self.gates.len()).rev().chain(0..self.gates.len()) {
-                let has_contradiction = !self.propagate_gate(index, values);
-                if has_contradiction {
-                    return Ok(false);
+                let propagation = self.propagate_gate(index, values);
+                if propagation == Propagation::Contradiction {
+                    return Ok(Propagation::Contradiction);
                 }
             }
 
             if values.iter().flatten().count() == decided_before {
-                return Ok(true);
+                return Ok(Propagation::Consistent);
             }
         }
     }
 
-    /// Derives a gate's value from its inputs, or the inputs from its value. Returns false for a contradiction.
-    fn propagate_gate(&self, index: usize, values: &mut [Option<bool>]) -> bool {
-        let Gate::All(inputs) = &self.gates[index] else { return true };
-        let mut has_false = false;
-        let mut open = 0;
-        let mut last_open = Term::TRUE;
+    /// Derives a gate's value from its inputs, or the inputs from its value.
+    fn propagate_gate(&self, index: usize, values: &mut [Option<bool>]) -> Propagation {
+        let Gate::All(inputs) = &self.gates[index] else { return Propagation::Consistent };
+        let mut has_false_input = false;
+        let mut undecided_count = 0;
+        let mut last_undecided = None;
         for input in inputs {
             match input.value(values) {
-                Some(value) => has_false |= !value,
+                Some(true) => {}
+                Some(false) => has_false_input = true,
                 None => {
-                    open += 1;
-                    last_open = *input;
+                    undecided_count += 1;
+                    last_undecided = Some(*input);
                 }
             }
         }
 
-        let inputs_decide = has_false || open == 0;
+        let inputs_decide = has_false_input || undecided_count == 0;
         if inputs_decide {
-            let output = !has_false;
-            if values[index].is_some_and(|known| known != output) {
-                return false;
+            let output = !has_false_input;
+            if values[index].is_some_and(|value| value != output) {
+                return Propagation::Contradiction;
             }
             values[index] = Some(output);
         } else if values[index] == Some(true) {
             for input in inputs {
                 input.set(values, true);
             }
-        } else if values[index] == Some(false) && open == 1 {
+        } else if values[index] == Some(false)
+            && undecided_count == 1
+            && let Some(input) = last_undecided
+        {
             // All other inputs are true, so only this one can make the gate false.
-            last_open.set(values, false);
+            input.set(values, false);
         }
-        true
+        Propagation::Consistent
     }
 }

@@ -1,11 +1,13 @@
 //! A second way to show compatibility, for small schemas: no value can satisfy the writer and fail the reader.
 //!
 //! The comparison by structure takes one constraint of the writer at a time, so it misses what only several of them exclude together.
-//! Here, for each type, the schemas become one formula over statements such as "the property `a` fails this subschema". Statements
-//! about the same member have to fit together, which is the same question one level down. In doubt, a value counts as possible.
+//! This search asks instead whether a value can exist that fits a [`Query`]. For each JSON type, it does this:
+//! 1. Translate the query's schemas into one formula over statements such as "the property `a` fails this subschema".
+//! 2. Let the solver find truth values for the statements that make the formula true.
+//! 3. Reject these truth values if no real value can have them. For statements about a member, that is a new query, one level down.
 //!
-//! A *member* is a property or an item, and a [`Group`] is a set of members that all schemas treat alike. A parameter `only` is
-//! the single JSON type that is being considered.
+//! In doubt, a value counts as possible, so the search may miss a proof.
+//! A *member* is a property or an item, and a [`Group`] is a set of members that all schemas treat alike.
 
 mod examples;
 mod formulas;
@@ -21,6 +23,7 @@ use super::node::Node;
 use super::scalars::{self, Types};
 use crate::{Budget, SchemaError};
 pub(super) use examples::counterexample;
+use formulas::AtomValue;
 use translation::{Atom, Group, Translation};
 
 /// Work (steps) of the first attempt, which is enough for most schemas, and of the second.
@@ -31,6 +34,8 @@ const BYTES_PER_STEP: usize = 32;
 const QUERY_STEPS: usize = 10;
 const NUMBERING_STEPS: usize = 5;
 const STATEMENT_STEPS: usize = 10;
+/// Checking a value against keywords is this many times cheaper than comparing the keywords of two schemas.
+const VALUE_CHECKS_PER_COMPARISON: usize = 4;
 /// Levels of properties and items.
 const MAX_LEVELS: usize = 16;
 
@@ -50,6 +55,20 @@ struct Statement<'l> {
     is_true: bool,
 }
 
+/// Says whether a value satisfies those keywords of a schema that have no subschemas.
+struct KeywordStatement<'a> {
+    schema: Node<'a>,
+    is_satisfied: bool,
+}
+
+/// All that is stated about the members of one group.
+#[derive(PartialEq, Eq, Hash)]
+struct GroupStatements<'l> {
+    /// Whether the group is a single property or item.
+    is_single_member: bool,
+    statements: Vec<Statement<'l>>,
+}
+
 /// The conditions on a value that is searched for.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct Query {
@@ -60,6 +79,7 @@ struct Query {
 }
 
 impl Query {
+    /// The query for a counterexample: a value that satisfies the writer and fails the reader.
     fn only_for_writer() -> Self {
         // `Search::new` puts the writer first, and the reader second.
         let writer = Literal { schema: 0, is_satisfied: true };
@@ -69,11 +89,11 @@ impl Query {
 
     /// The conditions on every member of a group. If "at least one member has these literals" is false, each member excludes them.
     fn for_each_member(statements: &[Statement<'_>]) -> Self {
-        let mut each = Self::default();
+        let mut query = Self::default();
         for statement in statements.iter().filter(|statement| !statement.is_true && statement.count == 1) {
-            each.exclude(statement.literals);
+            query.exclude(statement.literals);
         }
-        each
+        query
     }
 
     fn normalize(&mut self, budget: &Budget) -> Result<(), SchemaError> {
@@ -84,6 +104,7 @@ impl Query {
         Ok(())
     }
 
+    /// Adds the condition that at least one of these literals is false.
     fn exclude(&mut self, literals: &[Literal]) {
         match literals {
             [only] => self.holding.push(Literal { schema: only.schema, is_satisfied: !only.is_satisfied }),
@@ -114,10 +135,11 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
 struct Search<'a> {
     comparison: Comparison<'a>,
     schemas: Vec<Node<'a>>,
-    /// Indexes in `schemas`, by address and by content.
+    /// The index in `schemas` of each subschema, by its address.
     numbers: HashMap<usize, usize>,
+    /// The index in `schemas` of the first subschema with this JSON.
     by_text: HashMap<&'a Value, usize>,
-    /// The queries for the values around the current one.
+    /// The queries in progress, from the whole document down to the current member.
     open: Vec<Query>,
 }
 
@@ -135,17 +157,20 @@ impl<'a> Search<'a> {
         }
 
         self.comparison.budget.spend(NUMBERING_STEPS + 2 * scalars::weight(schema.value))?;
+        let new_number = self.schemas.len();
+        let first_with_same_json = *self.by_text.entry(schema.value).or_insert(new_number);
         // Equal JSON is not enough, because its references may have different targets.
-        let mut number = *self.by_text.entry(schema.value).or_insert(self.schemas.len());
-        let is_same = match self.schemas.get(number) {
+        let is_equivalent = match self.schemas.get(first_with_same_json) {
             Some(other) => self.comparison.implies(schema, *other)? && self.comparison.implies(*other, schema)?,
             None => false,
         };
 
-        if !is_same {
-            number = self.schemas.len();
+        let number = if is_equivalent {
+            first_with_same_json
+        } else {
             self.schemas.push(schema);
-        }
+            new_number
+        };
         self.numbers.insert(address(schema.value), number);
         Ok(number)
     }
@@ -154,8 +179,11 @@ impl<'a> Search<'a> {
     fn is_possible(&mut self, mut query: Query) -> Result<bool, SchemaError> {
         query.normalize(self.comparison.budget)?;
         // A query that recurs inside itself can be cut off: the smallest value that fits it has no member that fits it too.
+        if self.open.contains(&query) {
+            return Ok(false);
+        }
         let is_member = !self.open.is_empty();
-        if self.open.contains(&query) || (is_member && self.has_implied_failure(&query)?) {
+        if is_member && self.has_implied_failure(&query)? {
             return Ok(false);
         }
         if self.open.len() == MAX_LEVELS {
@@ -163,23 +191,23 @@ impl<'a> Search<'a> {
         }
 
         self.open.push(query.clone());
-        let mut found = false;
-        for only in Types::ALL.each() {
-            if self.is_possible_as(only, &query)? {
-                found = true;
+        let mut is_possible = false;
+        for json_type in Types::ALL.each() {
+            if self.is_possible_as(json_type, &query)? {
+                is_possible = true;
                 break;
             }
         }
         self.open.pop();
-        Ok(found)
+        Ok(is_possible)
     }
 
     /// Whether the value has to fail a schema that follows from one that it satisfies.
     fn has_implied_failure(&mut self, query: &Query) -> Result<bool, SchemaError> {
-        for failed in query.holding.iter().filter(|literal| !literal.is_satisfied) {
-            for known in query.holding.iter().filter(|literal| literal.is_satisfied) {
-                if known.schema == failed.schema
-                    || self.comparison.implies(self.schemas[known.schema], self.schemas[failed.schema])?
+        for conclusion in query.holding.iter().filter(|literal| !literal.is_satisfied) {
+            for premise in query.holding.iter().filter(|literal| literal.is_satisfied) {
+                if premise.schema == conclusion.schema
+                    || self.comparison.implies(self.schemas[premise.schema], self.schemas[conclusion.schema])?
                 {
                     return Ok(true);
                 }
@@ -189,66 +217,78 @@ impl<'a> Search<'a> {
     }
 
     /// Solves the query's formula for one type, and rejects the solutions whose statements no real value can meet.
-    fn is_possible_as(&mut self, only: Types, query: &Query) -> Result<bool, SchemaError> {
+    fn is_possible_as(&mut self, json_type: Types, query: &Query) -> Result<bool, SchemaError> {
         let budget = self.comparison.budget;
-        let (goal, Translation { formulas, atoms, own, .. }) = Translation::of(self, only, query)?;
+        let (goal, translation) = Translation::of(self, json_type, query)?;
 
         let mut group_results = HashMap::new();
-        formulas.is_satisfiable(goal, budget, |values, _| {
+        translation.formulas.is_satisfiable(goal, budget, |values, _is_complete| {
             budget.spend(values.len())?;
             let mut keywords = Vec::new();
             let mut groups = BTreeMap::<_, Vec<Statement<'_>>>::new();
-            for (atom, value) in values {
-                match &atoms[*atom] {
-                    Atom::Keywords(index) => keywords.push((own[*index], *value)),
+            for &AtomValue { atom, is_true } in values {
+                match &translation.atoms[atom] {
+                    Atom::Keywords(index) => {
+                        keywords.push(KeywordStatement { schema: translation.own[*index], is_satisfied: is_true })
+                    }
                     Atom::Members(group, literals, count) => {
-                        let statement = Statement { literals: literals.as_slice(), count: *count, is_true: *value };
+                        let statement = Statement { literals: literals.as_slice(), count: *count, is_true };
                         groups.entry(*group).or_default().push(statement);
                     }
                     Atom::Matches(..) => {}
                 }
             }
 
-            for (group, statements) in groups {
-                // If no statement asks for a member, the empty group fits.
-                if !statements.iter().any(|statement| statement.is_true) {
-                    continue;
-                }
-
-                let is_one = matches!(group, Group::One(_));
-                let key = (is_one, statements);
-                let (_, statements) = &key;
-                let fits = match group_results.get(&key) {
-                    Some(fits) => *fits,
-                    None => self.members_fit(is_one, statements)?,
-                };
-                group_results.insert(key, fits);
-                if !fits {
-                    return Ok(false);
-                }
-            }
-            keywords_fit(&keywords, only, budget)
+            Ok(self.groups_fit(groups, &mut group_results)? && keywords_fit(&keywords, json_type, budget)?)
         })
     }
 
-    /// Whether a group can have members as stated. `is_one` says that the group is a single property or item.
-    fn members_fit(&mut self, is_one: bool, statements: &[Statement<'_>]) -> Result<bool, SchemaError> {
-        let (present, absent): (Vec<&Statement<'_>>, Vec<_>) =
+    /// Whether all groups can have members as stated. `results` caches the answers for single groups.
+    fn groups_fit<'l>(
+        &mut self,
+        groups: BTreeMap<Group, Vec<Statement<'l>>>,
+        results: &mut HashMap<GroupStatements<'l>, bool>,
+    ) -> Result<bool, SchemaError> {
+        for (group, statements) in groups {
+            // If no statement asks for a member, the empty group fits.
+            if !statements.iter().any(|statement| statement.is_true) {
+                continue;
+            }
+
+            let key = GroupStatements { is_single_member: matches!(group, Group::One(_)), statements };
+            let fits = match results.get(&key) {
+                Some(fits) => *fits,
+                None => self.members_fit(&key)?,
+            };
+            results.insert(key, fits);
+            if !fits {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a group can have members as stated.
+    fn members_fit(&mut self, group: &GroupStatements<'_>) -> Result<bool, SchemaError> {
+        let statements = &group.statements;
+        let (true_statements, false_statements): (Vec<&Statement<'_>>, Vec<_>) =
             statements.iter().partition(|statement| statement.is_true);
-        let mut each = Query::for_each_member(statements);
-        if is_one {
-            each.holding.extend(present.iter().flat_map(|statement| statement.literals));
-            return self.is_possible(each);
+        let mut base_query = Query::for_each_member(statements);
+        if group.is_single_member {
+            base_query.holding.extend(true_statements.iter().flat_map(|statement| statement.literals));
+            return self.is_possible(base_query);
         }
 
-        for statement in present {
-            let mut query = each.clone();
+        for statement in true_statements {
+            let mut query = base_query.clone();
             query.holding.extend(statement.literals);
             // With at least n members of kind A and fewer than n of kind B, some member is of kind A and not of kind B.
-            // A count of 1 is already part of `each`.
-            for other in absent.iter().filter(|other| (2..=statement.count).contains(&other.count)) {
+            // A count of 1 is already part of `base_query`.
+            for upper_bound in
+                false_statements.iter().filter(|upper_bound| (2..=statement.count).contains(&upper_bound.count))
+            {
                 let mut query = query.clone();
-                query.exclude(other.literals);
+                query.exclude(upper_bound.literals);
                 if !self.is_possible(query)? {
                     return Ok(false);
                 }
@@ -261,31 +301,34 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Checks the keywords without subschemas. Each statement is a schema, and whether the value has to satisfy its keywords.
-/// Returns false if no value of this type can meet all statements.
-fn keywords_fit(statements: &[(Node<'_>, bool)], only: Types, budget: &Budget) -> Result<bool, SchemaError> {
-    let steps: usize = statements.iter().map(|(schema, _)| STATEMENT_STEPS + scalars::steps(*schema)).sum();
-    let satisfied = statements.iter().filter(|(_, is_satisfied)| *is_satisfied).map(|(schema, _)| *schema);
-    budget.spend(steps * (1 + satisfied.clone().count()))?;
+/// Whether a value of this type may meet all statements about the keywords without subschemas.
+fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &Budget) -> Result<bool, SchemaError> {
+    let steps: usize = statements.iter().map(|statement| STATEMENT_STEPS + scalars::steps(statement.schema)).sum();
+    let satisfied_schemas =
+        statements.iter().filter(|statement| statement.is_satisfied).map(|statement| statement.schema);
+    budget.spend(steps * (1 + satisfied_schemas.clone().count()))?;
 
-    // If only few values are possible, one of them has to fit all statements.
-    if let Some(values) = only.values().or_else(|| satisfied.clone().find_map(scalars::listed_values)) {
-        budget.spend(steps * values.len() / 4)?;
-        let has_fitting = values.iter().filter(|value| only.has(Types::of_value(value))).any(|value| {
-            statements
-                .iter()
-                .all(|(schema, stated)| scalars::accepts(*schema, value).is_none_or(|accepts| accepts == *stated))
-        });
-        if !has_fitting {
+    // If the type or an `enum` allows only a few values, one of them has to meet all statements.
+    if let Some(values) = json_type.values().or_else(|| satisfied_schemas.clone().find_map(scalars::listed_values)) {
+        budget.spend(steps * values.len() / VALUE_CHECKS_PER_COMPARISON)?;
+        let mut candidates = values.iter().filter(|value| json_type.has(Types::of_value(value)));
+        if !candidates.any(|value| may_meet_all(value, statements)) {
             return Ok(false);
         }
     }
 
     // No failed schema may follow from a satisfied one.
-    for (failed, _) in statements.iter().filter(|(_, is_satisfied)| !is_satisfied) {
-        if satisfied.clone().any(|known| scalars::compare(*failed, known, only, "").is_empty()) {
+    for failure in statements.iter().filter(|statement| !statement.is_satisfied) {
+        if satisfied_schemas.clone().any(|premise| scalars::is_compatible(failure.schema, premise, json_type)) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Whether the value meets each of the statements that can be decided.
+fn may_meet_all(value: &Value, statements: &[KeywordStatement<'_>]) -> bool {
+    statements.iter().all(|statement| {
+        scalars::accepts(statement.schema, value).is_none_or(|accepts| accepts == statement.is_satisfied)
+    })
 }

@@ -19,7 +19,7 @@ use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson;
 use regex_automata::util::start;
 
-use self::lookarounds::{Piece, pieces, without_lookaheads};
+use self::lookarounds::{Part, Piece, pieces, without_lookaheads};
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
@@ -35,6 +35,8 @@ pub(super) const COMPILATION_STEPS_PER_BYTE: usize = 50;
 /// The work of feeding one byte to an automaton: a fixed amount, and one more step for this many states of its definition.
 const TRANSITION_STEPS: usize = 2;
 const NFA_STATES_PER_STEP: usize = 128;
+/// Copying the text of an example costs one step for this many bytes.
+const COPIED_BYTES_PER_STEP: usize = 8;
 /// The number of places by which each variant of an example rotates the bytes that it tries.
 const ROTATION_PER_VARIANT: usize = 7;
 /// A longer pattern (bytes) does not fit an automaton.
@@ -123,30 +125,30 @@ impl<'a> Patterns<'a> {
         let Some(pieces) = self.compile_pieces(pattern)? else { return Ok(Match::Maybe) };
 
         let offsets = || (0..=name.len()).filter(|offset| name.is_char_boundary(*offset));
-        let mut reached: BTreeSet<_> = offsets().collect();
+        let mut reached_offsets: BTreeSet<_> = offsets().collect();
         for CompiledPiece { piece, automaton } in pieces {
             // The automaton may run from each offset to the end of the name, which takes quadratic time.
             self.budget.spend(self.steps(&[automaton]) * (2 + name.len()).pow(2) / 2)?;
 
             // A lookbehind ends at a reached offset, so it may start anywhere.
-            let starts_anywhere = matches!(piece, Piece::Behind(_));
+            let starts_anywhere = matches!(piece, Piece::Behind { .. });
             let mut starts = BTreeSet::new();
             let mut ends = BTreeSet::new();
-            for start in offsets().filter(|start| starts_anywhere || reached.contains(start)) {
-                let Some(found) = self.ends(automaton, name.as_bytes(), start) else { return Ok(Match::Maybe) };
-                if !found.is_empty() {
+            for start in offsets().filter(|start| starts_anywhere || reached_offsets.contains(start)) {
+                let Some(match_ends) = self.ends(automaton, name.as_bytes(), start) else { return Ok(Match::Maybe) };
+                if !match_ends.is_empty() {
                     starts.insert(start);
                 }
-                ends.extend(found);
+                ends.extend(match_ends);
             }
 
             match piece {
-                Piece::Plain => reached = ends,
-                Piece::Ahead(must_match) => reached.retain(|offset| starts.contains(offset) == must_match),
-                Piece::Behind(must_match) => reached.retain(|offset| ends.contains(offset) == must_match),
+                Piece::Plain => reached_offsets = ends,
+                Piece::Ahead { must_match } => reached_offsets.retain(|offset| starts.contains(offset) == must_match),
+                Piece::Behind { must_match } => reached_offsets.retain(|offset| ends.contains(offset) == must_match),
             }
         }
-        Ok(if reached.is_empty() { Match::No } else { Match::Yes })
+        Ok(if reached_offsets.is_empty() { Match::No } else { Match::Yes })
     }
 
     /// The end offsets of all matches that begin at `offset`. `None` if the automaton runs out of memory.
@@ -157,7 +159,7 @@ impl<'a> Patterns<'a> {
 
         let mut ends = Vec::new();
         for end in offset..=name.len() {
-            // An automaton reports a match one byte late.
+            // An automaton reports a match one byte late, so a match that ends at `end` shows after the byte at `end`.
             state = match name.get(end) {
                 Some(byte) => dfa.next_state(cache, state, *byte).ok()?,
                 None => dfa.next_eoi_state(cache, state).ok()?,
@@ -181,8 +183,8 @@ impl<'a> Patterns<'a> {
         let Some(start) = self.start(&parts) else { return Ok(None) };
 
         // Each variant tries the bytes in another order, but always those of ASCII first.
-        let first = variant * ROTATION_PER_VARIANT % bytes.len();
-        bytes.rotate_left(first);
+        let rotation = variant * ROTATION_PER_VARIANT % bytes.len();
+        bytes.rotate_left(rotation);
         bytes.sort_by_key(|byte| !byte.is_ascii());
 
         let mut seen = HashSet::new();
@@ -191,7 +193,7 @@ impl<'a> Patterns<'a> {
             && seen.len() <= MAX_SEARCHED_STATES
         {
             // The work is one transition for each candidate byte, and copying the text.
-            self.budget.spend(self.steps(&parts) * bytes.len() + text.len() / 8)?;
+            self.budget.spend(self.steps(&parts) * bytes.len() + text.len() / COPIED_BYTES_PER_STEP)?;
             if text.len() >= min_bytes
                 && self.accepts(&parts, &states) == Match::Yes
                 && let Ok(text) = str::from_utf8(&text)
@@ -214,12 +216,14 @@ impl<'a> Patterns<'a> {
 
     /// Returns false only if it is certain that no name matches both patterns.
     pub(super) fn may_overlap(&mut self, left: &'a str, right: &'a str) -> Result<bool, SchemaError> {
-        let (Some(first), Some(second)) = (self.compile(left)?, self.compile(right)?) else { return Ok(true) };
-        if let Some(known) = self.overlaps.get(&[left, right]) {
-            return Ok(*known);
+        let (Some(left_parts), Some(right_parts)) = (self.compile(left)?, self.compile(right)?) else {
+            return Ok(true);
+        };
+        if let Some(cached_result) = self.overlaps.get(&[left, right]) {
+            return Ok(*cached_result);
         }
 
-        let overlaps = self.may_all_accept(&[first, second].concat())?;
+        let overlaps = self.may_all_accept(&[left_parts, right_parts].concat())?;
         self.budget.reserve(OVERLAP_ENTRY_BYTES)?;
         self.overlaps.insert([left, right], overlaps);
         Ok(overlaps)
@@ -227,8 +231,8 @@ impl<'a> Patterns<'a> {
 
     /// Lists the sets of patterns that one name can match, each as one flag for each pattern. In doubt, a set is listed.
     pub(super) fn combinations(&mut self, patterns: &[&'a str]) -> Result<Vec<Vec<bool>>, SchemaError> {
-        let compiled = patterns.iter().map(|pattern| self.compile(pattern)).collect::<Result<Vec<_>, _>>()?;
-        let mut combinations = match self.reachable(&compiled)? {
+        let parts_by_pattern = patterns.iter().map(|pattern| self.compile(pattern)).collect::<Result<Vec<_>, _>>()?;
+        let mut combinations = match self.reachable(&parts_by_pattern)? {
             Some(reachable) => reachable,
             None => vec![vec![Match::Maybe; patterns.len()]],
         };
@@ -248,25 +252,26 @@ impl<'a> Patterns<'a> {
     }
 
     /// Visits all states that a UTF-8 name can lead to, and collects their combinations. `None` if there are too many states.
-    fn reachable(&mut self, compiled: &[Option<Parts>]) -> Result<Option<Vec<Combination>>, SchemaError> {
-        let parts: Vec<_> = compiled.iter().flatten().flatten().copied().collect();
+    fn reachable(&mut self, parts_by_pattern: &[Option<Parts>]) -> Result<Option<Vec<Combination>>, SchemaError> {
+        let parts: Vec<_> = parts_by_pattern.iter().flatten().flatten().copied().collect();
         let bytes = self.distinct_bytes(&parts)?;
-        let mut found = BTreeSet::new();
+        let mut combinations = BTreeSet::new();
         let Some(start) = self.start(&parts) else { return Ok(None) };
 
-        // The automata read bytes, so they may be inside a character. `unfinished` holds that character's bytes so far.
+        // The automata read bytes, so they may be inside a character. `partial_character` holds that character's bytes so far.
+        // `seen` has the states that were reached, each with the number of these bytes.
         let mut seen = HashSet::from([(start.clone(), 0)]);
         let mut pending = vec![(start, Vec::new())];
-        while let Some((states, unfinished)) = pending.pop() {
+        while let Some((states, partial_character)) = pending.pop() {
             // The work is one result for each pattern, and one transition for each candidate byte at half the full rate.
-            self.budget.spend(compiled.len() + self.steps(&parts) * bytes.len() / 2)?;
-            let combination = self.combination(compiled, &states);
-            if unfinished.is_empty() {
-                found.insert(combination);
+            self.budget.spend(parts_by_pattern.len() + self.steps(&parts) * bytes.len() / 2)?;
+            let combination = self.combination(parts_by_pattern, &states);
+            if partial_character.is_empty() {
+                combinations.insert(combination);
             }
 
             for byte in &bytes {
-                let mut character = [&unfinished[..], &[*byte]].concat();
+                let mut character = [&partial_character[..], &[*byte]].concat();
                 match str::from_utf8(&character) {
                     Ok(_) => character.clear(),
                     // No character begins with these bytes.
@@ -285,14 +290,14 @@ impl<'a> Patterns<'a> {
                 }
             }
         }
-        Ok(Some(found.into_iter().collect()))
+        Ok(Some(combinations.into_iter().collect()))
     }
 
     /// The result of each pattern for a name that ends here. `states` has one state for each part, pattern after pattern.
-    fn combination(&mut self, compiled: &[Option<Parts>], states: &[LazyStateID]) -> Combination {
+    fn combination(&mut self, parts_by_pattern: &[Option<Parts>], states: &[LazyStateID]) -> Combination {
         let mut rest = states;
         let mut combination = Vec::new();
-        for parts in compiled {
+        for parts in parts_by_pattern {
             let Some(parts) = parts else {
                 combination.push(Match::Maybe);
                 continue;
@@ -407,7 +412,7 @@ impl<'a> Patterns<'a> {
 
     fn add_parts(&mut self, pattern: &str) -> Result<Option<Parts>, SchemaError> {
         let mut parts = Vec::new();
-        for (text, must_match) in without_lookaheads(pattern) {
+        for Part { text, must_match } in without_lookaheads(pattern) {
             let Some(automaton) = self.add(&text, Role::Part { must_match })? else { return Ok(None) };
             parts.push(automaton);
         }
@@ -422,39 +427,39 @@ impl<'a> Patterns<'a> {
 
         if !self.pieces.contains_key(pattern) {
             self.budget.spend(translation_steps(pattern))?;
-            let added = self.add_pieces(pattern)?;
-            self.pieces.insert(pattern, added);
+            let compiled_pieces = self.add_pieces(pattern)?;
+            self.pieces.insert(pattern, compiled_pieces);
         }
         Ok(self.pieces[pattern].clone())
     }
 
     fn add_pieces(&mut self, pattern: &str) -> Result<Option<Vec<CompiledPiece>>, SchemaError> {
         let Some(pieces) = pieces(pattern) else { return Ok(None) };
-        let mut added = Vec::new();
+        let mut compiled_pieces = Vec::new();
         for (piece, text) in pieces {
             let Some(automaton) = self.add(text, Role::Piece)? else { return Ok(None) };
-            added.push(CompiledPiece { piece, automaton });
+            compiled_pieces.push(CompiledPiece { piece, automaton });
         }
-        Ok(Some(added))
+        Ok(Some(compiled_pieces))
     }
 
     /// Builds an automaton. `None` if the pattern has unsupported syntax or is too large.
     fn add(&mut self, pattern: &str, role: Role) -> Result<Option<AutomatonId>, SchemaError> {
         const ANY_TEXT: &str = "(?s:.*)";
         self.budget.spend(COMPILATION_STEPS + COMPILATION_STEPS_PER_BYTE * pattern.len())?;
-        let Ok(translated) = jsonschema_regex::to_rust_regex(pattern) else { return Ok(None) };
-        let (around, must_match) = match role {
+        let Ok(rust_pattern) = jsonschema_regex::to_rust_regex(pattern) else { return Ok(None) };
+        let (padding, must_match) = match role {
             Role::Part { must_match } => (ANY_TEXT, must_match),
             Role::Piece => ("", true),
         };
 
-        // Clearing the cache would invalidate the states of a search.
+        // The automaton is set to fail when its cache is full, because clearing the cache would invalidate the states of a search.
         let config = DFA::config().match_kind(regex_automata::MatchKind::All).cache_capacity(CACHE_BYTES);
-        let built = DFA::builder()
+        let build_result = DFA::builder()
             .configure(config.minimum_cache_clear_count(Some(0)))
             .thompson(thompson::Config::new().nfa_size_limit(Some(NFA_BYTES)))
-            .build(&format!("{around}(?:{translated}){around}"));
-        let Ok(dfa) = built else { return Ok(None) };
+            .build(&format!("{padding}(?:{rust_pattern}){padding}"));
+        let Ok(dfa) = build_result else { return Ok(None) };
 
         self.budget.reserve(2 * dfa.get_nfa().memory_usage() + CACHE_BYTES)?;
         let cache = dfa.create_cache();

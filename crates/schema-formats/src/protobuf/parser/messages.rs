@@ -1,4 +1,7 @@
-//! Messages, fields and extensions.
+//! Parses messages, fields and extensions.
+//!
+//! A map or a group is written as one field, but also defines a message: the map's *entry*, or the group's body. That message is
+//! added beside the field, so the functions for fields also take the list of messages of the enclosing scope.
 
 use std::collections::HashSet;
 
@@ -8,13 +11,21 @@ use prost_reflect::prost_types::{
     DescriptorProto, ExtensionRangeOptions, FieldDescriptorProto, MessageOptions, OneofDescriptorProto,
 };
 
-use super::{Parsed, Parser, Token, tag};
+use super::{PATH_STEP_LENGTH, Parsed, Parser, Token, tag};
 use crate::protobuf::adaptation::has_option;
 use crate::protobuf::{MAX_FIELD_NUMBER, camel_case};
 
-/// A list in a descriptor, with its number there.
-type Tagged<'l, T> = (i32, &'l mut Vec<T>);
+/// A copy of options counts as one more token for this many bytes of their text.
+const COPIED_BYTES_PER_TOKEN: usize = 32;
 
+/// A list in a descriptor.
+pub(super) struct Tagged<'l, T> {
+    /// The list's field number in `descriptor.proto`.
+    pub(super) tag: i32,
+    pub(super) list: &'l mut Vec<T>,
+}
+
+/// The block in which a field is declared.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
     Message,
@@ -53,10 +64,11 @@ impl Parser<'_> {
         self.block(|parser| parser.member(&mut message))?;
         self.add_optional_oneofs(&mut message)?;
 
+        // Ranges were parsed with the limit of a message set, because the option may come after them. Their ends are exclusive.
         if !has_option(&message, "message_set_wire_format") {
-            let reserved = message.reserved_range.iter_mut().map(|range| &mut range.end);
-            let extended = message.extension_range.iter_mut().map(|range| &mut range.end);
-            for end in reserved.chain(extended).flatten() {
+            let reserved_ends = message.reserved_range.iter_mut().map(|range| &mut range.end);
+            let extension_ends = message.extension_range.iter_mut().map(|range| &mut range.end);
+            for end in reserved_ends.chain(extension_ends).flatten() {
                 *end = (*end).min(MAX_FIELD_NUMBER + 1);
             }
         }
@@ -64,11 +76,13 @@ impl Parser<'_> {
     }
 
     fn member(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
-        let nested = (tag::NESTED_MESSAGE, &mut message.nested_type);
+        let nested_messages = Tagged { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
         match self.lexer.spelling() {
             "message" => self.append(tag::NESTED_MESSAGE, &mut message.nested_type, Self::message)?,
             "enum" => self.append(tag::NESTED_ENUM, &mut message.enum_type, Self::enumeration)?,
-            "extend" => self.extend((tag::NESTED_EXTENSION, &mut message.extension), nested)?,
+            "extend" => {
+                self.extend(Tagged { tag: tag::NESTED_EXTENSION, list: &mut message.extension }, nested_messages)?
+            }
             "oneof" => self.oneof(message)?,
             "option" => message.options.get_or_insert_default().uninterpreted_option.push(self.option_statement()?),
             "reserved" => {
@@ -77,7 +91,9 @@ impl Parser<'_> {
                 }
             }
             "extensions" => self.extension_ranges(&mut message.extension_range)?,
-            _ => self.append(tag::MEMBER, &mut message.field, |parser| parser.field(Place::Message, nested))?,
+            _ => {
+                self.append(tag::MEMBER, &mut message.field, |parser| parser.field(Place::Message, nested_messages))?
+            }
         }
         Ok(())
     }
@@ -86,18 +102,18 @@ impl Parser<'_> {
         self.lexer.advance()?;
         let ranges = self.separated(|parser| parser.range(1, MAX_MESSAGE_SET_NUMBER))?;
 
-        let count = self.lexer.count;
+        let tokens_before = self.lexer.count;
         let start = self.lexer.start;
         let uninterpreted_option = self.option_list()?;
         let options =
             if uninterpreted_option.is_empty() { None } else { Some(ExtensionRangeOptions { uninterpreted_option }) };
-        let tokens = self.lexer.count - count;
+        let tokens = self.lexer.count - tokens_before;
         let bytes = self.lexer.start - start;
 
         // Each range gets a copy of the options, and is charged for it.
         for (first, last) in ranges {
             self.lexer.charge(tokens, bytes)?;
-            self.option_tokens += tokens + bytes / 32;
+            self.option_tokens += tokens + bytes / COPIED_BYTES_PER_TOKEN;
             list.push(ExtensionRange { start: Some(first), end: Some(last + 1), options: options.clone() });
         }
         self.expect(";")
@@ -115,8 +131,9 @@ impl Parser<'_> {
                 return Ok(());
             }
             parser.append(tag::MEMBER, &mut message.field, |parser| {
-                let field = parser.field(Place::Oneof, (tag::NESTED_MESSAGE, &mut message.nested_type))?;
-                // A list is read correctly only outside of the oneof.
+                let nested_messages = Tagged { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
+                let field = parser.field(Place::Oneof, nested_messages)?;
+                // A repeated field is tolerated here. It is moved out of the oneof, where its records would be read incorrectly.
                 let oneof_index = if field.label() == Label::Repeated { None } else { oneof_index };
                 Ok(FieldDescriptorProto { oneof_index, ..field })
             })
@@ -141,10 +158,11 @@ impl Parser<'_> {
         let mut names: HashSet<_> = names.map(str::to_owned).collect();
         for field in message.field.iter_mut().filter(|field| field.proto3_optional()) {
             let mut name = format!("_{}", field.name().strip_prefix('_').unwrap_or(field.name()));
-            while !names.insert(name.clone()) {
+            while names.contains(&name) {
                 self.lexer.charge(1, name.len())?;
                 name.insert(0, 'X');
             }
+            names.insert(name.clone());
             field.oneof_index = Some(message.oneof_decl.len() as i32);
             message.oneof_decl.push(OneofDescriptorProto { name: Some(name), options: None });
         }
@@ -153,21 +171,22 @@ impl Parser<'_> {
 
     pub(super) fn extend(
         &mut self,
-        (tag, extensions): Tagged<'_, FieldDescriptorProto>,
-        (message_tag, messages): Tagged<'_, DescriptorProto>,
+        extensions: Tagged<'_, FieldDescriptorProto>,
+        messages: Tagged<'_, DescriptorProto>,
     ) -> Parsed<()> {
         self.lexer.advance()?;
         let extendee = self.type_name()?;
         self.block(|parser| {
+            // Each field gets a copy of the extended message's name, which takes memory but is no further token.
             parser.lexer.charge(0, extendee.len())?;
-            parser.append(tag, extensions, |parser| {
-                let field = parser.field(Place::Extend, (message_tag, messages))?;
+            parser.append(extensions.tag, extensions.list, |parser| {
+                let field = parser.field(Place::Extend, Tagged { tag: messages.tag, list: messages.list })?;
                 Ok(FieldDescriptorProto { extendee: Some(extendee.clone()), ..field })
             })
         })
     }
 
-    /// Maps and groups also add to `messages`.
+    /// Parses a plain field, a map or a group. For the last two, it also adds a message to `messages`.
     fn field(&mut self, place: Place, messages: Tagged<'_, DescriptorProto>) -> Parsed<FieldDescriptorProto> {
         let start = self.lexer.start;
         let mut label = self.label()?;
@@ -201,6 +220,7 @@ impl Parser<'_> {
             return Ok(field);
         }
         if let Some(entry) = entry {
+            // The underscore makes the first letter a capital: `my_map` gets `MyMapEntry`.
             field.type_name = Some(camel_case(&format!("_{name}")) + "Entry");
             field.set_type(Type::Message);
             self.append_map_entry(DescriptorProto { name: field.type_name.clone(), ..entry }, start, messages);
@@ -214,26 +234,28 @@ impl Parser<'_> {
         &mut self,
         field: &mut FieldDescriptorProto,
         name: &str,
-        (tag, messages): Tagged<'_, DescriptorProto>,
+        messages: Tagged<'_, DescriptorProto>,
     ) -> Parsed<()> {
         field.name = Some(name.to_ascii_lowercase());
         field.type_name = Some(name.to_owned());
         field.set_type(Type::Group);
 
-        // The group is not inside its field, but beside it.
-        let own = self.path.split_off(self.path.len() - 2);
-        self.append(tag, messages, |parser| parser.message_body(field.type_name.clone()))?;
-        self.path.extend(own);
+        // The group's message is a sibling of its field, so the field's step is taken off the path while the body is parsed.
+        let field_step = self.path.split_off(self.path.len() - PATH_STEP_LENGTH);
+        self.append(messages.tag, messages.list, |parser| parser.message_body(field.type_name.clone()))?;
+        self.path.extend(field_step);
         Ok(())
     }
 
     /// The entry has no text of its own, so its errors are reported at `start`, where the map begins.
-    fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, (tag, messages): Tagged<'_, DescriptorProto>) {
-        let inside = self.sought.strip_prefix(&self.path[..self.path.len() - 2]);
-        if inside.is_some_and(|inside| inside.starts_with(&[tag, messages.len() as i32])) {
+    fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, messages: Tagged<'_, DescriptorProto>) {
+        let parent_path = &self.path[..self.path.len() - PATH_STEP_LENGTH];
+        let entry_step = [messages.tag, messages.list.len() as i32];
+        let is_on_sought_path = self.sought.strip_prefix(parent_path).is_some_and(|rest| rest.starts_with(&entry_step));
+        if is_on_sought_path {
             self.found = Some(start);
         }
-        messages.push(entry);
+        messages.list.push(entry);
     }
 
     fn label(&mut self) -> Parsed<Option<Label>> {
@@ -247,7 +269,7 @@ impl Parser<'_> {
         Ok(Some(label))
     }
 
-    /// Why such a field cannot be in this place.
+    /// Why such a field cannot be in this place. `None` if it can.
     fn misplaced(&self, place: Place, label: Option<Label>, is_group: bool, is_map: bool) -> Option<&'static str> {
         Some(match (place, label) {
             (Place::Message, None) if is_map => return None,

@@ -2,6 +2,9 @@
 //!
 //! `protox` has such a parser, but it cannot be interrupted, keeps the position of each token, and refuses some files that `protoc`
 //! accepts. The tests compare the two.
+//!
+//! The parser descends recursively. A method that is named after a construct starts at the construct's first token, usually its
+//! keyword, and consumes all of it. No positions are kept: to locate a later error, [`error_at_path`] parses the file again.
 
 mod messages;
 mod options;
@@ -15,6 +18,7 @@ use super::lexer::{Lexer, Token, integer_of};
 use super::source::SourceFile;
 use crate::limits::MAX_PROTOBUF_DEPTH;
 use crate::{Budget, SchemaError};
+use messages::Tagged;
 
 type Parsed<T> = Result<T, SchemaError>;
 
@@ -37,8 +41,12 @@ mod tag {
     pub(super) const UNINTERPRETED_OPTION: i32 = 999;
 }
 
+/// Each step of a path has two numbers: the tag of a list, and an index in that list.
+const PATH_STEP_LENGTH: usize = 2;
+
 pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Parsed<SourceFile> {
-    let mut parser = Parser::new(name, text, &[], budget);
+    let no_sought_path = &[];
+    let mut parser = Parser::new(name, text, no_sought_path, budget);
     let descriptor = FileDescriptorProto { name: Some(name.to_owned()), ..parser.file()? };
     let Parser { lexer, option_tokens, uses_meta, defect, .. } = parser;
     let reserved_bytes = lexer.reserved_bytes;
@@ -59,6 +67,12 @@ pub(super) fn error_at_path(name: &str, text: &str, path: &[i32], reason: &str, 
     })
 }
 
+/// The input or the output of a service's method.
+struct MethodType {
+    name: String,
+    is_stream: bool,
+}
+
 struct Parser<'a> {
     lexer: Lexer<'a>,
     is_proto3: bool,
@@ -68,7 +82,9 @@ struct Parser<'a> {
     sought: &'a [i32],
     /// Where the innermost definition on the path `sought` starts.
     found: Option<usize>,
+    /// The number of open blocks.
     depth: usize,
+    // The remaining fields are collected for the `SourceFile`, and are described there.
     option_tokens: usize,
     uses_meta: bool,
     defect: Option<SchemaError>,
@@ -111,8 +127,11 @@ impl<'a> Parser<'a> {
                 "message" => self.append(tag::FILE_MESSAGE, &mut file.message_type, Self::message)?,
                 "enum" => self.append(tag::FILE_ENUM, &mut file.enum_type, Self::enumeration)?,
                 "service" => self.append(tag::FILE_SERVICE, &mut file.service, Self::service)?,
-                "extend" => self
-                    .extend((tag::FILE_EXTENSION, &mut file.extension), (tag::FILE_MESSAGE, &mut file.message_type))?,
+                "extend" => {
+                    let extensions = Tagged { tag: tag::FILE_EXTENSION, list: &mut file.extension };
+                    let messages = Tagged { tag: tag::FILE_MESSAGE, list: &mut file.message_type };
+                    self.extend(extensions, messages)?;
+                }
                 "edition" => return Err(self.lexer.error(NO_EDITIONS)),
                 _ => return Err(self.unexpected("message, enum, import, package, option, service or extend")),
             }
@@ -157,21 +176,21 @@ impl<'a> Parser<'a> {
     }
 
     fn enumeration(&mut self) -> Parsed<EnumDescriptorProto> {
-        let mut values = EnumDescriptorProto { name: self.declared_name()?, ..Default::default() };
+        let mut enumeration = EnumDescriptorProto { name: self.declared_name()?, ..Default::default() };
         self.block(|parser| match parser.lexer.spelling() {
             "option" => {
-                values.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
+                enumeration.options.get_or_insert_default().uninterpreted_option.push(parser.option_statement()?);
                 Ok(())
             }
             "reserved" => {
-                for (start, end) in parser.reserved(&mut values.reserved_name, i32::MIN, i32::MAX)? {
-                    values.reserved_range.push(EnumReservedRange { start: Some(start), end: Some(end) });
+                for (start, end) in parser.reserved(&mut enumeration.reserved_name, i32::MIN, i32::MAX)? {
+                    enumeration.reserved_range.push(EnumReservedRange { start: Some(start), end: Some(end) });
                 }
                 Ok(())
             }
-            _ => parser.append(tag::MEMBER, &mut values.value, Self::enum_value),
+            _ => parser.append(tag::MEMBER, &mut enumeration.value, Self::enum_value),
         })?;
-        Ok(values)
+        Ok(enumeration)
     }
 
     fn enum_value(&mut self) -> Parsed<EnumValueDescriptorProto> {
@@ -202,9 +221,15 @@ impl<'a> Parser<'a> {
 
     fn method(&mut self) -> Parsed<MethodDescriptorProto> {
         let mut method = MethodDescriptorProto { name: self.declared_name()?, ..Default::default() };
-        (method.client_streaming, method.input_type) = self.method_type()?;
+        let input = self.method_type()?;
         self.expect("returns")?;
-        (method.server_streaming, method.output_type) = self.method_type()?;
+        let output = self.method_type()?;
+
+        method.input_type = Some(input.name);
+        method.output_type = Some(output.name);
+        // A descriptor leaves these flags out unless they are true.
+        method.client_streaming = input.is_stream.then_some(true);
+        method.server_streaming = output.is_stream.then_some(true);
 
         if !self.take(";")? {
             self.block(|parser| {
@@ -215,13 +240,12 @@ impl<'a> Parser<'a> {
         Ok(method)
     }
 
-    /// Parses a method's input or output. Returns whether it is a stream, and its type, as a descriptor has them.
-    fn method_type(&mut self) -> Parsed<(Option<bool>, Option<String>)> {
+    fn method_type(&mut self) -> Parsed<MethodType> {
         self.expect("(")?;
         let is_stream = self.take("stream")?;
         let name = self.type_name()?;
         self.expect(")")?;
-        Ok((is_stream.then_some(true), Some(name)))
+        Ok(MethodType { name, is_stream })
     }
 
     /// Adds the names of a `reserved` statement to `names`, and returns its ranges.
@@ -268,7 +292,7 @@ impl<'a> Parser<'a> {
             self.found = Some(self.lexer.start);
         }
         list.push(parse(self)?);
-        self.path.truncate(self.path.len() - 2);
+        self.path.truncate(self.path.len() - PATH_STEP_LENGTH);
         Ok(())
     }
 
@@ -302,7 +326,7 @@ impl<'a> Parser<'a> {
         Ok(items)
     }
 
-    /// Skips a keyword, and returns the name after it.
+    /// Skips a keyword, and returns the name after it. The name is always `Some`, which is the form that descriptors need.
     fn declared_name(&mut self) -> Parsed<Option<String>> {
         self.lexer.advance()?;
         Ok(Some(self.word()?.to_owned()))
@@ -357,9 +381,13 @@ impl<'a> Parser<'a> {
         String::from_utf8(self.bytes()?).map_err(|_| self.lexer.error_at(start, "the string is not valid UTF-8"))
     }
 
-    /// Skips the token if it is this keyword or symbol.
+    /// Consumes the token if it is this keyword or symbol, and returns whether it was.
     fn take(&mut self, spelling: &str) -> Parsed<bool> {
-        if self.lexer.spelling() == spelling { self.lexer.advance().map(|_| true) } else { Ok(false) }
+        if self.lexer.spelling() != spelling {
+            return Ok(false);
+        }
+        self.lexer.advance()?;
+        Ok(true)
     }
 
     fn expect(&mut self, spelling: &str) -> Parsed<()> {

@@ -1,4 +1,4 @@
-//! Options, as written. The descriptor pool looks up their definitions.
+//! Parses options into their uninterpreted form: a name and a literal value. The descriptor pool looks up their definitions later.
 
 use std::fmt::Write;
 
@@ -113,6 +113,7 @@ impl Parser<'_> {
             }
             (Token::Word, word) => {
                 value.identifier_value = Some(word.to_owned());
+                // `inf` and `nan` may be identifiers or numbers, so both forms are kept.
                 value.double_value = special_float(word);
                 self.lexer.advance()?;
             }
@@ -128,6 +129,7 @@ impl Parser<'_> {
         match integer_of(spelling) {
             Some(integer) if !is_negative => value.positive_int_value = Some(integer),
             Some(integer) if integer <= i64::MIN.unsigned_abs() => {
+                // The negation wraps only for `i64::MIN`, for which that gives the right value.
                 value.negative_int_value = Some((integer as i64).wrapping_neg())
             }
             _ => {
@@ -145,18 +147,18 @@ impl Parser<'_> {
     /// Returns what is between two brackets, without comments. It checks the depth, which the text format's parser does not.
     fn text_format(&mut self, open: &str, close: &str) -> Parsed<String> {
         let mut text = String::new();
-        // `unclosed` counts only inner brackets like `open`, to find the end. `depth` counts brackets of all kinds.
-        let mut unclosed = 0;
+        // `unclosed_count` counts only inner brackets like `open`, to find the end. `depth` counts brackets of all kinds.
+        let mut unclosed_count = 0;
         let mut depth = 0usize;
         self.lexer.in_text_format = true;
         self.lexer.advance()?;
 
-        while unclosed > 0 || self.lexer.spelling() != close {
+        while unclosed_count > 0 || self.lexer.spelling() != close {
             let spelling = self.lexer.spelling();
             if spelling == open {
-                unclosed += 1;
+                unclosed_count += 1;
             } else if spelling == close {
-                unclosed -= 1;
+                unclosed_count -= 1;
             }
             match spelling {
                 "{" | "<" | "[" => depth += 1,

@@ -2,10 +2,11 @@
 //!
 //! A *member* is a property or an item. An *evaluator* is a schema whose subschemas exempt members from `unevaluatedProperties`
 //! or `unevaluatedItems`, and its *guard* is the term that says when it does so.
+//! A [`Group`] is a set of members that all schemas treat alike. The *prefix* of an array is the items with subschemas of their own.
 
 use serde_json::Value;
 
-use super::{Atom, Group, Translator, required_names};
+use super::{Atom, Condition, Group, Translator, required_names};
 use crate::SchemaError;
 use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::json::exhaustive::formulas::Term;
@@ -14,11 +15,22 @@ use crate::json::node::Node;
 use crate::json::patterns::Match;
 use crate::json::scalars::Types;
 
+/// A keyword for a lower limit, and one for an upper limit.
+struct LimitKeywords {
+    min: &'static str,
+    max: &'static str,
+    default_min: u64,
+}
+
+const PROPERTY_LIMITS: LimitKeywords = LimitKeywords { min: "minProperties", max: "maxProperties", default_min: 0 };
+const ITEM_LIMITS: LimitKeywords = LimitKeywords { min: "minItems", max: "maxItems", default_min: 0 };
+const CONTAINS_LIMITS: LimitKeywords = LimitKeywords { min: "minContains", max: "maxContains", default_min: 1 };
+
 /// A way in which a member can fail `unevaluatedProperties` or `unevaluatedItems`.
 #[derive(Clone)]
 struct UnevaluatedCase<'a> {
-    /// The schemas that the member fails, as [`Translator::members`] takes them.
-    failed: Vec<(Node<'a>, bool)>,
+    /// The schemas that the member fails.
+    failed: Vec<Condition<'a>>,
     /// If one of these terms is true, the member counts as evaluated, so its failure does not matter.
     harmless: Vec<Term>,
 }
@@ -27,36 +39,45 @@ impl<'a> Translator<'_, 'a> {
     /// The subschemas of `schema` for a group, and when each applies.
     fn applying(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
         self.spend(4)?;
-        let index = if let Group::One(index) = group { Some(index) } else { None };
-        if self.only == Types::ARRAY {
-            let (first, rest) = item_keywords(schema);
-            let own = index.and_then(|index| schema.items_of(first).get(index)).map(|value| schema.with(value));
-            return Ok(match own.or(schema.child(rest)) {
-                Some(item) => vec![(Term::TRUE, item)],
-                None => Vec::new(),
-            });
+        if self.only != Types::ARRAY {
+            return self.property_schemas(schema, group);
         }
 
-        let name = index.map(|index| self.result.names[index]);
+        let (prefix_keyword, rest_keyword) = item_keywords(schema);
+        let prefix_schema = match group {
+            Group::One(index) => schema.items_of(prefix_keyword).get(index).map(|value| schema.with(value)),
+            Group::Others(_) | Group::Names => None,
+        };
+        Ok(match prefix_schema.or(schema.child(rest_keyword)) {
+            Some(item) => vec![(Term::TRUE, item)],
+            None => Vec::new(),
+        })
+    }
+
+    /// [`Self::applying`] for a group of properties.
+    fn property_schemas(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
+        let name = if let Group::One(index) = group { Some(self.result.names[index]) } else { None };
         self.spend(name.unwrap_or_default().len() / BYTES_PER_LOOKUP_STEP)?;
-        let mut found = Vec::new();
+
+        let mut subschemas = Vec::new();
         if let Some(name) = name
             && let Some(declared) = schema.keyword("properties").get(name)
         {
-            found.push((Term::TRUE, schema.with(declared)));
+            subschemas.push((Term::TRUE, schema.with(declared)));
         }
         for (pattern, subschema) in schema.entries("patternProperties") {
-            found.push((self.matches(pattern, group)?, subschema));
+            subschemas.push((self.matches(pattern, group)?, subschema));
         }
 
-        let is_additional = self.all(found.iter().map(|(applies, _)| !*applies));
+        let is_additional = self.all(subschemas.iter().map(|(applies, _)| !*applies));
         if let Some(additional) = schema.child("additionalProperties") {
-            found.push((is_additional, additional));
+            subschemas.push((is_additional, additional));
         }
-        found.retain(|(applies, _)| *applies != Term::FALSE);
-        Ok(found)
+        subschemas.retain(|(applies, _)| *applies != Term::FALSE);
+        Ok(subschemas)
     }
 
+    /// The term for "the names of this group match the pattern".
     fn matches(&mut self, pattern: &'a str, group: Group) -> Result<Term, SchemaError> {
         self.spend(2 + pattern.len() / BYTES_PER_LOOKUP_STEP)?;
         let name = match group {
@@ -81,144 +102,149 @@ impl<'a> Translator<'_, 'a> {
         self.has_member(Group::One(index))
     }
 
+    /// The terms that all hold if an object satisfies the schema's keywords for objects.
     pub(super) fn object(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.each_member(schema, "unevaluatedProperties")?;
-        // The list of a dependency is translated like a schema that requires its names.
         for name in required_names(schema) {
             terms.push(self.has_property(name)?);
         }
-        for (name, needed) in schema.dependencies() {
+        for (name, subschema) in schema.dependencies() {
             let is_present = self.has_property(name)?;
-            let needed = self.schema(needed)?;
-            terms.push(self.any([!is_present, needed]));
+            // If the dependency is a list of names, it is translated like a schema that requires them.
+            let is_satisfied = self.schema(subschema)?;
+            terms.push(self.any([!is_present, is_satisfied]));
         }
 
-        if let Some(needed) = schema.child("propertyNames") {
-            terms.push(!self.has_failing_member(Group::Names, needed)?);
+        if let Some(subschema) = schema.child("propertyNames") {
+            terms.push(!self.has_failing_member(Group::Names, subschema)?);
         }
-        let limits = ["minProperties", "maxProperties"];
-        terms.push(self.within(schema, limits, 0, |this, count| this.members(Group::Names, &[], count))?);
+        terms.push(self.within(schema, PROPERTY_LIMITS, Self::has_size_at_least)?);
         Ok(terms)
     }
 
+    /// The terms that all hold if an array satisfies the schema's keywords for arrays.
     pub(super) fn array(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.each_member(schema, "unevaluatedItems")?;
-        terms.push(self.within(schema, ["minItems", "maxItems"], 0, |this, count| this.items(&[], count))?);
+        terms.push(self.within(schema, ITEM_LIMITS, Self::has_size_at_least)?);
         if let Some(contained) = schema.child("contains") {
-            let limits = ["minContains", "maxContains"];
-            terms.push(self.within(schema, limits, 1, |this, count| this.items(&[(contained, true)], count))?);
+            let conditions = [Condition::satisfies(contained)];
+            terms.push(self.within(schema, CONTAINS_LIMITS, |this, count| this.items(&conditions, count))?);
         }
         Ok(terms)
+    }
+
+    /// The term for "the object or array has at least `count` members".
+    fn has_size_at_least(&mut self, count: u64) -> Result<Term, SchemaError> {
+        let no_conditions = &[];
+        if self.only == Types::ARRAY {
+            self.items(no_conditions, count)
+        } else {
+            self.members(Group::Names, no_conditions, count)
+        }
     }
 
     /// The term for "the object or array is as large as one of these values".
     pub(super) fn size_of_one(&mut self, values: &[Value]) -> Result<Term, SchemaError> {
         let mut sizes = Vec::new();
         for value in values {
-            // A size of exactly n means at least n members, and not at least n + 1.
-            let [enough, too_many] = match (value, self.only) {
-                (Value::Array(items), Types::ARRAY) => [0, 1].map(|more| self.items(&[], items.len() as u64 + more)),
-                (Value::Object(entries), Types::OBJECT) => {
-                    [0, 1].map(|more| self.members(Group::Names, &[], entries.len() as u64 + more))
-                }
+            let size = match (value, self.only) {
+                (Value::Array(items), Types::ARRAY) => items.len() as u64,
+                (Value::Object(entries), Types::OBJECT) => entries.len() as u64,
                 _ => continue,
             };
+            // A size of exactly n means at least n members, and not at least n + 1.
+            let enough = self.has_size_at_least(size);
+            let too_many = self.has_size_at_least(size + 1);
             sizes.push(self.all([enough?, !too_many?]));
         }
         Ok(self.any(sizes))
     }
 
-    /// The term for "a number is within the limits of these two keywords". `least` is the default of the lower limit.
+    /// The term for "a count is within the schema's limits". `at_least` builds the term for "the count is at least n".
     fn within(
         &mut self,
         schema: Node<'a>,
-        keywords: [&str; 2],
-        least: u64,
+        keywords: LimitKeywords,
         at_least: impl Fn(&mut Self, u64) -> Result<Term, SchemaError>,
     ) -> Result<Term, SchemaError> {
-        let [min, max] = keywords.map(|keyword| schema.keyword(keyword).as_f64().map(|limit| limit as u64));
-        let enough = at_least(self, min.unwrap_or(least))?;
-        let too_many = match max {
+        let limit = |keyword| schema.keyword(keyword).as_f64().map(|limit| limit as u64);
+        let enough = at_least(self, limit(keywords.min).unwrap_or(keywords.default_min))?;
+        let too_many = match limit(keywords.max) {
             Some(max) => at_least(self, max.saturating_add(1))?,
             None => Term::FALSE,
         };
         Ok(self.all([enough, !too_many]))
     }
 
-    /// The term for "at least `count` items satisfy or fail these schemas".
-    fn items(&mut self, schemas: &[(Node<'a>, bool)], count: u64) -> Result<Term, SchemaError> {
+    /// The term for "at least `count` items meet all these conditions".
+    fn items(&mut self, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
         // The term is built from the back: first for the items after the prefix, then with one more prefix item in each round.
         // `enough[n]` says that the items covered so far complete the count, if `n` of the items before them qualify.
-        let rest = (count.saturating_sub(self.prefix as u64)..=count).rev();
-        let mut enough =
-            rest.map(|missing| self.members(Group::Others(0), schemas, missing)).collect::<Result<Vec<_>, _>>()?;
+        let items_after_prefix = Group::Others(0);
+        let mut enough = Vec::new();
+        for earlier_count in 0..=count.min(self.prefix as u64) {
+            enough.push(self.members(items_after_prefix, conditions, count - earlier_count)?);
+        }
 
         for index in (0..self.prefix).rev() {
             self.spend(4 * enough.len())?;
-            let is_counted = self.members(Group::One(index), schemas, 1)?;
-            for counted in 0..enough.len() - 1 {
-                let with_this = self.all([is_counted, enough[counted + 1]]);
-                enough[counted] = self.any([enough[counted], with_this]);
+            let item_qualifies = self.members(Group::One(index), conditions, 1)?;
+            for earlier_count in 0..enough.len() - 1 {
+                let enough_with_item = self.all([item_qualifies, enough[earlier_count + 1]]);
+                enough[earlier_count] = self.any([enough[earlier_count], enough_with_item]);
             }
         }
         Ok(enough[0])
     }
 
-    /// The terms for "all members satisfy their subschemas, or else that of the keyword `unevaluated`".
-    fn each_member(&mut self, schema: Node<'a>, unevaluated: &str) -> Result<Vec<Term>, SchemaError> {
+    /// The terms for "all members satisfy their subschemas". `keyword` is `unevaluatedProperties` or `unevaluatedItems`.
+    fn each_member(&mut self, schema: Node<'a>, keyword: &str) -> Result<Vec<Term>, SchemaError> {
         let mut terms = Vec::new();
-        let rest = schema.child(unevaluated);
-        let evaluators = if rest.is_some() { self.evaluators(schema)? } else { Vec::new() };
+        let unevaluated_schema = schema.child(keyword);
+        let evaluators = if unevaluated_schema.is_some() { self.evaluators(schema)? } else { Vec::new() };
 
         for group in self.groups.clone() {
             for (applies, subschema) in self.applying(schema, group)? {
                 let fails = self.has_failing_member(group, subschema)?;
                 terms.push(!self.all([applies, fails]));
             }
-            if let Some(rest) = rest {
-                self.unevaluated_members(group, unevaluated, rest, &evaluators, &mut terms)?;
+            if let Some(unevaluated_schema) = unevaluated_schema {
+                self.unevaluated_members(group, keyword, unevaluated_schema, &evaluators, &mut terms)?;
             }
         }
         Ok(terms)
     }
 
-    /// Adds the terms for "each member of the group is evaluated, or satisfies `rest`", which is the schema of `keyword`.
+    /// Adds the terms for "each member of the group is evaluated, or satisfies `unevaluated_schema`", which is the schema of `keyword`.
     fn unevaluated_members(
         &mut self,
         group: Group,
         keyword: &str,
-        rest: Node<'a>,
+        unevaluated_schema: Node<'a>,
         evaluators: &[(Term, Node<'a>)],
         terms: &mut Vec<Term>,
     ) -> Result<(), SchemaError> {
-        let mut evaluated = Vec::new();
-        let mut cases = vec![UnevaluatedCase { failed: vec![(rest, false)], harmless: Vec::new() }];
+        let mut ways_to_evaluate = Vec::new();
+        let mut cases =
+            vec![UnevaluatedCase { failed: vec![Condition::fails(unevaluated_schema)], harmless: Vec::new() }];
         for (index, (guard, evaluator)) in evaluators.iter().enumerate() {
             // The first evaluator is the schema itself. A nested one with the same keyword evaluates every member.
             let is_nested = index > 0;
             let is_closed = Term::constant(is_nested && evaluator.get(keyword).is_some());
             let applying = self.applying(*evaluator, group)?.into_iter().map(|(applies, _)| applies);
             let covers_group = self.any(applying.chain([is_closed]));
-            evaluated.push(self.all([*guard, covers_group]));
+            ways_to_evaluate.push(self.all([*guard, covers_group]));
 
-            // `contains` splits each case: either the item fails it too, or it is evaluated if the guard holds.
             if self.only == Types::ARRAY
                 && let Some(contained) = evaluator.evaluating_contains()
             {
                 // Each case is copied, and has up to one entry for each earlier evaluator.
                 self.spend(cases.len() * (10 + index))?;
-                let mut failing_contains = cases.clone();
-                for case in &mut failing_contains {
-                    case.failed.push((contained, false));
-                }
-                for case in &mut cases {
-                    case.harmless.push(*guard);
-                }
-                cases.extend(failing_contains);
+                split_by_contains(&mut cases, contained, *guard);
             }
         }
 
-        let is_evaluated = self.any(evaluated);
+        let is_evaluated = self.any(ways_to_evaluate);
         for UnevaluatedCase { failed, harmless } in cases {
             let fails = self.members(group, &failed, 1)?;
             terms.push(self.any(harmless.into_iter().chain([is_evaluated, !fails])));
@@ -228,23 +254,35 @@ impl<'a> Translator<'_, 'a> {
 
     /// The evaluators with their guards: first the schema itself, then its subschemas that apply to the same value.
     fn evaluators(&mut self, schema: Node<'a>) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
-        let mut found = Vec::new();
+        let mut evaluators = Vec::new();
         let mut pending = vec![(Term::TRUE, schema)];
         while let Some((guard, schema)) = pending.pop() {
-            found.push((guard, schema));
+            evaluators.push((guard, schema));
 
-            let mut inner = self.consequences(schema)?;
-            inner.extend(self.parts(schema)?.into_iter().map(|part| (Term::TRUE, part)));
-            for optional in schema.list("anyOf").chain(schema.list("oneOf")).chain(schema.child("if")) {
-                inner.push((self.schema(optional)?, optional));
+            let mut subschemas = self.consequences(schema)?;
+            subschemas.extend(self.parts(schema)?.into_iter().map(|part| (Term::TRUE, part)));
+            for branch in schema.list("anyOf").chain(schema.list("oneOf")).chain(schema.child("if")) {
+                subschemas.push((self.schema(branch)?, branch));
             }
             if self.only == Types::OBJECT {
                 for (name, dependent) in schema.entries("dependentSchemas") {
-                    inner.push((self.has_property(name)?, dependent));
+                    subschemas.push((self.has_property(name)?, dependent));
                 }
             }
-            pending.extend(inner.into_iter().map(|(own, part)| (self.all([guard, own]), part)));
+            pending.extend(subschemas.into_iter().map(|(own_guard, part)| (self.all([guard, own_guard]), part)));
         }
-        Ok(found)
+        Ok(evaluators)
     }
+}
+
+/// Splits each case in two: either the item also fails the schema of `contains`, or it counts as evaluated if `guard` holds.
+fn split_by_contains<'a>(cases: &mut Vec<UnevaluatedCase<'a>>, contained: Node<'a>, guard: Term) {
+    let mut failing_contains = cases.clone();
+    for case in &mut failing_contains {
+        case.failed.push(Condition::fails(contained));
+    }
+    for case in cases.iter_mut() {
+        case.harmless.push(guard);
+    }
+    cases.extend(failing_contains);
 }

@@ -2,6 +2,9 @@
 //!
 //! The variables of the formula are [`Atom`]s. A *member* is a property or an item, and a [`Literal`] says that a value satisfies
 //! or fails one subschema.
+//!
+//! For an object or an array, the members are first divided into [`Group`]s, so that a finite number of atoms covers all possible
+//! names and indexes. Then each schema becomes the AND of the terms for its keywords.
 
 mod containers;
 
@@ -28,11 +31,11 @@ const ATOM_STEPS: usize = 5;
 /// Members that all schemas treat alike.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Group {
-    /// A property by its index in `names`, or one of the first items.
+    /// A single member: the property with this index in [`Translation::names`], or the item at this index.
     One(usize),
-    /// The other properties with this index in `combinations`, or the other items.
+    /// All other properties whose names match the patterns at this index of [`Translation::combinations`], or all other items.
     Others(usize),
-    /// The names of all properties, as values.
+    /// The names of all properties, as the strings that `propertyNames` checks.
     Names,
 }
 
@@ -44,6 +47,23 @@ pub(super) enum Atom<'a> {
     Members(Group, Vec<Literal>, u64),
     /// A pattern that cannot be evaluated matches this name.
     Matches(&'a str, &'a str),
+}
+
+/// Demands that a member satisfies a subschema, or that it fails it. It becomes a [`Literal`] once the subschema is numbered.
+#[derive(Clone, Copy)]
+struct Condition<'a> {
+    schema: Node<'a>,
+    is_satisfied: bool,
+}
+
+impl<'a> Condition<'a> {
+    fn satisfies(schema: Node<'a>) -> Self {
+        Self { schema, is_satisfied: true }
+    }
+
+    fn fails(schema: Node<'a>) -> Self {
+        Self { schema, is_satisfied: false }
+    }
 }
 
 pub(super) struct Translation<'a> {
@@ -131,7 +151,7 @@ impl<'a> Translator<'_, 'a> {
         Ok(self.all(terms))
     }
 
-    /// The parts of `allOf`, and the targets of references. The search ends at a reference without a certain target.
+    /// The parts of `allOf`, and the targets of references. Fails, and so gives up the search, unless each reference has one target.
     fn parts(&self, schema: Node<'a>) -> Result<Vec<Node<'a>>, SchemaError> {
         let mut parts: Vec<_> = schema.list("allOf").collect();
         self.spend(NODE_STEPS + parts.len())?;
@@ -151,7 +171,8 @@ impl<'a> Translator<'_, 'a> {
         let mut seen = HashSet::new();
         while let Some(schema) = pending.pop() {
             self.spend(1)?;
-            if !seen.insert(address(schema.value)) {
+            let is_new = seen.insert(address(schema.value));
+            if !is_new {
                 continue;
             }
 
@@ -159,48 +180,58 @@ impl<'a> Translator<'_, 'a> {
             pending.extend(["not", "if", "then", "else"].into_iter().filter_map(|keyword| schema.child(keyword)));
             if self.only == Types::ARRAY {
                 self.prefix = self.prefix.max(prefix_length(schema));
-                continue;
-            }
-
-            pending.extend(schema.dependencies().map(|(_, needed)| needed));
-            let declared = schema.entries("properties").chain(schema.dependencies()).map(|(name, _)| name);
-            for name in declared.chain(required_names(schema)) {
-                self.spend(2 + name.len() / BYTES_PER_LOOKUP_STEP)?;
-                self.result.names.insert(name);
-            }
-            for (pattern, _) in schema.entries("patternProperties") {
-                self.spend(2 + pattern.len() / BYTES_PER_LOOKUP_STEP)?;
-                self.result.patterns.insert(pattern);
+            } else {
+                pending.extend(schema.dependencies().map(|(_, dependency)| dependency));
+                self.collect_names_and_patterns(schema)?;
             }
         }
 
         self.spend(self.prefix)?;
         self.result.combinations =
             self.search.comparison.patterns.combinations(&Vec::from_iter(self.result.patterns.clone()))?;
-        // An object has only names, and an array only a prefix.
+        // Only one of these two numbers can be above 0: that of the names for an object, and the prefix for an array.
         let single_members = (0..self.result.names.len().max(self.prefix)).map(Group::One);
         let other_members = (0..self.result.combinations.len()).map(Group::Others);
         self.groups = single_members.chain(other_members).collect();
         Ok(())
     }
 
+    fn collect_names_and_patterns(&mut self, schema: Node<'a>) -> Result<(), SchemaError> {
+        let declared_names = schema.entries("properties").chain(schema.dependencies()).map(|(name, _)| name);
+        for name in declared_names.chain(required_names(schema)) {
+            self.spend(2 + name.len() / BYTES_PER_LOOKUP_STEP)?;
+            self.result.names.insert(name);
+        }
+        for (pattern, _) in schema.entries("patternProperties") {
+            self.spend(2 + pattern.len() / BYTES_PER_LOOKUP_STEP)?;
+            self.result.patterns.insert(pattern);
+        }
+        Ok(())
+    }
+
     /// The term for what holds for all values: an array has no gaps, and an object has names if it has properties.
     fn rules_of_groups(&mut self) -> Result<Term, SchemaError> {
-        let present = self.groups.clone().into_iter().map(|group| self.has_member(group));
-        let present = present.collect::<Result<Vec<_>, _>>()?;
+        let mut group_has_member = Vec::new();
+        for group in self.groups.clone() {
+            group_has_member.push(self.has_member(group)?);
+        }
 
-        let implications = match self.only {
-            // Each item implies the item before it.
-            Types::ARRAY => present.windows(2).map(|pair| [pair[1], pair[0]]).collect(),
-            _ => {
-                let has_names = self.has_member(Group::Names)?;
-                let has_properties = self.any(present);
-                vec![[has_names, has_properties], [has_properties, has_names]]
+        let mut rules = Vec::new();
+        if self.only == Types::ARRAY {
+            for (has_item, has_next_item) in group_has_member.iter().zip(group_has_member.iter().skip(1)) {
+                rules.push(self.implication(*has_next_item, *has_item));
             }
-        };
-
-        let rules: Vec<_> = implications.into_iter().map(|[given, follows]| self.any([!given, follows])).collect();
+        } else {
+            let has_names = self.has_member(Group::Names)?;
+            let has_properties = self.any(group_has_member);
+            rules.push(self.implication(has_names, has_properties));
+            rules.push(self.implication(has_properties, has_names));
+        }
         Ok(self.all(rules))
+    }
+
+    fn implication(&mut self, premise: Term, conclusion: Term) -> Term {
+        self.any([!premise, conclusion])
     }
 
     /// The term for "the group is not empty".
@@ -210,23 +241,23 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "a member of the group fails this schema".
     fn has_failing_member(&mut self, group: Group, schema: Node<'a>) -> Result<Term, SchemaError> {
-        let is_satisfied = false;
-        self.members(group, &[(schema, is_satisfied)], 1)
+        self.members(group, &[Condition::fails(schema)], 1)
     }
 
-    /// The term for "the group has at least `count` such members". Each schema comes with whether they have to satisfy or fail it.
-    fn members(&mut self, group: Group, schemas: &[(Node<'a>, bool)], count: u64) -> Result<Term, SchemaError> {
-        self.spend(ATOM_STEPS * (1 + schemas.len()))?;
+    /// The term for "the group has at least `count` members that meet all these conditions".
+    fn members(&mut self, group: Group, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
+        self.spend(ATOM_STEPS * (1 + conditions.len()))?;
         if count == 0 {
             return Ok(Term::TRUE);
         }
 
         let mut literals = Vec::new();
-        for (schema, is_satisfied) in schemas {
+        for &Condition { schema, is_satisfied } in conditions {
+            // With the schema `true` or `false`, every member meets the condition, or none does.
             match schema.value.as_bool() {
-                Some(accepts) if accepts == *is_satisfied => {}
+                Some(accepts) if accepts == is_satisfied => {}
                 Some(_) => return Ok(Term::FALSE),
-                None => literals.push(Literal { schema: self.search.number(*schema)?, is_satisfied: *is_satisfied }),
+                None => literals.push(Literal { schema: self.search.number(schema)?, is_satisfied }),
             }
         }
         Ok(self.atom(Atom::Members(group, literals, count)))
@@ -254,17 +285,18 @@ impl<'a> Translator<'_, 'a> {
         }
 
         self.spend(NODE_STEPS + scalars::steps(schema))?;
+        // An object or an array that has to equal a value of `enum` or `const` also has that value's size.
         if !self.groups.is_empty()
-            && let Some(listed) = scalars::listed_values(schema)
+            && let Some(values) = scalars::listed_values(schema)
         {
-            terms.push(self.size_of_one(listed)?);
+            terms.push(self.size_of_one(values)?);
         }
 
         // The keywords that were not translated above share one atom.
         let has_other_keywords = match self.only {
             Types::OBJECT => scalars::listed_values(schema).is_some(),
             Types::ARRAY => scalars::listed_values(schema).is_some() || *schema.keyword("uniqueItems") == true,
-            _ => !scalars::compare(schema, schema.anything(), self.only, "").is_empty(),
+            _ => !scalars::is_compatible(schema, schema.anything(), self.only),
         };
         if has_other_keywords {
             terms.push(self.atom(Atom::Keywords(self.result.own.len())));
@@ -285,15 +317,15 @@ impl<'a> Translator<'_, 'a> {
     fn applicators(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.schemas(self.parts(schema)?)?;
         for keyword in ["anyOf", "oneOf"].into_iter().filter(|keyword| schema.keyword(keyword).is_array()) {
-            // `earlier` says that one of the branches so far holds. With `oneOf`, no further branch may then hold.
-            let mut earlier = Term::FALSE;
+            // `any_branch_holds` says that one of the branches so far holds. With `oneOf`, no further branch may then hold.
+            let mut any_branch_holds = Term::FALSE;
             for branch in self.schemas(schema.list(keyword))? {
                 if keyword == "oneOf" {
-                    terms.push(!self.all([earlier, branch]));
+                    terms.push(!self.all([any_branch_holds, branch]));
                 }
-                earlier = self.any([earlier, branch]);
+                any_branch_holds = self.any([any_branch_holds, branch]);
             }
-            terms.push(earlier);
+            terms.push(any_branch_holds);
         }
 
         if let Some(excluded) = schema.child("not") {
@@ -301,7 +333,7 @@ impl<'a> Translator<'_, 'a> {
         }
         for (guard, consequence) in self.consequences(schema)? {
             let consequence = self.schema(consequence)?;
-            terms.push(self.any([!guard, consequence]));
+            terms.push(self.implication(guard, consequence));
         }
         Ok(terms)
     }
@@ -310,8 +342,13 @@ impl<'a> Translator<'_, 'a> {
     fn consequences(&mut self, schema: Node<'a>) -> Result<Vec<(Term, Node<'a>)>, SchemaError> {
         let Some(condition) = schema.child("if") else { return Ok(Vec::new()) };
         let holds = self.schema(condition)?;
-        let both = [(holds, "then"), (!holds, "else")].into_iter();
-        Ok(both.filter_map(|(guard, keyword)| Some((guard, schema.child(keyword)?))).collect())
+        let mut consequences = Vec::new();
+        for (guard, keyword) in [(holds, "then"), (!holds, "else")] {
+            if let Some(consequence) = schema.child(keyword) {
+                consequences.push((guard, consequence));
+            }
+        }
+        Ok(consequences)
     }
 }
 
