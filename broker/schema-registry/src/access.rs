@@ -15,12 +15,14 @@ fn operation(action: Action) -> Operation {
     }
 }
 
-/// The resources whose ACLs apply to a subject.
+/// The resources whose ACLs apply to a subject. The first is the subject itself, or the cluster for the empty subject, which stands
+/// for the whole registry.
 fn resources(subject: &str) -> Vec<(ResourceType, &str)> {
-    let own = if subject.is_empty() { (ResourceType::Cluster, CLUSTER_NAME) } else { (ResourceType::Subject, subject) };
+    let own_resource =
+        if subject.is_empty() { (ResourceType::Cluster, CLUSTER_NAME) } else { (ResourceType::Subject, subject) };
     match topic_of_subject(subject) {
-        Some(topic) => vec![own, (ResourceType::Topic, topic)],
-        None => vec![own],
+        Some(topic) => vec![own_resource, (ResourceType::Topic, topic)],
+        None => vec![own_resource],
     }
 }
 

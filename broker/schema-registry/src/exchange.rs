@@ -2,6 +2,14 @@
 //!
 //! To *decide* is to compute the response, and the records that it needs, from the replica's state. The records are appended only
 //! if the topic still ends at that state's position. Otherwise the request is decided again.
+//!
+//! A request goes through these steps, and starts over if one of them has to be retried:
+//! 1. Bring the replica up to date with the topic's leader.
+//! 2. Decide. A request that changes nothing is answered now.
+//! 3. Take this broker's lock on changes, and append the records.
+//! 4. Release the lock, and record the highest schema id in the catalog. This step is retried on its own.
+//!
+//! A decision first runs as *small* [`Work`], with a low budget. If it exceeds that, it is repeated as *large* work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,11 +46,13 @@ pub(crate) async fn run(
         checked: None,
     };
 
-    let answer = services.stopping.run_until_cancelled(timeout(REQUEST_TIMEOUT, exchange.answer())).await;
-    match answer {
-        Some(Ok(answer)) => answer,
-        Some(Err(_)) => Err(exchange.timeout_error()),
-        None => Err(ApiError::store("the broker is stopping")),
+    let timed_answer = timeout(REQUEST_TIMEOUT, exchange.answer());
+    let Some(outcome) = services.stopping.run_until_cancelled(timed_answer).await else {
+        return Err(ApiError::store("the broker is stopping"));
+    };
+    match outcome {
+        Ok(answer) => answer,
+        Err(_elapsed) => Err(exchange.timeout_error()),
     }
 }
 
@@ -66,27 +76,28 @@ struct Exchange<'a> {
 impl Exchange<'_> {
     async fn answer(&mut self) -> Result<String, ApiError> {
         let registry = self.registry;
-        let mut turn = None;
+        let mut change_lock = None;
         loop {
             if let Err(retry_reason) = self.catch_up().await {
-                if let Some(body) = self.answer_without_leader(&mut turn).await {
+                if let Some(body) = self.answer_without_leader(&mut change_lock).await {
                     return Ok(body);
                 }
                 self.pause(retry_reason).await;
                 continue;
             }
 
-            let (response, position) = self.decide(&mut turn).await?;
+            let (response, position) = self.decide(&mut change_lock).await?;
+            // A take-over has no records of its own, but has to append the owner mark that makes the topic Lockgate's.
             let takes_over = self.request.is_take_over() && !position.is_own();
             if response.records.is_empty() && !takes_over {
                 return Ok(response.body);
             }
 
-            // If another change is stored first, the request is decided again.
             self.checked = response.checked;
-            if turn.is_none() {
-                turn = Some(registry.changing.lock().await);
+            if change_lock.is_none() {
+                change_lock = Some(registry.changing.lock().await);
             }
+            // Another change was stored after the decision, so the request is decided again.
             if registry.replica.position() != position {
                 continue;
             }
@@ -94,7 +105,7 @@ impl Exchange<'_> {
             let is_stored = self.store(&response.records, position).await?;
             if is_stored {
                 self.services.audit().log_change(self.session, self.request.method(), self.request.target());
-                drop(turn);
+                drop(change_lock);
                 while let Err(retry_reason) = ids::store(self.services, registry.replica.position()).await {
                     self.pause(retry_reason).await;
                 }
@@ -104,14 +115,15 @@ impl Exchange<'_> {
     }
 
     /// Brings the replica up to date. A request that an older state can answer waits only briefly for that.
+    /// The error is the reason for a retry.
     async fn catch_up(&self) -> Result<(), String> {
         let replica = &self.registry.replica;
-        let caught_up = if self.request.has_lasting_answer() && replica.is_loaded() {
+        let result = if self.request.has_lasting_answer() && replica.is_loaded() {
             timeout(LEADER_TIMEOUT, replica.catch_up(self.services)).await.map_err(|_| self.retry_reason.clone())?
         } else {
             replica.catch_up(self.services).await
         };
-        caught_up.map_err(|error| error.to_string())
+        result.map_err(|error| error.to_string())
     }
 
     fn timeout_error(&self) -> ApiError {
@@ -125,38 +137,40 @@ impl Exchange<'_> {
         )
     }
 
+    /// Waits before a retry, and keeps the reason in case the request times out.
     async fn pause(&mut self, reason: impl ToString) {
         self.retry_reason = reason.to_string();
         sleep(RETRY_PAUSE).await;
     }
 
     /// Answers from the replica as it is, if later changes cannot alter the answer. `None` if the request needs the leader.
-    async fn answer_without_leader(&mut self, turn: &mut Turn<'_>) -> Option<String> {
-        // With an old catalog, the user may have lost its rights.
+    async fn answer_without_leader(&mut self, change_lock: &mut Turn<'_>) -> Option<String> {
+        // The catalog has to be current, because an old one may still grant rights that the user has lost.
         let is_usable = self.services.cluster.membership.confirm_catalog().await && self.registry.replica.is_loaded();
         if !is_usable || !self.request.has_lasting_answer() {
             return None;
         }
 
-        let (response, _) = self.decide(turn).await.ok()?;
+        let (response, _) = self.decide(change_lock).await.ok()?;
         response.records.is_empty().then_some(response.body)
     }
 
     /// Decides on the request, first as small work. Before large work it releases the lock on changes, so that others can go on.
-    async fn decide(&mut self, turn: &mut Turn<'_>) -> Result<(Response, Position), ApiError> {
+    async fn decide(&mut self, change_lock: &mut Turn<'_>) -> Result<(Response, Position), ApiError> {
         let workers = &self.registry.replica.workers;
-        if let Some(decided) = workers.run_small(self.decision()).await? {
-            return decided;
+        if let Some(decision) = workers.run_small(self.decision()).await? {
+            return decision;
         }
 
-        *turn = None;
+        *change_lock = None;
         self.is_large = true;
-        let decided = workers.run_large(&self.session.principal, self.decision()).await;
+        let outcome = workers.run_large(&self.session.principal, self.decision()).await;
         self.is_large = false;
-        let (decided, _permit) = decided?;
-        decided
+        let (decision, _permit) = outcome?;
+        decision
     }
 
+    /// The job for a worker. It returns the response, and the position of the state from which that was computed.
     fn decision(&self) -> impl FnOnce(&Work) -> Result<(Response, Position), ApiError> + Send + use<> {
         let replica = self.registry.replica.clone();
         let request = self.request.clone();
@@ -186,7 +200,8 @@ impl Exchange<'_> {
         };
 
         let is_promoted = mirrored::check_writable(&self.services.cluster.catalog.image(), position)?;
-        if !position.is_own() && !is_promoted && !self.request.is_take_over() {
+        let may_write = position.is_own() || is_promoted || self.request.is_take_over();
+        if !may_write {
             let advice = "Stop that registry and any mirroring of the topic, then run `lockgate schema take-over`.";
             return Err(ApiError::not_permitted(format!(
                 "Another registry has written to the topic {SCHEMAS_TOPIC}. {advice}"
@@ -198,13 +213,17 @@ impl Exchange<'_> {
         let records = encoded.map(|(key, value)| (key.into(), value.map(Into::into))).collect();
         let request = SchemaLogRequest { topic, offset: position.next_offset, records };
 
-        // After a failure the records may be stored or not. The same request finds out, and cannot store them twice.
-        while log::check_topic(self.services, &request)? {
+        // After a failure the records may be stored or not. Repeating the request finds out, and its offset keeps it from storing
+        // them twice.
+        loop {
+            let topic_exists = log::check_topic(self.services, &request)?;
+            if !topic_exists {
+                return Ok(false);
+            }
             match self.registry.replica.exchange(self.services, request.clone()).await {
                 Ok(outcome) => return Ok(outcome.is_stored),
                 Err(retry_reason) => self.pause(retry_reason).await,
             }
         }
-        Ok(false)
     }
 }

@@ -25,13 +25,15 @@ pub(super) const MAX_BODY_BYTES: usize = 5 << 20;
 /// The largest size of all bodies in memory, over all connections (bytes).
 const BODY_BYTES: usize = 64 << 20;
 static BODY_BUDGET: Semaphore = Semaphore::const_new(BODY_BYTES);
-/// Further memory for the bodies of principals with few and small requests, so that the slow ones of another do not make them wait.
+/// Further memory that only principals with few bytes in flight may use. So they need not wait if another principal's slow requests
+/// have taken all of `BODY_BUDGET`.
 static BODY_RESERVE: Semaphore = Semaphore::const_new(SharedLimit(BODY_BYTES as u64).reserve() as usize);
+/// The bytes of the bodies that each principal has in flight.
 static HELD_BODIES: LazyLock<Arc<Holdings>> = LazyLock::new(Arc::default);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// This is longer than clients keep idle connections, so that they do not send a request into one that is being closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The media types that a body may have. A form on a web page cannot send any of them.
+/// The media types that a body may have. A form on a web page cannot send any of them, so it cannot forge a request.
 const ACCEPTED_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
 
@@ -55,6 +57,7 @@ pub async fn serve(
     serve_requests(stream, respond, IDLE_TIMEOUT, HTTP_HEADER_BYTES + TOKEN_BYTES, stop).await;
 }
 
+/// Returns the status and the body of the registry's response. An error means that the request has not reached the registry.
 async fn answer(
     registry: &SchemaRegistry,
     services: &Services,
@@ -72,13 +75,16 @@ async fn answer(
         return Err(body_too_large());
     }
 
+    // Count the body towards its principal, and reserve memory for it. Both last until the response is ready.
     let holding = HELD_BODIES.take(Some(session.principal.as_str()), length);
-    let is_little = holding.held().is_none_or(|held| held <= SharedLimit(BODY_BYTES as u64).little());
-    let _permit = if is_little && let Ok(permit) = BODY_RESERVE.try_acquire_many(length as u32) {
+    let max_bytes_for_reserve = SharedLimit(BODY_BYTES as u64).little();
+    let may_use_reserve = holding.held().is_none_or(|principal_bytes| principal_bytes <= max_bytes_for_reserve);
+    let _permit = if may_use_reserve && let Ok(permit) = BODY_RESERVE.try_acquire_many(length as u32) {
         Ok(permit)
     } else {
         BODY_BUDGET.acquire_many(length as u32).await
     };
+
     let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect())
         .await
         .map_err(|_| ApiError::new(408, "Timed out reading the request body."))?

@@ -41,11 +41,12 @@ use crate::model::{ApiError, Request};
 #[derive(Default)]
 pub struct SchemaRegistry {
     pub replica: Arc<Replica>,
-    /// Changes at one broker wait for each other, instead of being decided again and again.
+    /// The lock on changes. It makes changes at one broker wait for each other, instead of conflicting and being decided again.
     changing: Mutex<()>,
 }
 
 impl SchemaService for SchemaRegistry {
+    /// Answers a request of the REST API that a client has sent in a field of a Kafka request.
     fn respond_to_field<'a>(
         &'a self,
         services: &'a Services,
@@ -114,9 +115,11 @@ async fn respond(
     finish(&services.metrics, answer)
 }
 
+/// Turns an answer into an HTTP status and a body, and counts the request in the metrics.
 fn finish(metrics: &Metrics, answer: Result<String, ApiError>) -> (u16, String) {
     let (status, body) = match answer {
-        Ok(body) => (if body.is_empty() { 204 } else { 200 }, body),
+        Ok(body) if body.is_empty() => (204, body),
+        Ok(body) => (200, body),
         Err(error) => (error.status(), serde_json::json!(error).to_string()),
     };
     metrics.count_registry_request(status);

@@ -1,4 +1,8 @@
 //! The topic `_schemas`: its creation, and reads and conditional appends at its leader.
+//!
+//! Every broker sends its requests to the leader. A request has the offset up to which that broker has read, and may have records.
+//! The leader appends them only if the log ends at that offset; otherwise there is a *conflict*. In both cases it returns the
+//! batches from that offset on, from which the sender sees whether its records were stored.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +27,7 @@ use crate::model::ApiError;
 const READ_BYTES: usize = 128 << 10;
 /// Largest batch. The largest schema fits with all its quotes escaped, and a batch fits into a request between brokers.
 const MAX_BATCH_BYTES: usize = 5 << 20;
-/// This is more than a batch needs for its header, and than each record needs besides key and value.
+/// An upper bound for the bytes of a batch's header, and for those that a record needs besides its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 /// While brokers compete for appends, the winner's response is delayed by this time, so that another broker wins the next one.
 const YIELD_PAUSE: Duration = Duration::from_millis(20);
@@ -33,8 +37,14 @@ const COMPETITION_TIME: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct SchemaLog {
     last_conflict: Mutex<Option<Instant>>,
-    /// The topic's id, and the offset up to which its records are known to be in the bucket.
-    persisted: Mutex<(Uuid, Offset)>,
+    persisted: Mutex<PersistedEnd>,
+}
+
+/// The offset up to which a topic's records are known to be in the bucket.
+#[derive(Clone, Copy, Default)]
+struct PersistedEnd {
+    topic: Uuid,
+    offset: Offset,
 }
 
 impl SchemaLog {
@@ -76,19 +86,19 @@ impl SchemaLog {
         };
 
         let bounds = partition.bounds();
-        let from = request.offset.min(bounds.high_watermark).max(bounds.log_start);
+        let start_offset = request.offset.min(bounds.high_watermark).max(bounds.log_start);
         let at_least_one = true;
-        let fetched = partition.fetch(from, READ_BYTES, at_least_one, IsolationLevel::ReadUncommitted).await?;
+        let fetched = partition.fetch(start_offset, READ_BYTES, at_least_one, IsolationLevel::ReadUncommitted).await?;
         let high_watermark = fetched.bounds.high_watermark;
         let next_offset = if fetched.slice.is_empty() { high_watermark } else { fetched.slice.next_offset };
         let batches = read_slice(fetched.slice).await?;
 
-        let (persisted_topic, persisted_end) = *self.persisted.lock();
-        if persisted_topic != topic.id || persisted_end < next_offset {
+        let persisted_end = *self.persisted.lock();
+        if persisted_end.topic != topic.id || persisted_end.offset < next_offset {
             // Records are returned only once they are in the bucket. If they were lost with the journal, their schema ids would
             // be given to other schemas.
             partition.persist().await?;
-            *self.persisted.lock() = (topic.id, high_watermark);
+            *self.persisted.lock() = PersistedEnd { topic: topic.id, offset: high_watermark };
         }
 
         if is_appended && self.last_conflict.lock().is_some_and(|at| at.elapsed() < COMPETITION_TIME) {
@@ -117,13 +127,13 @@ impl SchemaLog {
             return Ok(true);
         }
 
-        // Another append came first.
+        // Another append came first. Wait until it is durable, so that the response has its records.
         *self.last_conflict.lock() = Some(Instant::now());
-        let mut durable = partition.watch();
-        let end = partition.bounds().log_end;
-        let waited = durable.wait_for(|durable| durable.end >= end || durable.failed.is_some()).await;
-        match waited {
-            Ok(durable) if durable.end >= end => Ok(false),
+        let mut durability = partition.watch();
+        let log_end = partition.bounds().log_end;
+        let outcome = durability.wait_for(|progress| progress.end >= log_end || progress.failed.is_some()).await;
+        match outcome {
+            Ok(progress) if progress.end >= log_end => Ok(false),
             _ => Err(LogError::NotLeader),
         }
     }
@@ -137,8 +147,8 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
 
     let session = Session::internal("Broker:schema-registry", "broker");
     let validate_only = false;
-    for created in create_topics(services, &session, vec![topic], validate_only).await {
-        created?;
+    for result in create_topics(services, &session, vec![topic], validate_only).await {
+        result?;
     }
     Ok(())
 }

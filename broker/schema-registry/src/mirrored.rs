@@ -7,12 +7,13 @@ use lockgate_services::schemas::SCHEMAS_TOPIC;
 use crate::Position;
 use crate::model::ApiError;
 
-/// Refuses changes while the topic is mirrored. Returns true if it ends where its mirror has ended: that counts as a take-over.
+/// Refuses changes while the topic is mirrored. Returns true if its mirror has ended and nothing was written since. Lockgate may
+/// then write to the topic without an explicit take-over.
 pub(crate) fn check_writable(image: &CatalogImage, position: Position) -> Result<bool, ApiError> {
     let topic = position.topic.and_then(|id| image.topic_by_id(id));
     let Some(origin) = topic.and_then(|topic| topic.mirror.as_deref()) else { return Ok(false) };
     match &origin.state {
-        // The replica may be behind. Its append then fails, and the request is decided again.
+        // A replica that is behind passes too. That is safe: its append fails, and the request is decided again.
         TopicMirrorState::Ended { ends, .. } => Ok(ends.first().is_some_and(|end| position.next_offset <= *end)),
         _ => Err(ApiError::not_permitted(format!(
             "The topic {SCHEMAS_TOPIC} is mirrored by '{}'. Change schemas at the source, or promote the mirror first.",

@@ -1,4 +1,7 @@
 //! The parsed schemas of the records that one reader decodes, within a bound of memory.
+//!
+//! *Small* schemas share the budget of one small [`Work`], and are all dropped when it is used up. A schema that exceeds this budget
+//! on its own is *large*. Only one of those is kept, and it holds a permit for large work for that time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,8 +41,11 @@ impl RecordSchemas {
     /// The schema of a record that may belong to `subject`. It parses small schemas on the calling thread.
     pub async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
         let is_loaded = self.large.as_ref().is_some_and(|large| large.id == id) || self.parsed.contains_key(&id);
-        if !is_loaded && !self.load_small(id, subject) {
-            self.load_large(id, subject).await;
+        if !is_loaded {
+            let is_small = self.load_small(id, subject);
+            if !is_small {
+                self.load_large(id, subject).await;
+            }
         }
 
         match &self.large {
@@ -77,6 +83,7 @@ impl RecordSchemas {
     }
 
     async fn load_large(&mut self, id: SchemaId, subject: &str) {
+        // Release the permit of the previous large schema first, because the new one needs it.
         self.large = None;
         let replica = self.replica.clone();
         let access = self.access.clone();
@@ -87,6 +94,7 @@ impl RecordSchemas {
 
         match timeout(RECORD_SCHEMA_TIMEOUT, loading).await {
             Ok(Ok((Some(schema), permit))) => self.large = Some(LargeSchema { id, schema, _permit: permit }),
+            // The time is over, the worker has failed, or there is no such schema. Later records do not try again.
             _ => {
                 self.parsed.insert(id, None);
             }

@@ -1,4 +1,8 @@
 //! This broker's copy of the registry's state, which it builds from the durable records of the topic `_schemas`.
+//!
+//! In an *exchange*, the replica sends its offset to the topic's leader, perhaps with records to append, and applies the batches
+//! that come back. A *catch-up* repeats exchanges until the replica is at the topic's end. The replica is *reset*, and read from
+//! the start, if the topic was replaced or has lost records, or if the last catch-up is too long ago.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +34,7 @@ pub struct Position {
     pub(super) next_offset: Offset,
     /// The offset after Lockgate's last write.
     own_end: Offset,
+    /// The highest schema id up to here.
     pub(super) max_id: i32,
 }
 
@@ -61,6 +66,7 @@ pub struct Replica {
     /// When the last complete catch-up began. A running catch-up holds this lock.
     current_at: Mutex<Option<Instant>>,
     is_loaded: AtomicBool,
+    /// Wakes [`Self::follow`] at the first catch-up.
     first_use: Notify,
 }
 
@@ -68,6 +74,7 @@ pub struct Replica {
 pub(super) struct ExchangeOutcome {
     /// The topic has the request's records at its offset.
     pub(super) is_stored: bool,
+    /// The replica has read the topic up to its high watermark.
     is_at_end: bool,
 }
 
@@ -99,7 +106,8 @@ impl Replica {
         }
     }
 
-    /// Catches up, and brings the catalog's record of schema ids up to date. Earlier releases and other registries do not keep it.
+    /// Catches up, and records the highest schema id in the catalog. The catalog may be behind, because earlier releases and other
+    /// registries write only to the topic.
     pub(super) async fn update_catalog(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.catch_up(services).await?;
         if !services.config.schema_registry.enabled {
@@ -111,14 +119,14 @@ impl Replica {
     /// Reads all changes that were acknowledged before the call.
     pub async fn catch_up(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.first_use.notify_one();
-        let called = Instant::now();
+        let called_at = Instant::now();
         let mut current_at = self.current_at.lock().await;
         // A catch-up that began after this call has already read everything.
-        if current_at.is_some_and(|at| at > called) {
+        if current_at.is_some_and(|at| at > called_at) {
             return Ok(());
         }
 
-        let began = Instant::now();
+        let began_at = Instant::now();
         if !services.cluster.membership.confirm_catalog().await {
             return Err(SchemaLogError::Unavailable("the cluster's controller is unreachable"));
         }
@@ -138,13 +146,14 @@ impl Replica {
         if let Some(topic) = topic {
             loop {
                 let request = SchemaLogRequest { topic, offset: self.position().next_offset, records: Vec::new() };
-                if self.exchange(services, request).await?.is_at_end {
+                let outcome = self.exchange(services, request).await?;
+                if outcome.is_at_end {
                     break;
                 }
             }
         }
 
-        *current_at = Some(began);
+        *current_at = Some(began_at);
         self.is_loaded.store(true, Ordering::Release);
         Ok(())
     }
@@ -162,7 +171,8 @@ impl Replica {
         request: SchemaLogRequest,
     ) -> Result<ExchangeOutcome, SchemaLogError> {
         let response = self.log.send(services, request.clone()).await?;
-        if response.next_offset == request.offset {
+        let has_no_new_records = response.next_offset == request.offset;
+        if has_no_new_records {
             return Ok(ExchangeOutcome { is_stored: false, is_at_end: true });
         }
         let replica = self.clone();
@@ -190,11 +200,12 @@ impl Replica {
 
         let mut content = self.content.write();
         let Snapshot { state, position } = Arc::make_mut(&mut content);
-        // Another request may have applied some of the records, or reset the replica.
+        // If the replica was reset in the meantime, these records do not follow its position any more.
         if position.topic != Some(request.topic) || position.next_offset < request.offset {
             return Err(SchemaLogError::Unavailable("it is being read again"));
         }
 
+        // Records that a concurrent exchange has already applied are skipped.
         for (offset, record) in decoded.into_iter().filter(|(offset, _)| *offset >= position.next_offset) {
             // Each write of Lockgate ends with an owner mark. A mark with another topic's id was copied from elsewhere.
             if matches!(record, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == request.topic) {
@@ -221,8 +232,9 @@ fn begin_with(records: &[Record], request: &SchemaLogRequest) -> bool {
     if records.len() < request.records.len() {
         return false;
     }
-    let expected = (request.offset..).zip(&request.records);
-    records.iter().zip(expected).all(|(record, (offset, (key, value)))| {
+    let expected_records = (request.offset..).zip(&request.records);
+    records.iter().zip(expected_records).all(|(record, (offset, expected_record))| {
+        let (key, value) = expected_record;
         record.offset == offset && record.key.as_ref() == Some(key) && record.value == *value
     })
 }

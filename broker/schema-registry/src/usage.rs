@@ -10,14 +10,16 @@ use lockgate_common::holdings::{SharedLimit, largest};
 use crate::limits::MAX_VERSIONS;
 use crate::model::RegistryState;
 
-/// How much of the limit of versions is used. The holders are namespaces, and subjects outside of them.
+/// How much of the limit of versions is used. `with_holders` adds who has the most versions. A *holder* is a namespace, or a subject
+/// that is in none.
 pub(crate) fn of_versions(state: &RegistryState, namespaces: &Namespaces, with_holders: bool) -> LimitUsage {
-    let mut held = BTreeMap::<&str, u64>::new();
+    let mut versions_by_holder = BTreeMap::<&str, u64>::new();
     if with_holders {
         for subject in state.subjects() {
             let holder =
                 namespaces.of(ResourceType::Subject, subject).map_or(subject, |namespace| &namespace.spec.prefix);
-            *held.entry(holder).or_default() += state.versions(subject, true).count() as u64;
+            let with_deleted = true;
+            *versions_by_holder.entry(holder).or_default() += state.versions(subject, with_deleted).count() as u64;
         }
     }
 
@@ -28,11 +30,11 @@ pub(crate) fn of_versions(state: &RegistryState, namespaces: &Namespaces, with_h
         broker: None,
         used: versions as u64,
         max: Some(max),
-        holders: largest(held),
+        holders: largest(versions_by_holder),
     }
 }
 
-/// The subjects of the only namespace, and those outside that they refer to.
+/// Returns the subjects in a namespace, and the subjects outside of it that they refer to. `namespace` has only that one namespace.
 pub(crate) fn contents_of(state: &RegistryState, namespace: &Namespaces) -> (Vec<String>, Vec<String>) {
     let is_inside = |subject: &str| namespace.of(ResourceType::Subject, subject).is_some();
     let inside = state.subjects().filter(|subject| is_inside(subject)).map(str::to_owned).collect();

@@ -40,27 +40,40 @@ pub(crate) async fn refusals(replica: &Arc<Replica>, services: &Services, batche
     refusals
 }
 
+/// Checks a batch against the replica. If a schema is unknown, the replica catches up, and the batch is checked once more.
 async fn validate(batch: &Arc<SchemaBatch>, replica: &Arc<Replica>, services: &Services) -> Result<(), LogError> {
-    let check = || async {
-        let batch = batch.clone();
-        let replica = replica.clone();
-        let checked = tokio::task::spawn_blocking(move || check_batch(&batch, &replica)).await;
-        checked.unwrap_or_else(|error| Err(Fault::Invalid(error.to_string())))
-    };
-
-    let mut checked = check().await;
-    if let Err(Fault::UnknownSchema(_)) = checked {
-        if !matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services)).await, Ok(Ok(()))) {
+    let mut verdict = check_on_blocking_thread(batch.clone(), replica.clone()).await;
+    if let Err(Fault::UnknownSchema(_)) = verdict {
+        let is_caught_up =
+            tokio::time::timeout(CATCH_UP_TIMEOUT, replica.catch_up(services)).await.is_ok_and(|result| result.is_ok());
+        if !is_caught_up {
             let message = "the schema registry is not available".to_owned();
             return Err(LogError::Refused { code: ResponseError::NotEnoughReplicas, message });
         }
-        checked = check().await;
+        verdict = check_on_blocking_thread(batch.clone(), replica.clone()).await;
     }
 
-    checked.map_err(|(Fault::Invalid(message) | Fault::UnknownSchema(message))| LogError::Refused {
+    verdict.map_err(|(Fault::Invalid(message) | Fault::UnknownSchema(message))| LogError::Refused {
         code: ResponseError::InvalidRecord,
         message,
     })
+}
+
+async fn check_on_blocking_thread(batch: Arc<SchemaBatch>, replica: Arc<Replica>) -> Result<(), Fault> {
+    let task = tokio::task::spawn_blocking(move || check_batch(&batch, &replica));
+    task.await.unwrap_or_else(|error| Err(Fault::Invalid(error.to_string())))
+}
+
+/// The check of one part of all records in a batch: their keys, or their values.
+struct PartCheck {
+    /// "key" or "value".
+    part: &'static str,
+    /// The record header that may have the schema's id, instead of the part itself.
+    header: &'static str,
+    /// `None` if the topic does not validate this part.
+    strategy: Option<SubjectNameStrategy>,
+    /// The id that was last found to be valid, which needs no further look-up.
+    last_valid_id: Option<SchemaId>,
 }
 
 fn check_batch(batch: &SchemaBatch, replica: &Replica) -> Result<(), Fault> {
@@ -68,32 +81,38 @@ fn check_batch(batch: &SchemaBatch, replica: &Replica) -> Result<(), Fault> {
     let mut buffer = Vec::new();
     let plain = records::plain(&header, &batch.bytes, &mut buffer)?;
 
-    // The last ids that were valid for a key and for a value need no further look-up.
-    let mut last_valid = [None; 2];
+    let [key_strategy, value_strategy] = batch.strategies;
+    let mut keys = PartCheck { part: "key", header: KEY_HEADER, strategy: key_strategy, last_valid_id: None };
+    let mut values = PartCheck { part: "value", header: VALUE_HEADER, strategy: value_strategy, last_valid_id: None };
+
     for (number, record) in records::views(plain, header.count).enumerate() {
         let record = record?;
-        let parts = [("key", KEY_HEADER, record.key), ("value", VALUE_HEADER, record.value)];
-        for (side, (part, header, data)) in parts.into_iter().enumerate() {
+        for (check, data) in [(&mut keys, record.key), (&mut values, record.value)] {
+            let Some(strategy) = check.strategy else { continue };
             // Tombstones and missing keys have no schema.
-            let (Some(strategy), Some(data)) = (batch.strategies[side], data) else { continue };
-            let Some((id, _)) = framing::split(record.header(header).unwrap_or(data)) else {
+            let Some(data) = data else { continue };
+
+            let part = check.part;
+            let Some((id, _)) = framing::split(record.header(check.header).unwrap_or(data)) else {
                 return Err(Fault::Invalid(format!(
                     "the {part} of record {number} has no schema id, which the topic requires"
                 )));
             };
 
-            if last_valid[side] != Some(id) && !replica.read(|state, _| is_registered(batch, state, id, strategy, part))
-            {
+            let is_valid = check.last_valid_id == Some(id)
+                || replica.read(|state, _| is_registered(batch, state, id, strategy, part));
+            if !is_valid {
                 return Err(Fault::UnknownSchema(format!(
                     "the schema of the {part} of record {number} is not registered for this topic"
                 )));
             }
-            last_valid[side] = Some(id);
+            check.last_valid_id = Some(id);
         }
     }
     Ok(())
 }
 
+/// Whether the schema is in a subject that the strategy allows for this topic and part.
 fn is_registered(
     batch: &SchemaBatch,
     state: &RegistryState,
@@ -102,10 +121,10 @@ fn is_registered(
     part: &str,
 ) -> bool {
     state.subjects_of(id).any(|subject| {
-        let ending = subject.strip_prefix(batch.topic.name.as_str()).and_then(|rest| rest.strip_prefix('-'));
+        let suffix = subject.strip_prefix(batch.topic.name.as_str()).and_then(|rest| rest.strip_prefix('-'));
         match strategy {
-            SubjectNameStrategy::TopicName => ending == Some(part),
-            SubjectNameStrategy::TopicRecordName => ending.is_some(),
+            SubjectNameStrategy::TopicName => suffix == Some(part),
+            SubjectNameStrategy::TopicRecordName => suffix.is_some(),
             SubjectNameStrategy::RecordName => true,
         }
     })

@@ -1,4 +1,7 @@
 //! Runs the parsing and comparing of schemas beside the broker's tasks, within bounds of processors and memory.
+//!
+//! Several jobs can run at once as *small* [`Work`], with a low budget. A job that exceeds it is repeated as *large* work, for which
+//! there are fewer permits.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -12,7 +15,8 @@ use crate::model::{ApiError, Work};
 pub(crate) struct Workers {
     small: Arc<Semaphore>,
     large: Arc<Semaphore>,
-    /// Each user has one place in the queue for large work, so that its requests cannot keep those of others waiting.
+    /// A lock for each user, its *place*, which a request holds while it waits for and runs large work. So each user has only one
+    /// request in the queue, and cannot keep others waiting with many.
     places: parking_lot::Mutex<HashMap<Principal, Weak<Mutex<()>>>>,
 }
 
@@ -49,12 +53,12 @@ impl Workers {
         let work = Arc::new(Work::small());
         let _cancel = CancelOnDrop(work.clone());
 
-        let done = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let result = job(&work);
             if work.is_exceeded() { None } else { Some(result) }
         });
-        done.await.map_err(|_| failure())
+        task.await.map_err(|_| failure())
     }
 
     /// Runs a job as large work. The caller keeps the permit for as long as the result takes much memory.
@@ -69,9 +73,16 @@ impl Workers {
         let _cancel = CancelOnDrop(work.clone());
 
         let (sender, receiver) = oneshot::channel();
-        // This is not a thread of the runtime, whose shutdown would wait for a library that cannot be interrupted.
+        // The job gets its own thread, because the runtime's shutdown would wait for a blocking task, and some libraries cannot be
+        // interrupted.
         let thread = std::thread::Builder::new().name("schema-work".to_owned());
-        thread.spawn(move || _ = sender.send((job(&work), permit))).map_err(|_| failure())?;
+        thread
+            .spawn(move || {
+                let result = job(&work);
+                // Sending fails only if the request was dropped, and then nobody needs the result.
+                let _ = sender.send((result, permit));
+            })
+            .map_err(|_| failure())?;
         receiver.await.map_err(|_| failure())
     }
 

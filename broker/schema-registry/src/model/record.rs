@@ -94,9 +94,9 @@ pub enum Mode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnerMark {
-    /// A mirrored mark has the id of another topic.
+    /// The topic to which the mark was written. If it differs from the topic that has the mark, the mark was mirrored.
     pub lockgate_topic_id: Uuid,
-    /// Keeps the ids of permanently deleted schemas from being used again after compaction.
+    /// The highest schema id so far. It keeps the ids of permanently deleted schemas from being used again after compaction.
     pub max_id: i32,
 }
 
@@ -117,6 +117,7 @@ struct StoredVersion {
     metadata: Option<Value>,
     rule_set: Option<Value>,
     deleted: Option<bool>,
+    /// The schema's GUID in base64. If present, it replaces the computed one.
     md5: Option<String>,
 }
 
@@ -142,10 +143,6 @@ impl RegistryRecord {
         let StoredKey { keytype, subject, version } = serde_json::from_slice(key)?;
         let subject = subject.unwrap_or_default();
         let value = value.filter(|value| !value.is_empty());
-        let field = |name: &str| match value {
-            Some(value) => serde_json::from_slice::<Value>(value).map(|json| json[name].clone()),
-            None => Ok(Value::Null),
-        };
 
         Ok(match keytype.as_str() {
             "SCHEMA" => Some(Self::Version {
@@ -154,17 +151,18 @@ impl RegistryRecord {
                 value: value.map(serde_json::from_slice::<StoredVersion>).transpose()?.map(Into::into),
             }),
             "DELETE_SUBJECT" => {
-                Option::deserialize(field("version")?)?.map(|version| Self::DeleteSubject { subject, version })
+                let version = Option::deserialize(json_field(value, "version")?)?;
+                version.map(|version| Self::DeleteSubject { subject, version })
             }
             "CLEAR_SUBJECT" if value.is_some() => Some(Self::ClearSubject { subject }),
             "CONFIG" => Some(Self::Config { subject, value: value.map(serde_json::from_slice).transpose()? }),
-            "MODE" => Some(Self::Mode { subject, value: Option::deserialize(field("mode")?)? }),
+            "MODE" => Some(Self::Mode { subject, value: Option::deserialize(json_field(value, "mode")?)? }),
             "NOOP" => value.and_then(|value| serde_json::from_slice(value).ok()).map(Self::Owner),
             _ => None,
         })
     }
 
-    /// Encodes the record as its key and its value.
+    /// Encodes the record as its key and its value. A removal has no value: it is a tombstone.
     pub fn encode(&self) -> (String, Option<String>) {
         let (keytype, subject, mut value) = match self {
             Self::Owner(mark) => return (r#"{"keytype":"NOOP","magic":0}"#.to_owned(), Some(json!(mark).to_string())),
@@ -194,6 +192,13 @@ impl RegistryRecord {
     }
 }
 
+/// One field of a record's value. It is null if the field is missing, or if the record is a tombstone.
+fn json_field(value: Option<&[u8]>, name: &str) -> Result<Value, serde_json::Error> {
+    let Some(bytes) = value else { return Ok(Value::Null) };
+    let json: Value = serde_json::from_slice(bytes)?;
+    Ok(json[name].clone())
+}
+
 impl SubjectVersion {
     fn to_stored(&self, version: i32) -> Value {
         let mut json = self.schema.to_json();
@@ -201,7 +206,7 @@ impl SubjectVersion {
         json["id"] = self.id.into();
         json["deleted"] = self.deleted.into();
         if !self.schema.annotations.is_empty() {
-            // Other registries would compute another GUID for it.
+            // The GUID is stored, because other registries would compute another one for a schema with annotations.
             json["md5"] = BASE64_STANDARD.encode(self.schema.guid).into();
         }
         json

@@ -1,9 +1,12 @@
 //! A sorted map whose copies share their entries, so that a request can keep a state while the next one is made.
+//!
+//! The entries are split into reference-counted *chunks*. Cloning the map copies only the pointers, and a change copies the one
+//! chunk that it touches if that is shared.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
 
-/// A change copies at most one chunk of this many entries.
+/// A chunk is split in half when it reaches this many entries.
 const CHUNK_ENTRIES: usize = 128;
 
 #[derive(Clone, Debug)]
@@ -30,7 +33,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len
     }
 
-    /// The index of a key's chunk, and the result of a binary search in that chunk.
+    /// The index of a key's chunk, and the key's index in that chunk: `Ok` if it is there, or `Err` with the place to insert it.
     fn search<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
     where
         K: Borrow<Q>,
@@ -79,8 +82,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         let entries = Arc::make_mut(&mut self.chunks[chunk]);
         match index {
             Ok(index) => {
-                let (_, stored) = &mut entries[index];
-                *stored = value;
+                let (_, old_value) = &mut entries[index];
+                *old_value = value;
             }
             Err(index) => {
                 entries.insert(index, (key, value));
@@ -89,9 +92,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         }
 
         if entries.len() >= CHUNK_ENTRIES {
-            let upper = entries.split_off(CHUNK_ENTRIES / 2);
+            let upper_half = entries.split_off(CHUNK_ENTRIES / 2);
             entries.shrink_to_fit();
-            self.chunks.insert(chunk + 1, Arc::new(upper));
+            self.chunks.insert(chunk + 1, Arc::new(upper_half));
         }
     }
 

@@ -33,7 +33,7 @@ pub struct RegistryState {
     max_id: i32,
 }
 
-/// A version with its place.
+/// A version, with its subject and its number.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     pub(crate) subject: &'a str,
@@ -59,6 +59,7 @@ fn first_key() -> VersionKey {
     (Arc::default(), i32::MIN)
 }
 
+/// The versions that the references of a schema in `subject` name. They are in its context unless they name their own.
 fn referenced_keys<'a>(subject: &'a str, references: &'a [SchemaReference]) -> impl Iterator<Item = VersionKey> {
     references.iter().map(|reference| {
         (subject::qualified(&reference.subject, subject::context_of(subject)).into(), reference.version)
@@ -81,9 +82,9 @@ impl RegistryState {
                 }
             }
             RegistryRecord::ClearSubject { subject } => {
-                let deleted = self.entries_in(&subject).filter(|entry| entry.value.deleted);
-                let deleted: Vec<_> = deleted.map(|entry| (entry.subject.to_owned(), entry.version)).collect();
-                for (subject, version) in &deleted {
+                let deleted_entries = self.entries_in(&subject).filter(|entry| entry.value.deleted);
+                let keys: Vec<_> = deleted_entries.map(|entry| (entry.subject.to_owned(), entry.version)).collect();
+                for (subject, version) in &keys {
                     self.remove(subject, *version);
                 }
             }
@@ -124,12 +125,13 @@ impl RegistryState {
             self.subjects.remove(subject);
         }
 
-        let own: VersionKey = (subject.into(), version);
+        let version_key: VersionKey = (subject.into(), version);
         for key in referenced_keys(subject, &value.schema.references) {
-            self.references.remove(&(key, own.clone()));
+            self.references.remove(&(key, version_key.clone()));
         }
-        self.ids.remove(&(value.id, own));
-        if !self.with_id(value.id).any(|other| other.value.schema.guid == value.schema.guid) {
+        self.ids.remove(&(value.id, version_key));
+        let is_guid_in_use = self.with_id(value.id).any(|other| other.value.schema.guid == value.schema.guid);
+        if !is_guid_in_use {
             self.guids.remove(&(value.schema.guid, value.id));
         }
     }
@@ -180,7 +182,7 @@ impl RegistryState {
         self.versions(subject, with_deleted)
     }
 
-    /// All versions of a subject, or of a context if `scope` has no name in it.
+    /// All versions in a scope, including soft-deleted ones. The scope is a subject, or a whole context such as `:.team:`.
     pub(crate) fn entries_in<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = Entry<'a>> {
         let (_, name) = subject::split(scope);
         let is_context = name.is_empty();
@@ -221,7 +223,8 @@ impl RegistryState {
 
     /// The subject, its context and the whole registry, in the order in which their settings count.
     fn scopes(subject: &str) -> [String; 3] {
-        [subject.to_owned(), subject::qualified("", subject::context_of(subject)), String::new()]
+        let context = subject::qualified("", subject::context_of(subject));
+        [subject.to_owned(), context, subject::WHOLE_REGISTRY.to_owned()]
     }
 
     pub(crate) fn effective_config(&self, subject: &str) -> SubjectConfig {
@@ -246,10 +249,11 @@ impl RegistryState {
         references: &[SchemaReference],
     ) -> Result<Vec<Referenced>, ApiError> {
         let mut pending: VecDeque<_> = references.iter().zip(referenced_keys(subject, references)).collect();
-        let mut found = Vec::new();
+        let mut schemas = Vec::new();
         let mut names = HashSet::new();
         while let Some((reference, (subject, version))) = pending.pop_front() {
-            if !names.insert(&reference.name) {
+            let is_new_name = names.insert(&reference.name);
+            if !is_new_name {
                 continue;
             }
 
@@ -257,10 +261,10 @@ impl RegistryState {
                 ApiError::invalid_schema(format!("the referenced subject '{subject}' has no version {version}"))
             })?;
             let schema = &entry.value.schema;
-            found.push(Referenced { name: reference.name.clone(), schema: schema.clone() });
+            schemas.push(Referenced { name: reference.name.clone(), schema: schema.clone() });
             pending.extend(schema.references.iter().zip(referenced_keys(entry.subject, &schema.references)));
         }
-        Ok(found)
+        Ok(schemas)
     }
 
     /// The work and memory of parsing a version. Zero if it cannot be parsed.
@@ -268,7 +272,10 @@ impl RegistryState {
         let schema = &entry.value.schema;
         let budget = work.budget.without_limits();
         let Ok(referenced) = self.referenced(entry.subject, &schema.references) else { return Cost::default() };
-        work::parse(schema.kind, &schema.text(), &referenced, &budget).map(|_| budget.cost()).unwrap_or_default()
+        match work::parse(schema.kind, &schema.text(), &referenced, &budget) {
+            Ok(_) => budget.cost(),
+            Err(_) => Cost::default(),
+        }
     }
 
     pub(crate) fn parse(&self, entry: Entry<'_>, work: &Work) -> Result<Schema, ApiError> {

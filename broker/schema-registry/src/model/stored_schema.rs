@@ -38,13 +38,13 @@ impl StoredSchema {
         references: Vec<SchemaReference>,
         annotations: Annotations,
     ) -> Self {
-        let annotated =
+        let annotations_json =
             if annotations.is_empty() { String::new() } else { Value::from(annotations.clone()).to_string() };
         Self {
             kind,
             // The bytes are copied, because shrinking would keep the larger allocation.
             compressed: lz4_flex::compress_prepend_size(text.as_bytes()).as_slice().into(),
-            guid: guid_of(text, &references, &annotated),
+            guid: guid_of(text, &references, &annotations_json),
             references: references.into(),
             annotations,
             normalized_hash: OnceLock::new(),

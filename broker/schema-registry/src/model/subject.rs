@@ -3,6 +3,8 @@
 use crate::model::ApiError;
 
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
+/// In settings and permissions, the empty subject stands for the whole registry.
+pub(crate) const WHOLE_REGISTRY: &str = "";
 /// In a search, this prefix of a subject stands for all contexts.
 pub(crate) const ALL_CONTEXTS: &str = ":*:";
 /// The longest name of a subject (bytes), the same as for the resource names of ACLs.
@@ -17,7 +19,8 @@ pub(crate) fn split(subject: &str) -> (&str, &str) {
 }
 
 pub(crate) fn context_of(subject: &str) -> &str {
-    split(subject).0
+    let (context, _) = split(subject);
+    context
 }
 
 /// The full name of a subject that is in `context` unless it names its own.
@@ -31,13 +34,13 @@ pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
     if let Some(start) = prefix.strip_prefix(ALL_CONTEXTS) {
         return name.starts_with(start);
     }
-    let (wanted, start) = split(prefix);
-    context == wanted && name.starts_with(start)
+    let (wanted_context, start) = split(prefix);
+    context == wanted_context && name.starts_with(start)
 }
 
 /// Checks a name before anything is stored under it.
 pub(crate) fn check(subject: &str) -> Result<(), ApiError> {
-    let name = split(subject).1;
+    let (_, name) = split(subject);
     let is_reserved = matches!(name, "__GLOBAL" | "__EMPTY" | "*" | "." | "..")
         || name.starts_with(":.")
         || name.starts_with(ALL_CONTEXTS);

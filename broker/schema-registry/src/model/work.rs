@@ -12,7 +12,7 @@ use crate::model::state::Referenced;
 #[derive(Debug)]
 pub struct Work {
     pub(crate) budget: Budget,
-    /// The limits of the budget for a subject without versions.
+    /// The normal limits of the budget. [`Self::parse_next_version`] may raise them to a multiple of this unit.
     unit: Cost,
     is_small: bool,
     is_exceeded: AtomicBool,
@@ -45,11 +45,15 @@ impl Work {
 
     /// Whether the work was cancelled or has exceeded its budget. Its result means nothing then.
     pub fn has_ended(&self) -> bool {
-        // A budget without limits fails only if it is cancelled.
-        self.is_exceeded() || self.budget.without_limits().spend(0).is_err()
+        self.is_exceeded() || self.is_cancelled()
     }
 
-    /// Runs a parser or a comparison within the budget.
+    fn is_cancelled(&self) -> bool {
+        // A budget without limits shares this one's cancellation, and fails for no other reason.
+        self.budget.without_limits().spend(0).is_err()
+    }
+
+    /// Runs a parser or a comparison within the budget. Small work that reaches a limit is marked as exceeded.
     pub(crate) fn run<T>(&self, work: impl FnOnce(&Budget) -> Result<T, SchemaError>) -> Result<T, SchemaError> {
         work(&self.budget).inspect_err(|error| {
             if self.is_small && matches!(error, SchemaError::TooMuchWork { .. } | SchemaError::TooMuchMemory { .. }) {
@@ -71,9 +75,10 @@ impl Work {
         parse: impl Fn(Option<&str>, &Budget) -> Result<Schema, SchemaError>,
         stored_text: fn(&Schema) -> &str,
     ) -> Result<Schema, SchemaError> {
-        let latest = if self.is_small { Cost::default() } else { cost_of_latest() };
+        let latest_cost = if self.is_small { Cost::default() } else { cost_of_latest() };
         let unit = self.unit;
-        let multiple = units_needed(latest.steps, unit.steps).max(units_needed(latest.memory_bytes, unit.memory_bytes));
+        let multiple =
+            units_needed(latest_cost.steps, unit.steps).max(units_needed(latest_cost.memory_bytes, unit.memory_bytes));
         let limits = Cost {
             steps: unit.steps.saturating_mul(multiple),
             memory_bytes: unit.memory_bytes.saturating_mul(multiple),
@@ -82,7 +87,7 @@ impl Work {
         self.budget.set_limits(limits);
         let parsed = self.run(|budget| parse(None, budget))?;
         if multiple > 1 {
-            // The stored text decides the next multiple, and may cost more than the one that was sent.
+            // The stored text has to fit too: it decides the next multiple, and may cost more than the text that was sent.
             let fresh_budget = self.budget.without_limits();
             fresh_budget.set_limits(limits);
             parse(Some(stored_text(&parsed)), &fresh_budget)?;
@@ -90,8 +95,8 @@ impl Work {
 
         // Parsing may have used nearly all of the budget, so the comparison that follows gets some more.
         self.budget.set_limits(Cost {
-            steps: limits.steps.saturating_add(latest.steps),
-            memory_bytes: limits.memory_bytes.saturating_add(latest.memory_bytes),
+            steps: limits.steps.saturating_add(latest_cost.steps),
+            memory_bytes: limits.memory_bytes.saturating_add(latest_cost.memory_bytes),
         });
         Ok(parsed)
     }
@@ -102,7 +107,7 @@ impl Work {
         work: impl FnOnce(&Budget) -> Result<T, SchemaError>,
     ) -> Result<T, SchemaError> {
         if self.is_small {
-            // Any error may be due to a limit.
+            // Any error may be due to a limit, so the request is repeated as large work.
             work(&self.budget).inspect_err(|_| self.is_exceeded.store(true, Ordering::Relaxed))
         } else {
             work(&self.budget.without_limits())
@@ -122,6 +127,6 @@ pub(crate) fn parse(
     referenced: &[Referenced],
     budget: &Budget,
 ) -> Result<Schema, SchemaError> {
-    budget.reserve(text.len() + referenced.iter().map(|one| one.schema.text_len()).sum::<usize>())?;
+    budget.reserve(text.len() + referenced.iter().map(|reference| reference.schema.text_len()).sum::<usize>())?;
     Schema::parse(kind, text, &referenced.iter().map(Referenced::text).collect::<Vec<_>>(), budget)
 }

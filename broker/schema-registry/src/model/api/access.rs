@@ -30,8 +30,8 @@ pub trait Permissions {
 }
 
 impl RegistryState {
-    /// A schema is of no use without its references, so the right to read it includes them. That ends at the
-    /// border of a namespace, whose owners could otherwise share what is not theirs.
+    /// Whether the client may read this version, or one that refers to it directly or indirectly: a schema is of no use without its
+    /// references. A referrer in another namespace does not count, or that namespace's owners could share what is not theirs.
     pub(super) fn is_readable(&self, entry: Entry<'_>, permissions: &dyn Permissions) -> bool {
         let mut pending = vec![entry];
         let mut seen = HashSet::new();
@@ -40,11 +40,15 @@ impl RegistryState {
                 return true;
             }
 
-            let own = permissions.namespace_of(entry.subject);
+            let entry_namespace = permissions.namespace_of(entry.subject);
             for referrer in self.referrers(entry) {
                 let namespace = permissions.namespace_of(referrer.subject);
-                let stays_inside = namespace.is_none() || namespace == own;
-                if stays_inside && seen.insert((referrer.subject, referrer.version)) {
+                let stays_inside = namespace.is_none() || namespace == entry_namespace;
+                if !stays_inside {
+                    continue;
+                }
+                let is_new = seen.insert((referrer.subject, referrer.version));
+                if is_new {
                     pending.push(referrer);
                 }
             }
@@ -65,17 +69,17 @@ impl Handler<'_> {
         self.permissions.allows(Action::Read, subject)
     }
 
-    /// The result of a search in a subject, if the client may know it.
+    /// Passes on the result of a search in a subject, if the client may see it. Even "not found" needs the right to read the subject.
     pub(super) fn readable<'a>(
         &self,
         subject: &str,
-        found: Result<Entry<'a>, ApiError>,
+        search_result: Result<Entry<'a>, ApiError>,
     ) -> Result<Entry<'a>, ApiError> {
-        match found {
+        match search_result {
             Ok(entry) if self.state.is_readable(entry, self.permissions) => Ok(entry),
-            found => {
+            search_result => {
                 self.require(Action::Read, subject)?;
-                found
+                search_result
             }
         }
     }

@@ -10,6 +10,7 @@ use crate::model::state::Entry;
 use crate::model::{ApiError, RegistryRecord, code, subject};
 
 impl Handler<'_> {
+    /// Checks the right to delete, and refuses a name that is only an alias.
     fn authorize_deletion(&self, subject: &str) -> Result<(), ApiError> {
         self.require(Action::Delete, subject)?;
 
@@ -41,7 +42,8 @@ impl Handler<'_> {
             permanent,
         )?;
         self.require_writable(subject)?;
-        self.check_unused(entry, |other| permanent || !other.value.deleted)?;
+        // A soft-deleted referrer can still be read, so it blocks a permanent deletion.
+        self.check_unused(entry, |referrer| permanent || !referrer.value.deleted)?;
 
         let value = if permanent { None } else { Some(SubjectVersion { deleted: true, ..entry.value.clone() }) };
         let mut records = vec![RegistryRecord::Version { subject: subject.to_owned(), version, value }];
@@ -55,17 +57,20 @@ impl Handler<'_> {
     pub(super) fn delete_subject(&self, subject: &str) -> Answer {
         self.authorize_deletion(subject)?;
         let with_deleted = true;
-        let latest = self.find_version(subject, None, with_deleted)?.version;
+        let latest = self.latest_version(subject, with_deleted)?.version;
         let permanent = self.request.flag("permanent");
 
         let is_deleted = self.state.live_versions(subject).next().is_none();
         check_order(&format!("Subject '{subject}'"), code::SUBJECT_SOFT_DELETED, is_deleted, permanent)?;
         self.require_writable(subject)?;
-        for entry in self.state.versions(subject, permanent) {
-            self.check_unused(entry, |other| other.subject != subject && (permanent || !other.value.deleted))?;
+
+        // A permanent deletion is about the soft-deleted versions. References within the subject block nothing.
+        let affected_versions = || self.state.versions(subject, permanent);
+        for entry in affected_versions() {
+            self.check_unused(entry, |referrer| referrer.subject != subject && (permanent || !referrer.value.deleted))?;
         }
 
-        let versions: Vec<_> = self.state.versions(subject, permanent).map(|entry| entry.version).collect();
+        let versions: Vec<_> = affected_versions().map(|entry| entry.version).collect();
         let mut records = if permanent {
             versions
                 .iter()
@@ -91,19 +96,20 @@ impl Handler<'_> {
         }
     }
 
-    /// Fails if a version for which `counts` is true refers to this one.
-    fn check_unused(&self, entry: Entry<'_>, counts: impl Fn(&Entry<'_>) -> bool) -> Result<(), ApiError> {
-        let Some(other) = self.state.referrers(entry).find(counts) else { return Ok(()) };
+    /// Fails if a version for which `blocks_deletion` is true refers to this one.
+    fn check_unused(&self, entry: Entry<'_>, blocks_deletion: impl Fn(&Entry<'_>) -> bool) -> Result<(), ApiError> {
+        let Some(referrer) = self.state.referrers(entry).find(blocks_deletion) else { return Ok(()) };
 
         let subject = entry.subject;
         let version = entry.version;
-        let id = other.value.id;
+        let id = referrer.value.id;
         let message = format!(
             "One or more references exist to version {version} of subject '{subject}'; delete the schema with id {id} first."
         );
         Err(ApiError::new(code::REFERENCE_EXISTS, message))
     }
 
+    /// The records that remove the config and the mode of a subject or context, if it has any.
     fn settings_removal(&self, subject: &str) -> Vec<RegistryRecord> {
         let mut records = Vec::new();
         if self.state.configs.get(subject).is_some() {

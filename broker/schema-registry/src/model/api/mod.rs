@@ -48,7 +48,7 @@ type Answer = Result<Response, ApiError>;
 pub struct Context<'a> {
     pub permissions: &'a dyn Permissions,
     pub cluster_id: &'a str,
-    /// The highest id that is known outside the topic, which may be that of a deleted one.
+    /// The highest schema id that the catalog knows. It may come from an earlier topic `_schemas` that was deleted.
     pub max_id: i32,
     pub work: &'a Work,
     /// The schema that an earlier response to the same request has checked.
@@ -70,6 +70,7 @@ impl RegistryState {
     /// Answers a request. This may take a while, because schemas are parsed and compared.
     pub fn answer(&self, request: &Request, context: &Context<'_>) -> Answer {
         let Context { permissions, cluster_id, max_id, work, checked } = *context;
+        // The catalog's id is capped, so that some ids are left even if a deleted topic had used up all of them.
         let max_id = self.max_id().max(max_id.min(i32::MAX - SPARE_IDS));
         let handler = Handler { state: self, request, permissions, max_id, work, checked };
         let scope = |rest: &[&str]| request.subject(rest.first().copied().unwrap_or_default());
@@ -101,7 +102,7 @@ impl RegistryState {
                 Ok(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""}).into())
             }
             _ if request.is_take_over() => {
-                handler.require(Action::Configure, "")?;
+                handler.require(Action::Configure, subject::WHOLE_REGISTRY)?;
                 let (subjects, versions) = self.counts();
                 Ok(json!({"subjects": subjects, "versions": versions}).into())
             }

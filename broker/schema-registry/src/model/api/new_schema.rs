@@ -1,4 +1,11 @@
 //! The schema in the body of a request, and the search for a version that has it.
+//!
+//! A search tries these comparisons in order, each from the newest version to the oldest:
+//! 1. The text as it was sent, which needs no parsing. This is skipped if the subject normalizes its schemas.
+//! 2. The text as it would be stored.
+//! 3. The hash of the normalized text, which is the same for all *equivalent* schemas.
+//!
+//! If the parser refuses the schema, plain JSON or text is compared instead of 2 and 3. *Annotations* are metadata and rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,9 +38,9 @@ struct SchemaBody {
 /// The schema of a request.
 #[derive(Clone, Debug)]
 pub(super) struct NewSchema {
-    /// The schema has the text as it was sent, until it is parsed.
+    /// The schema in the form for storing. It has the text as it was sent, until [`Handler::parse_new`] replaces that.
     pub(super) stored: Arc<StoredSchema>,
-    /// Without metadata and rules of its own, a schema gets those of the latest version, and matches versions with any.
+    /// Whether the request has annotations. If not, the schema matches versions with any annotations.
     has_annotations: bool,
     pub(super) id: Option<i32>,
     pub(super) version: Option<i32>,
@@ -42,6 +49,7 @@ pub(super) struct NewSchema {
 /// The result of a search for a request's schema in a subject.
 pub(super) enum Search<'a> {
     Found(Entry<'a>),
+    /// No version has the schema. These are the results of [`Handler::parse_new`] for it.
     Missing(NewSchema, Schema),
 }
 
@@ -57,15 +65,17 @@ impl NewSchema {
     }
 
     /// Whether all but the text is the same.
-    fn matches(&self, known: &StoredSchema) -> bool {
-        known.kind == self.stored.kind
-            && BTreeSet::from_iter(&known.references) == BTreeSet::from_iter(&self.stored.references)
-            && (!self.has_annotations || known.annotations == self.stored.annotations)
+    fn matches(&self, stored_schema: &StoredSchema) -> bool {
+        stored_schema.kind == self.stored.kind
+            && BTreeSet::from_iter(&stored_schema.references) == BTreeSet::from_iter(&self.stored.references)
+            && (!self.has_annotations || stored_schema.annotations == self.stored.annotations)
     }
 }
 
 fn hash(normalized: &str) -> [u8; 16] {
-    guid_of(normalized, &[], "")
+    let references = &[];
+    let annotations = "";
+    guid_of(normalized, references, annotations)
 }
 
 /// A schema in a form that can be compared without its parser: as a JSON value if possible, or else as trimmed text.
@@ -91,15 +101,15 @@ impl Handler<'_> {
         let id = body.id.filter(|id| *id > 0);
 
         // Unless the request names an id, the schema inherits the annotations that it does not give.
-        let given = annotations(body.metadata, body.rule_set);
-        let has_annotations = !given.is_empty();
-        let mut merged = match self.state.live_versions(subject).next_back() {
+        let sent_annotations = annotations(body.metadata, body.rule_set);
+        let has_annotations = !sent_annotations.is_empty();
+        let mut all_annotations = match self.state.live_versions(subject).next_back() {
             Some(latest) if id.is_none() => latest.value.schema.annotations.clone(),
             _ => Annotations::new(),
         };
-        merged.extend(given);
+        all_annotations.extend(sent_annotations);
 
-        let stored = Arc::new(StoredSchema::new(kind, &body.schema.unwrap_or_default(), references, merged));
+        let stored = Arc::new(StoredSchema::new(kind, &body.schema.unwrap_or_default(), references, all_annotations));
         Ok(NewSchema { stored, has_annotations, id, version: body.version.filter(|version| *version > 0) })
     }
 
@@ -118,29 +128,29 @@ impl Handler<'_> {
     fn checked_reference(&self, subject: &str, reference: SchemaReference) -> Result<SchemaReference, ApiError> {
         let target = subject::qualified(&reference.subject, subject::context_of(subject));
         let version = if reference.version == LATEST_VERSION { None } else { Some(reference.version) };
-        let found = self
+        let search_result = self
             .find_version(&target, version, self.request.flag("deleted"))
             .map_err(|error| ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message)));
-        Ok(SchemaReference { version: self.readable(&target, found)?.version, ..reference })
+        Ok(SchemaReference { version: self.readable(&target, search_result)?.version, ..reference })
     }
 
     fn normalizes(&self, subject: &str) -> bool {
         self.request.flag("normalize") || self.state.effective_config(subject).normalize == Some(true)
     }
 
-    /// Returns the schema with the text that would be stored.
+    /// Parses a request's schema. Returns a copy of `new` with the text that would be stored, and the parsed schema.
     pub(super) fn parse_new(&self, subject: &str, new: &NewSchema) -> Result<(NewSchema, Schema), ApiError> {
-        let sent = &new.stored;
-        let referenced = self.state.referenced(subject, &sent.references)?;
-        let bytes: usize = referenced.iter().map(|one| one.schema.text_len()).sum();
-        if referenced.len() > MAX_REFERENCES || bytes > MAX_REFERENCED_BYTES {
+        let sent_schema = &new.stored;
+        let referenced = self.state.referenced(subject, &sent_schema.references)?;
+        let referenced_bytes: usize = referenced.iter().map(|reference| reference.schema.text_len()).sum();
+        if referenced.len() > MAX_REFERENCES || referenced_bytes > MAX_REFERENCED_BYTES {
             return Err(ApiError::too_large(format!(
                 "it may refer to {MAX_REFERENCES} schemas with {MAX_REFERENCED_BYTES} bytes"
             )));
         }
 
         let mut stored_text: fn(&Schema) -> &str = Schema::text;
-        let mut references = sent.references.to_vec();
+        let mut references = sent_schema.references.to_vec();
         if self.normalizes(subject) {
             stored_text = Schema::normalized;
             references.sort();
@@ -149,89 +159,110 @@ impl Handler<'_> {
         let latest = self.state.live_versions(subject).next_back();
         let parsed = self.work.parse_next_version(
             || latest.map(|latest| self.state.cost(latest, self.work)).unwrap_or_default(),
-            |text, budget| work::parse(sent.kind, text.unwrap_or(&sent.text()), &referenced, budget),
+            |text, budget| work::parse(sent_schema.kind, text.unwrap_or(&sent_schema.text()), &referenced, budget),
             stored_text,
         )?;
 
-        let stored = StoredSchema::new(sent.kind, stored_text(&parsed), references, sent.annotations.clone());
+        let stored =
+            StoredSchema::new(sent_schema.kind, stored_text(&parsed), references, sent_schema.annotations.clone());
         stored.normalized_hash.get_or_init(|| Some(hash(parsed.normalized())));
         Ok((NewSchema { stored: Arc::new(stored), ..*new }, parsed))
     }
 
     /// Whether a stored version is equivalent to `new`, which must have been parsed.
     pub(super) fn is_equivalent(&self, entry: Entry<'_>, new: &NewSchema) -> bool {
-        let known = &entry.value.schema;
-        if *known == new.stored {
+        let stored_schema = &entry.value.schema;
+        if *stored_schema == new.stored {
             return true;
         }
-        if !new.matches(known) {
+        if !new.matches(stored_schema) {
             return false;
         }
 
-        if known.normalized_hash.get().is_none() && !self.work.has_ended() {
-            let found = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
-            // A failure to parse is not cached if cancellation or the budget may have caused it.
-            if found.is_some() || !self.work.has_ended() {
-                known.normalized_hash.get_or_init(|| found);
-            }
-        }
-        known.normalized_hash.get() == new.stored.normalized_hash.get()
+        self.cache_normalized_hash(entry);
+        stored_schema.normalized_hash.get() == new.stored.normalized_hash.get()
     }
 
-    /// Release 0.1.0 has stored some Protobuf schemas without Confluent's options. Their producers still have to find them.
+    /// Computes the `normalized_hash` of a stored version, unless it is known or the work has ended.
+    fn cache_normalized_hash(&self, entry: Entry<'_>) {
+        let cache = &entry.value.schema.normalized_hash;
+        if cache.get().is_some() || self.work.has_ended() {
+            return;
+        }
+
+        let normalized_hash = self.state.parse(entry, self.work).ok().map(|schema| hash(schema.normalized()));
+        // A failure to parse is not cached if cancellation or the budget may have caused it.
+        if normalized_hash.is_some() || !self.work.has_ended() {
+            cache.get_or_init(|| normalized_hash);
+        }
+    }
+
+    /// Finds a Protobuf schema that release 0.1.0 has stored without Confluent's options, so that its producers keep working.
     /// Call [`search`](Self::search) first, which computes the versions' hashes.
     pub(super) fn find_without_options(
         &self,
         subject: &str,
-        (new, parsed): (&NewSchema, &Schema),
+        new: &NewSchema,
+        parsed: &Schema,
         with_deleted: bool,
     ) -> Option<Entry<'_>> {
-        let wanted = Some(hash(parsed.normalized_without_meta()?));
+        let wanted_hash = Some(hash(parsed.normalized_without_meta()?));
         self.state.versions(subject, with_deleted).rfind(|entry| {
-            let known = &entry.value.schema;
-            new.matches(known) && known.normalized_hash.get() == Some(&wanted)
+            let stored_schema = &entry.value.schema;
+            new.matches(stored_schema) && stored_schema.normalized_hash.get() == Some(&wanted_hash)
         })
     }
 
-    /// Finds a stored version also if its text would be refused today.
-    pub(super) fn search(&self, subject: &str, sent: &NewSchema, with_deleted: bool) -> Result<Search<'_>, ApiError> {
-        let candidates = || self.state.versions(subject, with_deleted).filter(|entry| sent.is_at(entry));
+    /// Searches the subject for a version with this schema. It also finds one whose text the parser would refuse today.
+    pub(super) fn search(
+        &self,
+        subject: &str,
+        sent_schema: &NewSchema,
+        with_deleted: bool,
+    ) -> Result<Search<'_>, ApiError> {
+        let candidates = || self.state.versions(subject, with_deleted).filter(|entry| sent_schema.is_at(entry));
 
         // Another registry may have given several ids to equivalent texts, so the same text comes first.
         let with_same_text = |new: &NewSchema| candidates().rfind(|entry| entry.value.schema == new.stored);
-        if let Some(entry) = with_same_text(sent)
+        if let Some(entry) = with_same_text(sent_schema)
             && !self.normalizes(subject)
         {
             return Ok(Search::Found(entry));
         }
 
-        match self.parse_new(subject, sent) {
+        match self.parse_new(subject, sent_schema) {
             Ok((new, parsed)) => {
-                let found =
+                let matching_entry =
                     with_same_text(&new).or_else(|| candidates().rfind(|entry| self.is_equivalent(*entry, &new)));
-                Ok(match found {
+                Ok(match matching_entry {
                     Some(entry) => Search::Found(entry),
                     None => Search::Missing(new, parsed),
                 })
             }
-            Err(error) => self.find_unparsed(sent, candidates().rev()).map(Search::Found).ok_or(error),
+            Err(error) => self.find_unparsed(sent_schema, candidates().rev()).map(Search::Found).ok_or(error),
         }
     }
 
     /// Finds a schema that the parser refuses, by comparing plain JSON or text.
-    fn find_unparsed<'e>(&self, sent: &NewSchema, candidates: impl Iterator<Item = Entry<'e>>) -> Option<Entry<'e>> {
-        let mut wanted = None;
-        for entry in candidates.filter(|entry| sent.matches(&entry.value.schema)) {
-            let known = &entry.value.schema;
-            let charged = self.work.run_on_stored(|budget| budget.spend(known.text_len() + sent.stored.text_len()));
-            if charged.is_err() {
+    fn find_unparsed<'e>(
+        &self,
+        sent_schema: &NewSchema,
+        candidates: impl Iterator<Item = Entry<'e>>,
+    ) -> Option<Entry<'e>> {
+        let mut cached_sent_value = None;
+        for entry in candidates.filter(|entry| sent_schema.matches(&entry.value.schema)) {
+            let stored_schema = &entry.value.schema;
+            let charge = self
+                .work
+                .run_on_stored(|budget| budget.spend(stored_schema.text_len() + sent_schema.stored.text_len()));
+            if charge.is_err() {
                 continue;
             }
 
             // The sent text is converted only once, and only after the budget has allowed it.
-            let known_value = plain_value(known);
-            let sent_value = wanted.get_or_insert_with(|| plain_value(&sent.stored));
-            if known_value == *sent_value {
+            let stored_value = plain_value(stored_schema);
+            let sent_value = cached_sent_value.get_or_insert_with(|| plain_value(&sent_schema.stored));
+            if stored_value == *sent_value {
                 return Some(entry);
             }
         }

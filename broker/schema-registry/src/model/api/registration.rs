@@ -1,4 +1,8 @@
 //! Requests with a schema in their body: registration, lookup, and tests of compatibility.
+//!
+//! A registration returns the existing version if the subject has the schema. Otherwise it numbers a new version. In import mode,
+//! the request names the id, and the checks are skipped. In the normal mode, the schema has to pass the *checks*, which are
+//! validity and compatibility, and the registry chooses the id.
 
 use std::sync::Arc;
 
@@ -28,6 +32,7 @@ pub struct CheckedSchema {
 #[derive(Debug, PartialEq)]
 struct CheckInputs {
     subject: String,
+    /// The schema as the request has it.
     sent: Arc<StoredSchema>,
     referenced: Vec<Referenced>,
     versions: Vec<SubjectVersion>,
@@ -35,20 +40,28 @@ struct CheckInputs {
     mode: Mode,
 }
 
+/// Whether the schema of a registration still has to be checked.
+enum Checks {
+    Pending(Schema),
+    /// An earlier attempt has checked it with the same inputs.
+    AlreadyPassed,
+}
+
 impl Handler<'_> {
     pub(super) fn look_up(&self, subject: &str) -> Answer {
-        let found = self.find_sent_schema(subject);
-        self.formatted(self.readable(subject, found)?).map(Into::into)
+        let search_result = self.find_sent_schema(subject);
+        self.formatted(self.readable(subject, search_result)?).map(Into::into)
     }
 
     fn find_sent_schema(&self, subject: &str) -> Result<Entry<'_>, ApiError> {
-        let deleted = self.request.flag("deleted");
-        self.find_version(subject, None, deleted)?;
+        let with_deleted = self.request.flag("deleted");
+        self.require_subject(subject, with_deleted)?;
 
-        match self.search(subject, &self.new_schema(subject)?.at_any_place(), deleted)? {
+        let sent_schema = self.new_schema(subject)?.at_any_place();
+        match self.search(subject, &sent_schema, with_deleted)? {
             Search::Found(entry) => Ok(entry),
             Search::Missing(new, parsed) => {
-                self.find_without_options(subject, (&new, &parsed), deleted).ok_or_else(ApiError::no_schema)
+                self.find_without_options(subject, &new, &parsed, with_deleted).ok_or_else(ApiError::no_schema)
             }
         }
     }
@@ -56,28 +69,31 @@ impl Handler<'_> {
     pub(super) fn register(&self, subject: &str) -> Answer {
         self.require(Action::Register, subject)?;
         subject::check(subject)?;
-        let sent = self.new_schema(subject)?;
+        let sent_schema = self.new_schema(subject)?;
 
-        // An earlier attempt may have checked the schema. Otherwise it is looked up, and parsed if it is new.
-        let search_deleted = false;
-        let (new, unchecked) = match self.checked {
-            Some(checked) if self.check_inputs(subject, &sent).is_ok_and(|inputs| inputs == checked.inputs) => {
-                (checked.new.clone(), None)
-            }
-            _ => match self.search(subject, &sent, search_deleted)? {
-                Search::Found(known) => return self.formatted(known).map(Into::into),
-                Search::Missing(new, parsed) => (new, Some(parsed)),
-            },
-        };
+        if let Some(checked) = self.checked
+            && self.check_inputs(subject, &sent_schema).is_ok_and(|inputs| inputs == checked.inputs)
+        {
+            return self.add_version(subject, &sent_schema, checked.new.clone(), Checks::AlreadyPassed);
+        }
 
+        let with_deleted = false;
+        match self.search(subject, &sent_schema, with_deleted)? {
+            Search::Found(entry) => self.formatted(entry).map(Into::into),
+            Search::Missing(new, parsed) => self.add_version(subject, &sent_schema, new, Checks::Pending(parsed)),
+        }
+    }
+
+    /// Registers a schema that the subject lacks. `new` is `sent_schema` with the text that will be stored.
+    fn add_version(&self, subject: &str, sent_schema: &NewSchema, new: NewSchema, checks: Checks) -> Answer {
         self.require_writable(subject)?;
         self.check_version_limit()?;
 
         // The numbers of soft-deleted versions are not reused.
         let with_deleted = true;
         let latest = self.state.versions(subject, with_deleted).next_back().map_or(0, |entry| entry.version);
-        let next = latest.checked_add(1);
-        let Some(version) = new.version.or(next) else {
+        let next_version = latest.checked_add(1);
+        let Some(version) = new.version.or(next_version) else {
             return Err(ApiError::not_permitted("The subject has run out of version numbers."));
         };
 
@@ -87,11 +103,13 @@ impl Handler<'_> {
                 return Err(ApiError::not_permitted(format!("Subject {subject} is in import mode, which needs an id")));
             }
             (_, Some(_)) => return Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode"))),
-            _ if Some(version) != next => {
-                return Err(ApiError::invalid_schema(format!("version {version} does not follow version {latest}")));
-            }
-            _ => {
-                if let Some(parsed) = unchecked {
+            (_, None) => {
+                if Some(version) != next_version {
+                    return Err(ApiError::invalid_schema(format!(
+                        "version {version} does not follow version {latest}"
+                    )));
+                }
+                if let Checks::Pending(parsed) = checks {
                     self.check(subject, &new, &parsed)?;
                 }
                 self.with_id(subject, &new)?
@@ -100,7 +118,7 @@ impl Handler<'_> {
 
         let body = self.formatted(Entry { subject, version, value: &value })?;
         let record = RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) };
-        let checked = CheckedSchema { new, inputs: self.check_inputs(subject, &sent)? };
+        let checked = CheckedSchema { new, inputs: self.check_inputs(subject, sent_schema)? };
         Ok(Response { checked: Some(Arc::new(checked)), ..Response::changing(body, vec![record]) })
     }
 
@@ -110,11 +128,13 @@ impl Handler<'_> {
         let is_admitted = limit.admits(versions as u64, 1, || {
             // The limit asks how many versions this client has. Versions have no owner, so those of all subjects that the client
             // may write are counted, but no further than the limit needs to know.
-            let writable = self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
+            let writable_subjects =
+                self.state.subjects().filter(|subject| self.permissions.allows(Action::Register, subject));
             let with_deleted = true;
-            let held =
-                writable.flat_map(|subject| self.state.versions(subject, with_deleted)).take(limit.little() as usize);
-            Some(held.count() as u64)
+            let client_versions = writable_subjects
+                .flat_map(|subject| self.state.versions(subject, with_deleted))
+                .take(limit.little() as usize);
+            Some(client_versions.count() as u64)
         });
 
         if !is_admitted {
@@ -125,6 +145,7 @@ impl Handler<'_> {
         Ok(())
     }
 
+    /// Collects the current inputs of the checks.
     fn check_inputs(&self, subject: &str, sent: &NewSchema) -> Result<CheckInputs, ApiError> {
         Ok(CheckInputs {
             subject: subject.to_owned(),
@@ -141,7 +162,7 @@ impl Handler<'_> {
 
         let level_override = None;
         let problems =
-            self.incompatibilities(subject, (&new.stored, parsed), level_override, self.state.live_versions(subject))?;
+            self.incompatibilities(subject, &new.stored, parsed, level_override, self.state.live_versions(subject))?;
         if !problems.is_empty() {
             let message =
                 format!("Schema being registered is incompatible with an earlier schema for subject \"{subject}\"");
@@ -175,13 +196,14 @@ impl Handler<'_> {
         })
     }
 
-    /// A schema has the same id in all subjects of a context.
+    /// Gives a new version its id: the one that the same schema has in any subject of the context, or else the next free one.
     fn with_id(&self, subject: &str, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
         let id = self.same_schema(subject, new).map(|same| same.value.id).or(self.max_id.checked_add(1));
         let id = id.ok_or_else(|| ApiError::not_permitted("The registry has run out of schema ids."))?;
         Ok(SubjectVersion { id, deleted: false, schema: new.stored.clone() })
     }
 
+    /// Builds a version with the id that the request names. Fails if the version or the id belongs to another schema.
     fn imported(&self, subject: &str, version: i32, id: i32, new: &NewSchema) -> Result<SubjectVersion, ApiError> {
         if self.state.entry(subject, version).is_some_and(|known| known.value.id != id) {
             return Err(ApiError::not_permitted(format!("Version {version} of subject {subject} has another schema")));
@@ -208,23 +230,24 @@ impl Handler<'_> {
     fn incompatibilities<'a>(
         &self,
         subject: &str,
-        (new, parsed): (&StoredSchema, &Schema),
+        new: &StoredSchema,
+        parsed: &Schema,
         level: Option<CompatibilityLevel>,
         versions: impl DoubleEndedIterator<Item = Entry<'a>>,
     ) -> Result<Vec<String>, ApiError> {
         let config = self.state.effective_config(subject);
         let level = level.or(config.compatibility_level).unwrap_or_default();
-        let in_group = versions.rev().filter(|entry| match &config.compatibility_group {
+        let versions_in_group = versions.rev().filter(|entry| match &config.compatibility_group {
             Some(key) => entry.value.schema.property(key) == new.property(key),
             None => true,
         });
 
-        for entry in in_group.take(level.compared_versions()) {
-            let old = self.state.parse(entry, self.work).map_err(|error| {
+        for entry in versions_in_group.take(level.compared_versions()) {
+            let old_schema = self.state.parse(entry, self.work).map_err(|error| {
                 let advice = "To register without comparing, delete that version or set the compatibility level NONE.";
                 ApiError { message: format!("{}. {advice}", error.message), ..error }
             })?;
-            let mut problems = self.work.run(|budget| level.check(parsed, &old, entry.version, budget))?;
+            let mut problems = self.work.run(|budget| level.check(parsed, &old_schema, entry.version, budget))?;
             if !problems.is_empty() {
                 problems.push(format!("compatibility level: {}", level.name()));
                 return Ok(problems);
@@ -233,23 +256,24 @@ impl Handler<'_> {
         Ok(Vec::new())
     }
 
+    /// The versions that a test of compatibility selects: the one in its path, or else all.
+    fn versions_to_test(&self, subject: &str, version: Option<&str>) -> Result<Vec<Entry<'_>>, ApiError> {
+        let Some(text) = version else { return Ok(self.state.live_versions(subject).collect()) };
+        let Some(version) = parse_version(text)? else {
+            // The path names the latest version. An empty subject has none, which is not an error.
+            return Ok(self.state.live_versions(subject).rev().take(1).collect());
+        };
+
+        let with_deleted = false;
+        let entry =
+            self.find_version(subject, Some(version), with_deleted).map_err(|_| ApiError::no_version(version))?;
+        Ok(vec![entry])
+    }
+
     /// Tests a schema against one version. Without `version`, it tests it as a registration would.
     pub(super) fn test_compatibility(&self, subject: &str, version: Option<&str>) -> Answer {
         self.require(Action::Read, subject)?;
-        let versions: Vec<_> = match version {
-            None => self.state.live_versions(subject).collect(),
-            Some(text) => match parse_version(text)? {
-                // The request names the latest version.
-                None => self.state.live_versions(subject).rev().take(1).collect(),
-                Some(version) => {
-                    let with_deleted = false;
-                    vec![
-                        self.find_version(subject, Some(version), with_deleted)
-                            .map_err(|_| ApiError::no_version(version))?,
-                    ]
-                }
-            },
-        };
+        let versions = self.versions_to_test(subject, version)?;
 
         let (new, parsed) = self.parse_new(subject, &self.new_schema(subject)?)?;
         self.validate(subject, &new, &parsed)?;
@@ -259,7 +283,7 @@ impl Handler<'_> {
             Some(name) => Some(name.parse().map_err(|reason: String| ApiError::new(code::INVALID_LEVEL, reason))?),
             None => None,
         };
-        let problems = self.incompatibilities(subject, (&new.stored, &parsed), level, versions.into_iter())?;
+        let problems = self.incompatibilities(subject, &new.stored, &parsed, level, versions.into_iter())?;
 
         let mut body = json!({"is_compatible": problems.is_empty()});
         if self.request.flag("verbose") {

@@ -78,6 +78,7 @@ impl Request {
         }
     }
 
+    /// The full name of a subject. It is in the path's context unless it names its own.
     pub(super) fn subject(&self, name: &str) -> String {
         subject::qualified(name, self.context.as_deref().unwrap_or(subject::DEFAULT_CONTEXT))
     }
@@ -118,6 +119,7 @@ impl Request {
         }
     }
 
+    /// Answers with a JSON array of the items that `offset` and `limit` select.
     pub(super) fn page(&self, items: impl IntoIterator<Item = impl Serialize>) -> Answer {
         Ok(json_list(self.select(items.into_iter())?))
     }
@@ -135,8 +137,8 @@ impl Request {
 /// Encodes item by item, so that a long list is in memory only as text.
 pub(super) fn json_list(items: impl Iterator<Item = impl Serialize>) -> Response {
     let mut body = "[".to_owned();
-    for item in items {
-        if body.len() > 1 {
+    for (index, item) in items.enumerate() {
+        if index > 0 {
             body.push(',');
         }
         body.push_str(&json!(item).to_string());

@@ -1,4 +1,7 @@
 //! `/schemas`: schemas by id and GUID.
+//!
+//! A *context* is a namespace of subjects. An id can mean different schemas in different contexts, so a lookup by id takes a
+//! *hint*: the subject for which the client needs the schema.
 
 use std::collections::BTreeSet;
 
@@ -26,17 +29,23 @@ impl Entry<'_> {
     }
 }
 
-/// The context that `hint` names. If that is the default one, the context of an entry is taken instead: preferably of one
-/// with the hinted subject's name, and among those the default context.
+/// Chooses the context in which an id is looked up. `entries` are the versions with that id in all contexts.
 fn context_meant<'a>(hint: &'a str, entries: &[Entry<'a>]) -> &'a str {
-    let (hinted, name) = subject::split(hint);
-    if hinted != subject::DEFAULT_CONTEXT {
-        return hinted;
+    let (hinted_context, hinted_name) = subject::split(hint);
+    if hinted_context != subject::DEFAULT_CONTEXT {
+        return hinted_context;
     }
 
-    let places = entries.iter().map(|entry| subject::split(entry.subject));
-    let best = places.min_by_key(|(context, other)| (*other != name, *context != subject::DEFAULT_CONTEXT));
-    best.map_or(hinted, |(context, _)| context)
+    // The hint names no context. If there are subjects with its name, only their contexts are candidates.
+    let subjects = entries.iter().map(|entry| subject::split(entry.subject));
+    let has_hinted_name = subjects.clone().any(|(_, name)| name == hinted_name);
+    let mut candidates =
+        subjects.filter(|(_, name)| !has_hinted_name || *name == hinted_name).map(|(context, _)| context);
+
+    if candidates.clone().any(|context| context == subject::DEFAULT_CONTEXT) {
+        return subject::DEFAULT_CONTEXT;
+    }
+    candidates.next().unwrap_or(subject::DEFAULT_CONTEXT)
 }
 
 impl RegistryState {
@@ -66,13 +75,14 @@ impl RegistryState {
 impl Handler<'_> {
     pub(super) fn list_schemas(&self) -> Answer {
         let prefix = self.request.subject_prefix();
-        let deleted = self.request.flag("deleted");
-        let latest = self.request.flag("latestOnly");
+        let with_deleted = self.request.flag("deleted");
+        let is_latest_only = self.request.flag("latestOnly");
 
         let subjects = self.state.subjects().filter(|name| subject::has_prefix(name, &prefix) && self.may_list(name));
         let entries = subjects.flat_map(|name| {
-            let earlier = if latest { self.state.versions(name, deleted).count().saturating_sub(1) } else { 0 };
-            self.state.versions(name, deleted).skip(earlier)
+            let skipped_count =
+                if is_latest_only { self.state.versions(name, with_deleted).count().saturating_sub(1) } else { 0 };
+            self.state.versions(name, with_deleted).skip(skipped_count)
         });
         Ok(json_list(self.request.select(entries)?.map(Entry::to_json)))
     }
@@ -81,14 +91,14 @@ impl Handler<'_> {
     fn readable_uses(&self, id: SchemaId) -> Result<Vec<Entry<'_>>, ApiError> {
         let hint = self.request.subject(self.request.parameter("subject").unwrap_or_default());
         let mut entries = self.state.find(id, &hint);
-        let first = entries.first().ok_or_else(ApiError::no_schema)?.subject;
+        let first_subject = entries.first().ok_or_else(ApiError::no_schema)?.subject;
 
         entries.retain(|entry| self.state.is_readable(*entry, self.permissions));
         // The versions of the hinted subject come first.
         entries.sort_by_key(|entry| entry.subject != hint);
         if entries.is_empty() {
-            // Only the audit log names the subject.
-            self.permissions.deny(Action::Read, first);
+            // `deny` writes the audit log. Its message is not used, because it would tell the client the subject's name.
+            self.permissions.deny(Action::Read, first_subject);
             return Err(ApiError::new(
                 code::FORBIDDEN,
                 "The user may read none of the subjects that have this schema.",
@@ -99,7 +109,7 @@ impl Handler<'_> {
 
     pub(super) fn by_id(&self, id: &str, rest: &[&str]) -> Answer {
         let entries = self.readable_uses(SchemaId::Id(id.parse().map_err(|_| ApiError::no_route())?))?;
-        let listed = entries.iter().filter(|entry| self.request.flag("deleted") || !entry.value.deleted);
+        let listed_entries = entries.iter().filter(|entry| self.request.flag("deleted") || !entry.value.deleted);
 
         match rest {
             [] => {
@@ -110,10 +120,10 @@ impl Handler<'_> {
                 Ok(json.into())
             }
             ["schema"] => self.only_text(entries[0]),
-            ["subjects"] => self.request.page(listed.map(|entry| entry.subject).collect::<BTreeSet<_>>()),
-            ["versions"] => {
-                self.request.page(listed.map(|entry| json!({"subject": entry.subject, "version": entry.version})))
-            }
+            ["subjects"] => self.request.page(listed_entries.map(|entry| entry.subject).collect::<BTreeSet<_>>()),
+            ["versions"] => self
+                .request
+                .page(listed_entries.map(|entry| json!({"subject": entry.subject, "version": entry.version}))),
             _ => Err(ApiError::no_route()),
         }
     }

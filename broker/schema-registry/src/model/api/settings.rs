@@ -1,4 +1,5 @@
-//! `/config` and `/mode` of the whole registry (an empty scope), of a context, or of a subject.
+//! `/config` and `/mode`. A setting belongs to a *scope*: a subject, a context, or the whole registry, whose name is empty.
+//! A scope without a setting of its own inherits that of the next wider one.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -11,7 +12,7 @@ use crate::model::{ApiError, RegistryRecord, code, subject};
 const UNSUPPORTED: [&str; 4] = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
 
 impl Handler<'_> {
-    /// All users may read the settings of the whole registry.
+    /// Checks the client's rights, and refuses all methods but GET, PUT and DELETE. All users may read the whole registry's settings.
     fn authorize_setting(&self, scope: &str) -> Result<(), ApiError> {
         match self.request.method() {
             "GET" if scope.is_empty() => Ok(()),
@@ -24,36 +25,55 @@ impl Handler<'_> {
         }
     }
 
+    /// Whether the response includes inherited settings and defaults.
     fn inherits(&self, scope: &str) -> bool {
         scope.is_empty() || self.request.flag("defaultToGlobal")
     }
 
     pub(super) fn config(&self, scope: String) -> Answer {
         self.authorize_setting(&scope)?;
-        let own = self.state.configs.get(&scope);
-        let shown = if self.inherits(&scope) { Some(self.state.effective_config(&scope)) } else { own.cloned() };
-
-        let (body, value) = match self.request.method() {
+        match self.request.method() {
             "GET" => {
                 let message = format!("Subject '{scope}' does not have subject-level compatibility configured");
-                return shown.map(|config| json!(config).into()).ok_or(ApiError::new(code::NO_SUBJECT_CONFIG, message));
+                let config = self.shown_config(&scope).ok_or(ApiError::new(code::NO_SUBJECT_CONFIG, message))?;
+                Ok(json!(config).into())
             }
             "PUT" => {
                 let (body, change) = self.config_change()?;
                 self.authorize_alias(&scope, &change)?;
-                (body, Some(change.or(own.unwrap_or(&SubjectConfig::default()))))
+                let config = match self.state.configs.get(&scope) {
+                    Some(old_config) => change.or(old_config),
+                    None => change,
+                };
+                self.set_config(scope, Some(config), body)
             }
-            _ => (json!(shown.ok_or_else(|| ApiError::no_subject(&scope))?), None),
-        };
+            // Only DELETE is left.
+            _ => {
+                let old_config = self.shown_config(&scope).ok_or_else(|| ApiError::no_subject(&scope))?;
+                let no_config = None;
+                self.set_config(scope, no_config, json!(old_config))
+            }
+        }
+    }
 
+    fn shown_config(&self, scope: &str) -> Option<SubjectConfig> {
+        if self.inherits(scope) {
+            Some(self.state.effective_config(scope))
+        } else {
+            self.state.configs.get(scope).cloned()
+        }
+    }
+
+    /// Answers with `body`, and sets or removes the scope's own config if that changes it.
+    fn set_config(&self, scope: String, value: Option<SubjectConfig>, body: Value) -> Answer {
         self.require_writable(&scope)?;
-        if own == value.as_ref() {
+        if self.state.configs.get(&scope) == value.as_ref() {
             return Ok(body.into());
         }
         Ok(Response::changing(body, vec![RegistryRecord::Config { subject: scope, value }]))
     }
 
-    /// An alias leads the requests of all users to its target, so it is a setting of the target too.
+    /// A new alias needs the right to configure its target, because it leads the requests of all users there.
     fn authorize_alias(&self, scope: &str, change: &SubjectConfig) -> Result<(), ApiError> {
         let Some(alias) = change.alias.as_deref().filter(|alias| !alias.is_empty()) else { return Ok(()) };
         let target = subject::qualified(alias, subject::context_of(scope));
@@ -61,16 +81,16 @@ impl Handler<'_> {
         if is_unchanged { Ok(()) } else { self.require(Action::Configure, &target) }
     }
 
-    /// The response, in which the level is named `compatibility` as in the request, and the change.
+    /// Parses the body of a PUT. Returns the body of the response, which repeats the settings, and the settings to change.
     fn config_change(&self) -> Result<(Value, SubjectConfig), ApiError> {
-        let given = Value::from(self.request.json::<Map<_, _>>()?);
-        if let Some(name) = UNSUPPORTED.into_iter().find(|name| !given[name].is_null()) {
+        let request_body = Value::from(self.request.json::<Map<_, _>>()?);
+        if let Some(name) = UNSUPPORTED.into_iter().find(|name| !request_body[name].is_null()) {
             return Err(ApiError::not_permitted(format!(
                 "{name} is not supported; register metadata and rules with each schema."
             )));
         }
 
-        let level = match &given["compatibility"] {
+        let level = match &request_body["compatibility"] {
             Value::Null => None,
             name => {
                 let parsed = name.as_str().unwrap_or_default().parse();
@@ -80,48 +100,58 @@ impl Handler<'_> {
             }
         };
 
-        let others = json!({
-            "alias": given["alias"],
-            "normalize": given["normalize"],
-            "compatibilityGroup": given["compatibilityGroup"],
+        let other_settings = json!({
+            "alias": request_body["alias"],
+            "normalize": request_body["normalize"],
+            "compatibilityGroup": request_body["compatibilityGroup"],
         });
-        let others = SubjectConfig::deserialize(others)
+        let other_settings = SubjectConfig::deserialize(other_settings)
             .map_err(|error| ApiError::new(422, format!("Invalid config: {error}")))?;
-        if let Some(alias) = &others.alias {
+        if let Some(alias) = &other_settings.alias {
             subject::check(alias)?;
         }
 
-        let mut body = json!(others);
+        let mut body = json!(other_settings);
         if level.is_some() {
             body["compatibility"] = json!(level);
         }
-        Ok((body, SubjectConfig { compatibility_level: level, ..others }))
+        Ok((body, SubjectConfig { compatibility_level: level, ..other_settings }))
     }
 
     pub(super) fn mode(&self, scope: String) -> Answer {
         self.authorize_setting(&scope)?;
-        let own = self.state.modes.get(&scope).copied();
-        let shown = if self.inherits(&scope) { Some(self.state.effective_mode(&scope)) } else { own };
-
-        let (shown, value) = match self.request.method() {
+        match self.request.method() {
             "GET" => {
                 let message = format!("Subject '{scope}' does not have subject-level mode configured");
-                (shown.ok_or(ApiError::new(code::NO_SUBJECT_MODE, message))?, own)
+                let mode = self.shown_mode(&scope).ok_or(ApiError::new(code::NO_SUBJECT_MODE, message))?;
+                Ok(json!({"mode": mode}).into())
             }
             "PUT" => {
                 let mode = self.new_mode(&scope)?;
-                (mode, Some(mode))
+                Ok(self.set_mode(scope, Some(mode), json!({"mode": mode})))
             }
-            _ => (shown.ok_or_else(|| ApiError::no_subject(&scope))?, None),
-        };
-
-        let body = json!({"mode": shown});
-        if own == value {
-            return Ok(body.into());
+            // Only DELETE is left.
+            _ => {
+                let old_mode = self.shown_mode(&scope).ok_or_else(|| ApiError::no_subject(&scope))?;
+                let no_mode = None;
+                Ok(self.set_mode(scope, no_mode, json!({"mode": old_mode})))
+            }
         }
-        Ok(Response::changing(body, vec![RegistryRecord::Mode { subject: scope, value }]))
     }
 
+    fn shown_mode(&self, scope: &str) -> Option<Mode> {
+        if self.inherits(scope) { Some(self.state.effective_mode(scope)) } else { self.state.modes.get(scope).copied() }
+    }
+
+    /// Answers with `body`, and sets or removes the scope's own mode if that changes it.
+    fn set_mode(&self, scope: String, value: Option<Mode>, body: Value) -> Response {
+        if self.state.modes.get(&scope).copied() == value {
+            return body.into();
+        }
+        Response::changing(body, vec![RegistryRecord::Mode { subject: scope, value }])
+    }
+
+    /// Parses the mode in the body of a PUT, and checks that the scope may change to it.
     fn new_mode(&self, scope: &str) -> Result<Mode, ApiError> {
         let name = self.request.json::<Value>()?["mode"].as_str().map(str::to_ascii_uppercase);
         let mode = Mode::deserialize(json!(name)).map_err(|_| {
@@ -132,10 +162,11 @@ impl Handler<'_> {
         })?;
 
         if mode == Mode::Import && self.state.modes.get(scope) != Some(&Mode::Import) {
-            // An import chooses ids, which all subjects share. A subject's own mode also outlasts that of the registry.
-            self.require(Action::Configure, "")?;
-            let is_allowed = self.request.flag("force") || self.state.effective_mode(scope) == Mode::Import;
-            if !is_allowed && self.state.entries_in(scope).any(|entry| !entry.value.deleted) {
+            // An import chooses ids, which all subjects share, so it needs the right for the whole registry. That holds even if the
+            // scope inherits the import mode now, because its own mode would stay when the registry's changes.
+            self.require(Action::Configure, subject::WHOLE_REGISTRY)?;
+            let may_have_versions = self.request.flag("force") || self.state.effective_mode(scope) == Mode::Import;
+            if !may_have_versions && self.state.entries_in(scope).any(|entry| !entry.value.deleted) {
                 return Err(ApiError::not_permitted(
                     "Cannot import since found existing subjects; force=true allows it.",
                 ));

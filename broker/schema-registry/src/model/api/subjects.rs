@@ -28,7 +28,7 @@ impl Handler<'_> {
         self.request.page(contexts.chain([subject::DEFAULT_CONTEXT]).collect::<BTreeSet<_>>())
     }
 
-    /// Whether the parameters `deleted` and `deletedOnly` select something.
+    /// Whether a list includes a subject or version, according to the parameters `deleted` and `deletedOnly`.
     fn is_selected(&self, is_deleted: bool) -> bool {
         if self.request.flag("deletedOnly") { is_deleted } else { !is_deleted || self.request.flag("deleted") }
     }
@@ -36,32 +36,46 @@ impl Handler<'_> {
     pub(super) fn list_subjects(&self) -> Answer {
         let prefix = self.request.subject_prefix();
         let subjects = self.state.subjects().filter(|name| subject::has_prefix(name, &prefix) && self.may_list(name));
-        self.request.page(subjects.filter(|name| self.is_selected(self.state.versions(name, false).next().is_none())))
+        self.request.page(subjects.filter(|name| {
+            let is_deleted = self.state.live_versions(name).next().is_none();
+            self.is_selected(is_deleted)
+        }))
     }
 
     pub(super) fn list_versions(&self, subject: &str) -> Answer {
         self.require(Action::Read, subject)?;
-        self.find_version(subject, None, self.is_selected(true))?;
-        let entries = self.state.versions(subject, true).filter(|entry| self.is_selected(entry.value.deleted));
+        let with_deleted = self.request.flag("deletedOnly") || self.request.flag("deleted");
+        self.require_subject(subject, with_deleted)?;
+        let entries = self.state.versions(subject, with_deleted).filter(|entry| self.is_selected(entry.value.deleted));
         self.request.page(entries.map(|entry| entry.version))
     }
 
+    /// Fails with "subject not found" unless the subject has a version.
+    pub(super) fn require_subject(&self, subject: &str, with_deleted: bool) -> Result<(), ApiError> {
+        self.latest_version(subject, with_deleted)?;
+        Ok(())
+    }
+
+    pub(super) fn latest_version(&self, subject: &str, with_deleted: bool) -> Result<Entry<'_>, ApiError> {
+        self.state.versions(subject, with_deleted).next_back().ok_or_else(|| ApiError::no_subject(subject))
+    }
+
+    /// Finds a version by its number, or the latest one if `version` is `None`.
     pub(super) fn find_version(
         &self,
         subject: &str,
         version: Option<i32>,
         with_deleted: bool,
     ) -> Result<Entry<'_>, ApiError> {
-        let latest =
-            self.state.versions(subject, with_deleted).next_back().ok_or_else(|| ApiError::no_subject(subject))?;
+        let latest = self.latest_version(subject, with_deleted)?;
         let Some(version) = version else { return Ok(latest) };
         let entry = self.state.entry(subject, version).filter(|entry| with_deleted || !entry.value.deleted);
         entry.ok_or_else(|| ApiError::no_version(version))
     }
 
     pub(super) fn get_version(&self, subject: &str, version: &str, rest: &[&str]) -> Answer {
-        let found = self.find_version(subject, parse_version(version)?, self.request.flag("deleted"));
-        let entry = self.readable(subject, found)?;
+        let search_result = self.find_version(subject, parse_version(version)?, self.request.flag("deleted"));
+        let entry = self.readable(subject, search_result)?;
 
         match rest {
             [] => self.formatted(entry).map(Into::into),
@@ -76,13 +90,13 @@ impl Handler<'_> {
 
     pub(super) fn latest_with_metadata(&self, subject: &str) -> Answer {
         self.require(Action::Read, subject)?;
-        let deleted = self.request.flag("deleted");
-        self.find_version(subject, None, deleted)?;
+        let with_deleted = self.request.flag("deleted");
+        self.require_subject(subject, with_deleted)?;
 
-        let found = self.state.versions(subject, deleted).rfind(|entry| {
-            let mut wanted = self.request.parameters("key").zip(self.request.parameters("value"));
-            wanted.all(|(key, value)| entry.value.schema.property(key) == Some(value))
+        let latest_match = self.state.versions(subject, with_deleted).rfind(|entry| {
+            let mut wanted_properties = self.request.parameters("key").zip(self.request.parameters("value"));
+            wanted_properties.all(|(key, value)| entry.value.schema.property(key) == Some(value))
         });
-        self.formatted(found.ok_or_else(ApiError::no_schema)?).map(Into::into)
+        self.formatted(latest_match.ok_or_else(ApiError::no_schema)?).map(Into::into)
     }
 }
