@@ -20,6 +20,10 @@ use crate::RequestContext;
 static RECORDS_LOG: LazyLock<LogLimiter<[String; 3]>> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60), 100));
 /// A client id in the log is cut at this length.
 const CLIENT_ID_CHARACTERS: usize = 128;
+/// For an error that concerns no particular topic.
+const NO_TOPIC: &str = "";
+/// For an error that has no explanation besides its code.
+const NO_DETAIL: &str = "";
 
 /// The name of a topic that a request gives by name or by id. It is empty if there is no such topic.
 pub fn topic_name(services: &Services, name: &str, id: Uuid) -> String {
@@ -43,6 +47,17 @@ fn is_routine(error: ResponseError) -> bool {
 }
 
 impl RequestContext {
+    /// Counts the error code of a whole request.
+    pub(crate) fn count_request_error(&self, api: ApiKey, code: i16) {
+        self.count_error(api, code, NO_TOPIC, NO_DETAIL);
+    }
+
+    /// Counts the error code of one topic, or of one of its partitions.
+    pub(crate) fn count_topic_error(&self, api: ApiKey, code: i16, topic: &str) {
+        self.count_error(api, code, topic, NO_DETAIL);
+    }
+
+    /// Adds an error to the client's statistics. The code 0 and routine errors are ignored.
     pub(crate) fn count_error(&self, api: ApiKey, code: i16, topic: &str, detail: &str) {
         // Healthy members get UNKNOWN_MEMBER_ID here if the coordinator changes during a rebalance. A member that was really
         // removed also gets the error in other responses, where it is counted.
@@ -65,17 +80,16 @@ impl RequestContext {
             ResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
             _ => ResponseError::ClusterAuthorizationFailed,
         };
-        self.activity.count_error_on(format!("{api:?} {}", code_name(error)), denial.resource, &denial.name, "");
+        self.activity.count_error_on(format!("{api:?} {}", code_name(error)), denial.resource, &denial.name, NO_DETAIL);
     }
 
-    /// Counts the errors in the responses that applications depend on. Kafka's responses have no common field for them.
+    /// Counts the errors in the responses that applications depend on. Kafka's responses have no common error field, so each of
+    /// these types is tried in turn.
     pub(crate) fn count_errors_in(&self, api: ApiKey, response: &dyn Any) {
-        let count = |code, topic: &str| self.count_error(api, code, topic, "");
-
         macro_rules! count_top_level {
             ($($response:ty),*) => {
                 $(if let Some(response) = response.downcast_ref::<$response>() {
-                    count(response.error_code, "");
+                    self.count_request_error(api, response.error_code);
                 })*
             };
         }
@@ -93,7 +107,7 @@ impl RequestContext {
 
         if let Some(FindCoordinatorResponse { coordinators, .. }) = response.downcast_ref() {
             for coordinator in coordinators {
-                count(coordinator.error_code, "");
+                self.count_request_error(api, coordinator.error_code);
             }
         } else if let Some(MetadataResponse { topics, .. }) = response.downcast_ref() {
             for topic in topics {
@@ -102,13 +116,13 @@ impl RequestContext {
                 let is_streams_topic = name.ends_with("-repartition") || name.ends_with("-changelog");
                 let is_expected = is_streams_topic && topic.error_code == ResponseError::UnknownTopicOrPartition.code();
                 if !is_expected {
-                    count(topic.error_code, name);
+                    self.count_topic_error(api, topic.error_code, name);
                 }
             }
         } else if let Some(OffsetCommitResponse { topics, .. }) = response.downcast_ref() {
             for topic in topics {
                 for partition in &topic.partitions {
-                    count(partition.error_code, &topic.name);
+                    self.count_topic_error(api, partition.error_code, &topic.name);
                 }
             }
         }
@@ -118,14 +132,15 @@ impl RequestContext {
     pub fn report_refused(&self, services: &Services, topic: &str, error: ResponseError, message: &str) {
         let reason = match error {
             ResponseError::InvalidRecord | ResponseError::MessageTooLarge | ResponseError::CorruptMessage => message,
-            // The message quotes the record's timestamp.
+            // The original message is not used, because it quotes data of the record: its timestamp.
             ResponseError::InvalidTimestamp => "the topic's message.timestamp configs do not allow it",
             _ => {
                 // Denials have a counter of their own.
                 if error != ResponseError::TopicAuthorizationFailed && !is_routine(error) {
                     services.metrics.count_failed_batch();
                 }
-                return self.count_error(ApiKey::Produce, error.code(), topic, "");
+                self.count_topic_error(ApiKey::Produce, error.code(), topic);
+                return;
             }
         };
 

@@ -2,7 +2,8 @@
 //!
 //! They know the versions of requests, but no sockets. The state that they work on is in [`lockgate_services`].
 
-/// Defines the codec in the [`RequestHandler`] of an API whose last version comes from [`lockgate_messages::Newest`].
+/// Overrides decoding and encoding in a [`RequestHandler`], for an API whose newest version the crate `kafka_protocol` lacks.
+/// The wrapper [`lockgate_messages::Newest`] adds that version.
 macro_rules! newest_codec {
     () => {
         fn decode_request(request: &crate::EncodedRequest) -> Result<Self, crate::ProtocolError> {
@@ -59,7 +60,7 @@ pub struct RequestContext {
     pub listener: Arc<str>,
     /// Host and port that this listener advertises.
     pub advertised: (StrBytes, i32),
-    /// The late leases that [`dispatch()`] or its caller has waited for.
+    /// The proof that this broker still owned its shards when the request arrived. [`dispatch()`] or its caller fills it in.
     pub leases: ConfirmedLeases,
 }
 

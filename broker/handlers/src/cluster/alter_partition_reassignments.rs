@@ -2,6 +2,7 @@
 //! in the list only have to exist, because Lockgate's partitions have no replicas.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -43,25 +44,27 @@ impl RequestHandler for AlterPartitionReassignmentsRequest {
     ) -> AlterPartitionReassignmentsResponse {
         let AuthorizedRequest { request, access, .. } = request;
         let membership = &services.cluster.membership;
-        let mut checked = Vec::new();
+        // One entry for each partition, in the order of the request.
+        let mut reassignments = Vec::new();
         for topic in &request.topics {
-            checked
-                .extend(topic.partitions.iter().map(|partition| check(membership, access.image(), topic, partition)));
+            for partition in &topic.partitions {
+                reassignments.push(check(membership, access.image(), topic, partition));
+            }
         }
 
         if membership.is_single_broker() {
             // The only valid target is this broker, which has the partition already.
-            let results = checked.into_iter().map(|reassignment| match reassignment?.broker {
+            let results = reassignments.into_iter().map(|reassignment| match reassignment?.broker {
                 Some(_) => Ok(()),
                 None => Err(refusal(MoveRefusal::NotInProgress)),
             });
             return response(&request, results);
         }
 
-        let reassigned = reassign(services, context, &checked).await;
-        audit(services, context, &request, &reassigned);
+        let outcome = reassign(services, context, &reassignments).await;
+        audit(services, context, &request, &outcome);
 
-        match reassigned {
+        match outcome {
             Ok(results) => response(&request, results.into_iter()),
             Err(error) => request_error(&request, (error.code(), error.to_string())),
         }
@@ -77,17 +80,18 @@ fn audit(
     services: &Services,
     context: &RequestContext,
     request: &AlterPartitionReassignmentsRequest,
-    reassigned: &Result<Vec<Result<(), Refusal>>, MoveError>,
+    outcome: &Result<Vec<Result<(), Refusal>>, MoveError>,
 ) {
-    let requested = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
-    for (at, (topic, partition)) in requested.enumerate() {
+    let partitions =
+        request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)));
+    for (position, (topic, partition)) in partitions.enumerate() {
         let to = match partition.replicas.as_deref() {
             Some([first, ..]) => first.0.to_string(),
             _ => "cancel".to_owned(),
         };
         let resource = format!("Topic:{} partition={} broker={to}", topic.name.as_str(), partition.partition_index);
-        let error = match reassigned {
-            Ok(results) => results.get(at).and_then(|result| result.as_ref().err()).map(|(code, _)| *code),
+        let error = match outcome {
+            Ok(results) => results.get(position).and_then(|result| result.as_ref().err()).map(|(code, _)| *code),
             Err(error) => Some(error.code()),
         };
         services.audit().log_result(&context.session, "AlterPartitionReassignments", &resource, error);
@@ -127,44 +131,54 @@ fn check(
     Ok(Reassignment { partition, broker: Some(broker) })
 }
 
-/// Starts the valid reassignments in one catalog change.
+/// Starts the valid reassignments in one catalog change. Returns a result for each, or an error that concerns them all.
 async fn reassign(
     services: &Services,
     context: &RequestContext,
-    checked: &[Result<Reassignment, Refusal>],
+    reassignments: &[Result<Reassignment, Refusal>],
 ) -> Result<Vec<Result<(), Refusal>>, MoveError> {
-    let brokers = checked.iter().flatten().filter_map(|reassignment| reassignment.broker).collect();
+    let brokers = reassignments.iter().flatten().filter_map(|reassignment| reassignment.broker).collect();
     let view = services.cluster.provide_shards(&brokers).await?;
     let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
     let reason = format!("requested by {principal}");
 
-    let partitions = checked.iter().flatten().map(|reassignment| reassignment.partition).collect();
+    let partitions = reassignments.iter().flatten().map(|reassignment| reassignment.partition).collect();
     let start_move = services.cluster.admit_moves(partitions).await;
-    let offline = damage::offline_shards(services, &view).await;
+    let damage_by_shard = damage::offline_shards(services, &view).await;
 
-    let planned = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
-        checked
+    let planning = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
+        reassignments
             .iter()
             .map(|reassignment| {
                 let Reassignment { partition, broker } = reassignment.clone()?;
                 let reason = reason.clone();
                 let Some(broker) = broker else { return plan.cancel(partition, reason).map_err(refusal) };
 
-                if let Some(damage) = image.shard_of(partition).and_then(|shard| offline.get(&shard)) {
-                    return Err(refusal(MoveRefusal::Damaged(damage.clone())));
-                }
-
-                let to = choose_shard(image, &view, partition, broker).ok_or_else(|| {
-                    let message =
-                        format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");
-                    (ResponseError::BrokerNotAvailable, message)
-                })?;
+                let to = target_shard(image, &view, &damage_by_shard, partition, broker)?;
                 start_move(plan, &MoveRequest { partition, to, cause: MoveCause::Reassignment, reason })
                     .map_err(refusal)
             })
             .collect()
     });
-    planned.await
+    planning.await
+}
+
+/// The shard to move the partition to. Fails if its current shard is damaged, or if `broker` has no shard.
+fn target_shard(
+    image: &CatalogImage,
+    view: &View,
+    damage_by_shard: &BTreeMap<u32, String>,
+    partition: PartitionId,
+    broker: BrokerId,
+) -> Result<u32, Refusal> {
+    if let Some(damage) = image.shard_of(partition).and_then(|shard| damage_by_shard.get(&shard)) {
+        return Err(refusal(MoveRefusal::Damaged(damage.clone())));
+    }
+
+    choose_shard(image, view, partition, broker).ok_or_else(|| {
+        let message = format!("broker {broker} got no shard in time; see `lockgate cluster status`, and try again");
+        (ResponseError::BrokerNotAvailable, message)
+    })
 }
 
 /// Chooses one of the broker's shards: the one that the partition is in or is moving to, or else the fullest one.
@@ -178,8 +192,8 @@ fn choose_shard(image: &CatalogImage, view: &View, partition: PartitionId, broke
     }
 
     // Among equally full shards, the lowest number wins.
-    let owned = view.shards.iter().filter(|(_, shard)| shard.owner == broker).map(|(number, _)| *number);
-    owned.max_by_key(|shard| (image.shard_loads.get(shard), Reverse(*shard)))
+    let broker_shards = view.shards.iter().filter(|(_, shard)| shard.owner == broker).map(|(number, _)| *number);
+    broker_shards.max_by_key(|shard| (image.shard_loads.get(shard), Reverse(*shard)))
 }
 
 fn refusal(refusal: MoveRefusal) -> Refusal {

@@ -1,4 +1,6 @@
-//! Runs Lockgate's own [`Command`]s. A handler gets only those that have passed their guard.
+//! Runs Lockgate's own [`Command`]s, which arrive as JSON in tagged fields of DescribeCluster.
+//!
+//! A *guard* is the right that a command needs. Each type of command has one, and may need a further one depending on its content.
 
 use std::future::ready;
 
@@ -52,11 +54,12 @@ pub(crate) async fn respond(
 
 async fn finalize(services: &Services, access: &Access) -> Result<Vec<String>, ControlError> {
     let entry = services.audit().begin(access.session(), "FinalizeUpgrade", format!("Cluster:{CLUSTER_NAME}"));
-    let finalized = services.cluster.finalize().await;
-    entry.end(finalized.as_ref().err().map(|error| error.code));
-    finalized
+    let result = services.cluster.finalize().await;
+    entry.end(result.as_ref().err().map(|error| error.code));
+    result
 }
 
+/// Authorizes and parses a command, passes it to `handle`, and encodes the response as JSON.
 async fn run<C: Command, F>(access: &Access, field: &[u8], handle: impl FnOnce(C) -> F) -> Result<Bytes, ControlError>
 where
     F: Future<Output = Result<C::Response, ControlError>>,

@@ -1,4 +1,5 @@
-//! Commands about the cluster that travel in tagged fields of ElectLeaders, and the results in those of DescribeCluster.
+//! Lockgate's commands to drain or forget a broker, to rotate a secret, and to rebalance. They travel in tagged fields of
+//! ElectLeaders. Other commands travel in DescribeCluster, and use only [`with_result`] from here.
 
 use bytes::Bytes;
 use kafka_protocol::messages::{DescribeClusterResponse, ElectLeadersRequest, ElectLeadersResponse};
@@ -53,20 +54,9 @@ pub(super) async fn execute_cluster_command(
 ) -> Option<ElectLeadersResponse> {
     let result = match command_field(request)? {
         CommandField::Drain(field) => drain(control, field).await.map(|()| Bytes::new()),
-        CommandField::Forget(field) => match std::str::from_utf8(field) {
-            Ok(address) => control.forget_broker(address).await.map(|()| Bytes::new()),
-            Err(_) => Err(invalid(format!("tagged field {FORGET_TAG} must be a broker address"))),
-        },
-        CommandField::Rotate(field) => match serde_json::from_slice(field) {
-            Ok(rotation) => control.rotate(rotation).await,
-            Err(error) => Err(invalid(format!("tagged field {ROTATION_TAG} is not a valid rotation request: {error}"))),
-        },
-        CommandField::Rebalance(field) => match serde_json::from_slice(field) {
-            Ok(RebalanceRequest { dry_run }) => control.rebalance(dry_run).await,
-            Err(error) => {
-                Err(invalid(format!("tagged field {REBALANCE_TAG} is not a valid rebalance request: {error}")))
-            }
-        },
+        CommandField::Forget(field) => forget(control, field).await.map(|()| Bytes::new()),
+        CommandField::Rotate(field) => rotate(control, field).await,
+        CommandField::Rebalance(field) => rebalance(control, field).await,
     };
 
     let (code, field) = match result {
@@ -100,6 +90,27 @@ pub(super) fn audited_command(request: &ElectLeadersRequest) -> Option<(&'static
             ("Rebalance", cluster)
         }
     })
+}
+
+async fn forget(control: &dyn ClusterControl, field: &[u8]) -> Result<(), ControlError> {
+    match std::str::from_utf8(field) {
+        Ok(address) => control.forget_broker(address).await,
+        Err(_) => Err(invalid(format!("tagged field {FORGET_TAG} must be a broker address"))),
+    }
+}
+
+async fn rotate(control: &dyn ClusterControl, field: &[u8]) -> Result<Bytes, ControlError> {
+    match serde_json::from_slice(field) {
+        Ok(rotation) => control.rotate(rotation).await,
+        Err(error) => Err(invalid(format!("tagged field {ROTATION_TAG} is not a valid rotation request: {error}"))),
+    }
+}
+
+async fn rebalance(control: &dyn ClusterControl, field: &[u8]) -> Result<Bytes, ControlError> {
+    match serde_json::from_slice(field) {
+        Ok(RebalanceRequest { dry_run }) => control.rebalance(dry_run).await,
+        Err(error) => Err(invalid(format!("tagged field {REBALANCE_TAG} is not a valid rebalance request: {error}"))),
+    }
 }
 
 async fn drain(control: &dyn ClusterControl, field: &[u8]) -> Result<(), ControlError> {

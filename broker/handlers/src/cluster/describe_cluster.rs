@@ -16,6 +16,8 @@ use crate::{RequestContext, RequestHandler};
 /// Types of endpoints (KIP-919). Version 0 has no type and means brokers.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
+/// Kafka's value for authorized operations that the client has not asked for.
+const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// The error for clients that ask for controllers: this is a broker.
 fn endpoint_type_error(endpoint_type: i8) -> Option<(ResponseError, String)> {
@@ -71,8 +73,11 @@ impl RequestHandler for DescribeClusterRequest {
                     .with_port(node.port)
                     .with_rack(node.rack)
             });
-        let operations =
-            if request.include_cluster_authorized_operations { access.cluster_operations() } else { i32::MIN };
+        let operations = if request.include_cluster_authorized_operations {
+            access.cluster_operations()
+        } else {
+            OPERATIONS_OMITTED
+        };
         let response = response
             .with_controller_id(BrokerId(services.cluster.membership.controller(&context.listener)))
             .with_brokers(brokers.collect())

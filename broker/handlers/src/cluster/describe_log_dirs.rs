@@ -56,7 +56,7 @@ fn topic_sizes(
         indexes
     });
 
-    let mut described = Vec::new();
+    let mut descriptions = Vec::new();
     for topic in image.topics.values() {
         let indexes: Vec<i32> = match &requested {
             None => (0..topic.partitions).collect(),
@@ -73,10 +73,10 @@ fn topic_sizes(
 
         if !partitions.is_empty() {
             let name = wire_topic(topic.name.as_str());
-            described.push(DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions));
+            descriptions.push(DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions));
         }
     }
-    described
+    descriptions
 }
 
 fn bytes_as_i64(count: u64) -> i64 {

@@ -1,4 +1,5 @@
-//! ListPartitionReassignments: the moves in progress, each from the owner of its source to the owner of its target.
+//! ListPartitionReassignments: the moves of partitions between shards that are in progress. Each is shown as a reassignment
+//! between the brokers that own the two shards.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -32,11 +33,13 @@ impl RequestHandler for ListPartitionReassignmentsRequest {
         });
 
         let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for running in image.moves.running.values() {
-            if requested.as_ref().is_none_or(|requested| requested.contains(&(running.topic, running.index)))
-                && let Some(topic) = image.topic_by_id(running.topic)
-            {
-                topics.entry(topic.name.as_str()).or_default().push(describe(&services.cluster.membership, running));
+        for partition_move in image.moves.running.values() {
+            let is_requested = requested
+                .as_ref()
+                .is_none_or(|partitions| partitions.contains(&(partition_move.topic, partition_move.index)));
+            if is_requested && let Some(topic) = image.topic_by_id(partition_move.topic) {
+                let reassignment = describe(&services.cluster.membership, partition_move);
+                topics.entry(topic.name.as_str()).or_default().push(reassignment);
             }
         }
 
@@ -64,17 +67,19 @@ impl RequestHandler for ListPartitionReassignmentsRequest {
 }
 
 /// A shard without an owner has no broker to show. Between two shards of one broker, no replica is added or removed.
-fn describe(membership: &Membership, running: &PartitionMove) -> OngoingPartitionReassignment {
+fn describe(membership: &Membership, partition_move: &PartitionMove) -> OngoingPartitionReassignment {
     let owner = |shard| membership.leader(shard).map(|owner| BrokerId(owner.id));
-    // A cancelled move returns from its target.
-    let from = if running.destination() == running.from { running.to } else { running.from };
-    let from = owner(from);
-    let to = owner(running.destination());
-    let (adding, removing) = if from == to { (None, None) } else { (to, from) };
+    // A cancelled move runs backwards, from its target to its source.
+    let is_cancelled = partition_move.destination() == partition_move.from;
+    let old_broker = owner(if is_cancelled { partition_move.to } else { partition_move.from });
+    let new_broker = owner(partition_move.destination());
 
-    OngoingPartitionReassignment::default()
-        .with_partition_index(running.index)
-        .with_replicas(to.into_iter().chain(removing).collect())
-        .with_adding_replicas(adding.into_iter().collect())
-        .with_removing_replicas(removing.into_iter().collect())
+    let reassignment = OngoingPartitionReassignment::default().with_partition_index(partition_move.index);
+    if old_broker == new_broker {
+        return reassignment.with_replicas(Vec::from_iter(new_broker));
+    }
+    reassignment
+        .with_replicas(new_broker.into_iter().chain(old_broker).collect())
+        .with_adding_replicas(Vec::from_iter(new_broker))
+        .with_removing_replicas(Vec::from_iter(old_broker))
 }

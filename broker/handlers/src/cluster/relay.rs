@@ -45,7 +45,7 @@ pub(crate) async fn relay(
     if !PeerApi::may_be_relayed(api_key) {
         return Err(invalid(format!("API key {api_key} is only for requests between brokers")));
     }
-    // The session needs room in the message, too.
+    // Allow only half of a peer message, because that message also has to carry the client's session.
     if field.len() > limits::PEER_REQUEST_BYTES / 2 {
         return Err(invalid(format!("a request of {} bytes is too large to relay to another broker", field.len())));
     }
@@ -70,8 +70,8 @@ pub async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) ->
     }
 
     let RelayedRequest { session, api_key, version, body } = request;
-    let known = APIS.iter().find(|api| api.key as i16 == api_key && api.relay == Relay::Allowed);
-    let Some(api) = known.filter(|api| api.supports(version)) else {
+    let relayable_api = APIS.iter().find(|api| api.key as i16 == api_key && api.relay == Relay::Allowed);
+    let Some(api) = relayable_api.filter(|api| api.supports(version)) else {
         return Err(format!("API key {api_key} version {version} cannot be relayed"));
     };
 
@@ -88,7 +88,8 @@ pub async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) ->
         leases: ConfirmedLeases::NONE,
     };
 
-    let throttled = dispatch(services, context, request, None::<()>).await.map_err(|error| error.to_string())?;
+    let no_memory_permit = None::<()>;
+    let answer = dispatch(services, context, request, no_memory_permit).await.map_err(|error| error.to_string())?;
     let header_version = api.key.response_header_version(version);
-    throttled.response.into_body(header_version).ok_or_else(|| "a file-backed response cannot be relayed".to_owned())
+    answer.response.into_body(header_version).ok_or_else(|| "a file-backed response cannot be relayed".to_owned())
 }

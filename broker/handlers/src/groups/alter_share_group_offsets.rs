@@ -1,13 +1,18 @@
 //! AlterShareGroupOffsets: sets start offsets of a share group without members. The response waits until they are
 //! durable.
 
+use std::sync::Arc;
+
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use kafka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_catalog::Topic;
 use lockgate_coordinator::group::{GroupError, StartOffset};
+use lockgate_coordinator::runtime::Requester;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
 
@@ -25,52 +30,25 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
 
         let mut responses = Vec::new();
         let mut offsets = Vec::new();
-        let denied = denied.into_iter().map(|topic| (topic, Err(ResponseError::TopicAuthorizationFailed)));
-        let allowed = request.topics.into_iter().map(|topic| {
-            let known = access.image().topic(&topic.topic_name).ok_or(ResponseError::UnknownTopicOrPartition);
-            (topic, known)
-        });
-        for (topic, known) in denied.chain(allowed) {
-            let partitions = topic.partitions.iter().map(|partition| {
-                let index = partition.partition_index;
-                let checked = match known {
-                    Ok(known) if (0..known.partitions).contains(&index) => {
-                        offsets.push(StartOffset { topic: known.id, partition: index, offset: partition.start_offset });
-                        Ok(())
-                    }
-                    Ok(_) => Err(ResponseError::UnknownTopicOrPartition),
-                    Err(error) => Err(error),
-                };
-                AlterShareGroupOffsetsResponsePartition::default()
-                    .with_partition_index(index)
-                    .with_error_code(error_code(&checked))
-                    .with_error_message(checked.err().map(error_message))
-            });
-
-            let response = AlterShareGroupOffsetsResponseTopic::default().with_partitions(partitions.collect());
-            let id = known.map(|known| known.id).unwrap_or_default();
-            responses.push(response.with_topic_name(topic.topic_name).with_topic_id(id));
+        for topic in denied {
+            responses.push(check_topic(topic, Err(ResponseError::TopicAuthorizationFailed), &mut offsets));
+        }
+        for topic in request.topics {
+            let catalog_topic = access.image().topic(&topic.topic_name).ok_or(ResponseError::UnknownTopicOrPartition);
+            responses.push(check_topic(topic, catalog_topic, &mut offsets));
         }
 
         let group = owned_str(&request.group_id);
-        let altered = async {
-            if !offsets.is_empty() {
-                services.prepare_share_group(&group, &context.leases).await?;
-            }
-            let altered = services.groups.alter_share_offsets(&requester, &group, &offsets);
-            services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, altered).await
-        };
-
         let topics: Vec<_> = responses.iter().map(|topic| topic.topic_name.as_str()).collect();
         let entry = services.audit().begin(
             &context.session,
             "AlterShareGroupOffsets",
             format!("Group:{group} topics={topics:?}"),
         );
-        let altered = altered.await;
-        entry.end(altered.as_ref().err().map(|error| error.code));
+        let result = store_offsets(services, context, &requester, &group, &offsets).await;
+        entry.end(result.as_ref().err().map(|error| error.code));
 
-        match altered {
+        match result {
             Ok(()) => AlterShareGroupOffsetsResponse::default().with_responses(responses),
             Err(error) => error_response(error),
         }
@@ -79,6 +57,53 @@ impl RequestHandler for AlterShareGroupOffsetsRequest {
     fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> AlterShareGroupOffsetsResponse {
         error_response(refusal.0.into())
     }
+}
+
+/// Adds the topic's valid partitions to `offsets`. Returns the response that the topic gets if they can be stored.
+fn check_topic(
+    topic: AlterShareGroupOffsetsRequestTopic,
+    catalog_topic: Result<&Arc<Topic>, ResponseError>,
+    offsets: &mut Vec<StartOffset>,
+) -> AlterShareGroupOffsetsResponseTopic {
+    let topic_id = catalog_topic.map(|topic| topic.id).unwrap_or_default();
+
+    let mut partitions = Vec::with_capacity(topic.partitions.len());
+    for partition in &topic.partitions {
+        let index = partition.partition_index;
+        let result = match catalog_topic {
+            Ok(topic) if (0..topic.partitions).contains(&index) => Ok(()),
+            Ok(_) => Err(ResponseError::UnknownTopicOrPartition),
+            Err(error) => Err(error),
+        };
+        if result.is_ok() {
+            offsets.push(StartOffset { topic: topic_id, partition: index, offset: partition.start_offset });
+        }
+
+        let response = AlterShareGroupOffsetsResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(error_code(&result))
+            .with_error_message(result.err().map(error_message));
+        partitions.push(response);
+    }
+
+    AlterShareGroupOffsetsResponseTopic::default()
+        .with_topic_name(topic.topic_name)
+        .with_topic_id(topic_id)
+        .with_partitions(partitions)
+}
+
+async fn store_offsets(
+    services: &Services,
+    context: &RequestContext,
+    requester: &Requester,
+    group: &Arc<str>,
+    offsets: &[StartOffset],
+) -> Result<(), GroupError> {
+    if !offsets.is_empty() {
+        services.prepare_share_group(group, &context.leases).await?;
+    }
+    let alteration = services.groups.alter_share_offsets(requester, group, offsets);
+    services.cluster.as_coordinator(CoordinatorKey::Group(group), &context.leases, alteration).await
 }
 
 fn error_response(error: GroupError) -> AlterShareGroupOffsetsResponse {

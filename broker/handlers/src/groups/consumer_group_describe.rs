@@ -40,18 +40,19 @@ impl RequestHandler for ConsumerGroupDescribeRequest {
                 continue;
             }
 
-            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
-                services.groups.describe_consumer_group(&group)
-            });
-            let mut described = match found {
+            let description =
+                services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
+                    services.groups.describe_consumer_group(&group)
+                });
+            let mut group_response = match description {
                 Ok(description) => group_description(group, description, &access, context.version),
                 Err(error) => group_error(group, error),
             };
-            if request.include_authorized_operations && described.error_code == 0 {
-                described.authorized_operations =
-                    access.authorized_operations(ResourceType::Group, &described.group_id);
+            if request.include_authorized_operations && group_response.error_code == 0 {
+                group_response.authorized_operations =
+                    access.authorized_operations(ResourceType::Group, &group_response.group_id);
             }
-            groups.push(described);
+            groups.push(group_response);
         }
 
         groups
@@ -72,14 +73,15 @@ fn group_description(
     version: i16,
 ) -> DescribedGroup {
     let image = access.image();
-    let members: Vec<_> = description.members.into_iter().map(|found| member(found, image, version)).collect();
+    let members: Vec<_> =
+        description.members.into_iter().map(|description| member(description, image, version)).collect();
 
-    let assigned = members
+    let assigned_topics = members
         .iter()
         .flat_map(|member| [&member.assignment, &member.target_assignment])
         .flat_map(|assignment| &assignment.topic_partitions)
         .map(|topic| &topic.topic_name);
-    let topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned);
+    let topics = members.iter().flat_map(|member| &member.subscribed_topic_names).chain(assigned_topics);
     if let Err(error) = check_described_topics(access, topics.map(|topic| &topic.0)) {
         return group_error(group, error);
     }
@@ -105,30 +107,30 @@ pub(crate) fn check_described_topics<'a>(
     Err(GroupError { code: ResponseError::TopicAuthorizationFailed, message: message.to_owned() })
 }
 
-fn member(found: ConsumerGroupMemberDescription, image: &CatalogImage, version: i16) -> Member {
-    let kind = if found.is_classic { CLASSIC } else { CONSUMER };
+fn member(description: ConsumerGroupMemberDescription, image: &CatalogImage, version: i16) -> Member {
+    let kind = if description.is_classic { CLASSIC } else { CONSUMER };
     Member::default()
-        .with_member_id(wire_str(&found.id))
-        .with_instance_id(wire_optional_str(&found.instance))
-        .with_rack_id(wire_optional_str(&found.rack))
-        .with_member_epoch(found.epoch)
-        .with_client_id(wire_str(&found.client_id))
-        .with_client_host(wire_str(&found.client_host))
-        .with_subscribed_topic_names(found.names.iter().map(|name| wire_topic(name)).collect())
-        .with_subscribed_topic_regex(wire_optional_str(&found.regex))
-        .with_assignment(assignment(found.assignment, image))
-        .with_target_assignment(assignment(found.target, image))
+        .with_member_id(wire_str(&description.id))
+        .with_instance_id(wire_optional_str(&description.instance))
+        .with_rack_id(wire_optional_str(&description.rack))
+        .with_member_epoch(description.epoch)
+        .with_client_id(wire_str(&description.client_id))
+        .with_client_host(wire_str(&description.client_host))
+        .with_subscribed_topic_names(description.names.iter().map(|name| wire_topic(name)).collect())
+        .with_subscribed_topic_regex(wire_optional_str(&description.regex))
+        .with_assignment(assignment(description.assignment, image))
+        .with_target_assignment(assignment(description.target, image))
         .with_member_type(if version >= MEMBER_TYPE { kind } else { UNKNOWN })
 }
 
 /// Deleted topics are left out, because they have no name.
 fn assignment(partitions: TopicIdPartitions, image: &CatalogImage) -> Assignment {
-    let named = partitions.into_iter().filter_map(|(id, partitions)| {
+    let topics = partitions.into_iter().filter_map(|(id, partitions)| {
         let name = image.topic_names.get(&id)?;
         let topic = TopicPartitions::default().with_topic_id(id).with_topic_name(wire_topic(name.as_str()));
         Some(topic.with_partitions(partitions))
     });
-    Assignment::default().with_topic_partitions(named.collect())
+    Assignment::default().with_topic_partitions(topics.collect())
 }
 
 fn group_error(group: GroupId, error: GroupError) -> DescribedGroup {

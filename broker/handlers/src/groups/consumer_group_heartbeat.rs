@@ -81,10 +81,10 @@ fn heartbeat_response(result: ConsumerHeartbeatResponse) -> ConsumerGroupHeartbe
         .with_assignment(assignment)
 }
 
-fn error_response(refused: GroupError) -> ConsumerGroupHeartbeatResponse {
+fn error_response(error: GroupError) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse::default()
-        .with_error_code(refused.code.code())
-        .with_error_message(Some(wire_str(&refused.message)))
+        .with_error_code(error.code.code())
+        .with_error_message(Some(wire_str(&error.message)))
 }
 
 #[cfg(test)]

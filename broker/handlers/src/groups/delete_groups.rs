@@ -26,8 +26,9 @@ impl RequestHandler for DeleteGroupsRequest {
     ) -> DeleteGroupsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let requester = &requester(&access);
-        let refused = denied.into_iter().map(|group| group_result(group, Err(ResponseError::GroupAuthorizationFailed)));
-        let mut results: Vec<_> = refused.collect();
+        let denied_results =
+            denied.into_iter().map(|group| group_result(group, Err(ResponseError::GroupAuthorizationFailed)));
+        let mut results: Vec<_> = denied_results.collect();
 
         let mut groups = request.groups_names;
         let mut seen = HashSet::new();
@@ -37,9 +38,9 @@ impl RequestHandler for DeleteGroupsRequest {
             let id = owned_str(&group);
             let entry = services.audit().begin(&context.session, "DeleteGroups", format!("Group:{id}"));
             let deletion = services.groups.delete_group(requester, &id);
-            let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&id), &context.leases, deletion).await;
-            entry.end(deleted.err());
-            group_result(group, deleted)
+            let result = services.cluster.as_coordinator(CoordinatorKey::Group(&id), &context.leases, deletion).await;
+            entry.end(result.err());
+            group_result(group, result)
         });
         results.extend(deletions.buffered(DELETIONS_AT_ONCE).collect::<Vec<_>>().await);
         DeleteGroupsResponse::default().with_results(results)

@@ -27,25 +27,25 @@ impl RequestHandler for DeleteShareGroupOffsetsRequest {
         let topics: Vec<_> = request.topics.iter().map(|topic| topic.topic_name.as_str()).collect();
         let resource = format!("Group:{} topics={topics:?}", request.group_id.as_str());
         let entry = services.audit().begin(&context.session, "DeleteShareGroupOffsets", resource);
-        let deleted =
+        let result =
             services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, deletion).await;
-        entry.end(deleted.as_ref().err().map(|error| error.code));
-        let deleted = match deleted {
-            Ok(deleted) => deleted,
+        entry.end(result.as_ref().err().map(|error| error.code));
+        let deleted_ids = match result {
+            Ok(deleted_ids) => deleted_ids,
             Err(error) => return error_response(error),
         };
 
-        let refused =
+        let denied_results =
             denied.into_iter().map(|topic| topic_error(topic.topic_name, ResponseError::TopicAuthorizationFailed));
         let results = request.topics.into_iter().map(|topic| match id_of(&topic.topic_name) {
-            Some(id) if deleted.contains(&id) => {
+            Some(id) if deleted_ids.contains(&id) => {
                 DeleteShareGroupOffsetsResponseTopic::default().with_topic_name(topic.topic_name).with_topic_id(id)
             }
             Some(_) => topic_error(topic.topic_name, ResponseError::UnknownTopicOrPartition)
                 .with_error_message(Some(StrBytes::from_static_str("There is no offset information to delete."))),
             None => topic_error(topic.topic_name, ResponseError::UnknownTopicOrPartition),
         });
-        DeleteShareGroupOffsetsResponse::default().with_responses(refused.chain(results).collect())
+        DeleteShareGroupOffsetsResponse::default().with_responses(denied_results.chain(results).collect())
     }
 
     fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> DeleteShareGroupOffsetsResponse {

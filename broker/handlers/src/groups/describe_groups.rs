@@ -26,26 +26,26 @@ impl RequestHandler for DescribeGroupsRequest {
     ) -> DescribeGroupsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
-        let named = request.groups.into_iter().filter(|group| seen.insert(group.clone()));
+        let distinct_ids = request.groups.into_iter().filter(|group| seen.insert(group.clone()));
 
-        let described_groups = named.map(|group| {
-            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
+        let described_groups = distinct_ids.map(|group| {
+            let lookup = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
                 services.groups.describe(&group)
             });
-            let described = match found {
+            let group_response = match lookup {
                 Ok(description) => group_description(group, description),
                 Err(ResponseError::GroupIdNotFound) => not_found(group, context.version),
                 Err(error) => group_error(group, error),
             };
-            if request.include_authorized_operations && described.error_code == 0 {
-                let operations = access.authorized_operations(ResourceType::Group, &described.group_id);
-                return described.with_authorized_operations(operations);
+            if request.include_authorized_operations && group_response.error_code == 0 {
+                let operations = access.authorized_operations(ResourceType::Group, &group_response.group_id);
+                return group_response.with_authorized_operations(operations);
             }
-            described
+            group_response
         });
 
-        let refused = denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
-        DescribeGroupsResponse::default().with_groups(described_groups.chain(refused).collect())
+        let denied_groups = denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
+        DescribeGroupsResponse::default().with_groups(described_groups.chain(denied_groups).collect())
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DescribeGroupsResponse {

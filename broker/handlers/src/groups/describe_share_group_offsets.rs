@@ -33,9 +33,9 @@ impl RequestHandler for DescribeShareGroupOffsetsRequest {
         request: AuthorizedRequest<Self>,
     ) -> DescribeShareGroupOffsetsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let refused =
+        let denied_groups =
             denied.groups.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed));
-        let mut groups: Vec<_> = refused.collect();
+        let mut groups: Vec<_> = denied_groups.collect();
 
         let mut denied_topics: HashMap<_, _> = denied.topics.into_iter().collect();
         let mut seen = HashSet::new();
@@ -82,55 +82,59 @@ async fn describe(
         offsets.iter().map(|offset| (PartitionId { topic: offset.topic, index: offset.partition }, offset)).collect();
 
     // Only partitions that have a start offset have a lag, so only their end offsets are looked up.
-    let mut started = BTreeSet::new();
-    for requested in &topics {
-        let Some(topic) = image.topic(&requested.topic_name) else { continue };
-        for &index in &requested.partitions {
+    let mut started_partitions = BTreeSet::new();
+    for requested_topic in &topics {
+        let Some(topic) = image.topic(&requested_topic.topic_name) else { continue };
+        for &index in &requested_topic.partitions {
             let partition = PartitionId { topic: topic.id, index };
             if offsets.get(&partition).is_some_and(|offset| offset.snapshot.is_some()) {
-                started.insert(partition);
+                started_partitions.insert(partition);
             }
         }
     }
-    let ends = end_offsets(&services.cluster, image, context, started).await;
+    let high_watermarks = end_offsets(&services.cluster, image, context, started_partitions).await;
 
-    let described = topics.into_iter().map(|topic| {
-        let id = image.topic(&topic.topic_name).map(|known| known.id).unwrap_or_default();
+    let topic_responses = topics.into_iter().map(|topic| {
+        let id = image.topic(&topic.topic_name).map(|catalog_topic| catalog_topic.id).unwrap_or_default();
         let partitions = topic.partitions.iter().map(|&index| {
             let partition = PartitionId { topic: id, index };
-            partition_response(partition, offsets.get(&partition).copied(), &ends)
+            partition_response(partition, offsets.get(&partition).copied(), &high_watermarks)
         });
         ResponseTopic::default()
             .with_partitions(partitions.collect())
             .with_topic_name(topic.topic_name)
             .with_topic_id(id)
     });
-    Ok(described.collect())
+    Ok(topic_responses.collect())
 }
 
 /// The group's topics that the client may see. They are described if the request lists no topics.
 fn visible_topics(offsets: &[ShareOffset], access: &Access) -> Vec<DescribeShareGroupOffsetsRequestTopic> {
     let mut topics = Vec::new();
-    for of_topic in offsets.chunk_by(|a, b| a.topic == b.topic) {
-        if let Some(name) = access.image().topic_names.get(&of_topic[0].topic)
+    for topic_offsets in offsets.chunk_by(|a, b| a.topic == b.topic) {
+        if let Some(name) = access.image().topic_names.get(&topic_offsets[0].topic)
             && access.sees_topic(name.as_str())
         {
             let topic = DescribeShareGroupOffsetsRequestTopic::default()
                 .with_topic_name(wire_topic(name.as_str()))
-                .with_partitions(of_topic.iter().map(|offset| offset.partition).collect());
+                .with_partitions(topic_offsets.iter().map(|offset| offset.partition).collect());
             topics.push(topic);
         }
     }
     topics
 }
 
-fn partition_response(id: PartitionId, offset: Option<&ShareOffset>, ends: &EndOffsets) -> ResponsePartition {
+fn partition_response(
+    id: PartitionId,
+    offset: Option<&ShareOffset>,
+    high_watermarks: &EndOffsets,
+) -> ResponsePartition {
     let response = without_offset(id.index).with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch));
     let Some(snapshot) = offset.and_then(|offset| offset.snapshot.as_ref()) else { return response };
     let response = response.with_start_offset(snapshot.start_offset());
 
     // If the leader is unavailable, only the lag is left out. With an error, clients would drop the whole partition.
-    let Some(&end_offset) = ends.get(&id) else { return response };
+    let Some(&end_offset) = high_watermarks.get(&id) else { return response };
     // The range starts at 0 because, as in Kafka, deleted records count as lag until the group has fetched again.
     response.with_lag(snapshot.lag(0..end_offset))
 }

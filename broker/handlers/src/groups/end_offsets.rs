@@ -21,6 +21,8 @@ use crate::records::list_offsets::LATEST;
 
 /// The version of ListOffsets that other brokers are asked with. All releases have it.
 const VERSION: i16 = 6;
+/// The replica id with which clients, as opposed to Kafka's followers, send ListOffsets.
+const CONSUMER_REPLICA_ID: BrokerId = BrokerId(-1);
 
 /// A partition whose leader is not available is missing.
 pub(crate) type EndOffsets = HashMap<PartitionId, i64>;
@@ -32,32 +34,35 @@ pub(crate) async fn end_offsets(
     context: &RequestContext,
     partitions: BTreeSet<PartitionId>,
 ) -> EndOffsets {
-    let mut found = EndOffsets::new();
-    let mut remote: HashMap<Address, BTreeMap<&str, Vec<i32>>> = HashMap::new();
+    let mut offsets = EndOffsets::new();
+    let mut partitions_by_peer: HashMap<Address, BTreeMap<&str, Vec<i32>>> = HashMap::new();
     for id in partitions {
         let Some(topic) = image.topic_by_id(id.topic) else { continue };
         match cluster.leader_location(topic, id.index) {
             LeaderLocation::ThisBroker => {
                 if let Ok(end) = local_end_offset(cluster, context, topic, id.index) {
-                    found.insert(id, end);
+                    offsets.insert(id, end);
                 }
             }
             LeaderLocation::Peer(address) => {
-                remote.entry(address).or_default().entry(topic.name.as_str()).or_default().push(id.index);
+                partitions_by_peer.entry(address).or_default().entry(topic.name.as_str()).or_default().push(id.index);
             }
             LeaderLocation::Unavailable => {}
         }
     }
 
-    let requests: Vec<_> =
-        remote.into_iter().map(|(to, topics)| list_offsets(cluster, to, &context.session, topics)).collect();
-    for listed in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
-        let Some(topic) = image.topic(&listed.name) else { continue };
-        for partition in listed.partitions.into_iter().filter(|partition| partition.error_code == 0) {
-            found.insert(topic.partition_id(partition.partition_index), partition.offset);
+    let requests: Vec<_> = partitions_by_peer
+        .into_iter()
+        .map(|(to, topics)| list_offsets(cluster, to, &context.session, topics))
+        .collect();
+    let responses = join_all(requests).await.into_iter().flatten();
+    for topic_response in responses.flat_map(|response| response.topics) {
+        let Some(topic) = image.topic(&topic_response.name) else { continue };
+        for partition in topic_response.partitions.into_iter().filter(|partition| partition.error_code == 0) {
+            offsets.insert(topic.partition_id(partition.partition_index), partition.offset);
         }
     }
-    found
+    offsets
 }
 
 fn local_end_offset(
@@ -71,13 +76,14 @@ fn local_end_offset(
     Ok(end)
 }
 
+/// Asks one peer for the latest offsets of these partitions. Returns `None` on any failure.
 async fn list_offsets(
     cluster: &ClusterServices,
     to: Address,
     session: &Session,
     topics: BTreeMap<&str, Vec<i32>>,
 ) -> Option<ListOffsetsResponse> {
-    let mut request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1));
+    let mut request = ListOffsetsRequest::default().with_replica_id(CONSUMER_REPLICA_ID);
     for (name, indexes) in topics {
         let partitions = indexes
             .into_iter()

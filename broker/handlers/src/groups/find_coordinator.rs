@@ -28,13 +28,13 @@ impl RequestHandler for FindCoordinatorRequest {
         request: AuthorizedRequest<Self>,
     ) -> FindCoordinatorResponse {
         let AuthorizedRequest { request, denied, .. } = request;
-        let found = |key| find(services, context, request.key_type, key);
+        let find_key = |key| find(services, context, request.key_type, key);
         if context.version < BATCHED {
-            return unbatched_response(found(request.key));
+            return unbatched_response(find_key(request.key));
         }
 
-        let refused = denied.into_iter().map(|(key, error)| coordinator_error(key, error));
-        let coordinators = request.coordinator_keys.into_iter().map(found).chain(refused).collect();
+        let denied_results = denied.into_iter().map(|(key, error)| coordinator_error(key, error));
+        let coordinators = request.coordinator_keys.into_iter().map(find_key).chain(denied_results).collect();
         FindCoordinatorResponse::default().with_coordinators(coordinators)
     }
 
@@ -48,15 +48,15 @@ impl RequestHandler for FindCoordinatorRequest {
 }
 
 fn find(services: &Services, context: &RequestContext, key_type: i8, key: StrBytes) -> Coordinator {
-    let wanted = match key_type {
+    let coordinator_key = match key_type {
         SHARE_KEY if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
         other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
     };
-    let Some(wanted) = wanted else {
+    let Some(coordinator_key) = coordinator_key else {
         return coordinator_error(key, ResponseError::InvalidRequest);
     };
 
-    match coordinator_node(&services.cluster, context, wanted) {
+    match coordinator_node(&services.cluster, context, coordinator_key) {
         Some(node) => Coordinator::default()
             .with_node_id(BrokerId(node.id))
             .with_host(node.host)
@@ -94,13 +94,13 @@ fn coordinator_error(key: StrBytes, error: ResponseError) -> Coordinator {
 }
 
 /// The response of versions before `BATCHED`.
-fn unbatched_response(found: Coordinator) -> FindCoordinatorResponse {
+fn unbatched_response(coordinator: Coordinator) -> FindCoordinatorResponse {
     FindCoordinatorResponse::default()
-        .with_error_code(found.error_code)
-        .with_error_message(found.error_message)
-        .with_node_id(found.node_id)
-        .with_host(found.host)
-        .with_port(found.port)
+        .with_error_code(coordinator.error_code)
+        .with_error_message(coordinator.error_message)
+        .with_node_id(coordinator.node_id)
+        .with_host(coordinator.host)
+        .with_port(coordinator.port)
 }
 
 #[cfg(test)]

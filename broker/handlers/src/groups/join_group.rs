@@ -34,23 +34,23 @@ impl RequestHandler for JoinGroupRequest {
         let group = request.group_id.clone();
 
         let join = async { Ok(services.groups.join(&requester, join_parameters(request, context)).await) };
-        let joined = tokio::select! {
-            joined = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, join) => joined,
+        let result = tokio::select! {
+            result = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, join) => result,
             // When the broker stops, members look up their new coordinator.
             () = services.stopping.cancelled() => Err(ResponseError::NotCoordinator),
         };
 
         // The outer error means that this broker is not the coordinator, the inner one that the coordinator refused the member.
-        match joined {
-            Ok(Ok(joined)) => join_response(joined, context.version),
-            Ok(Err(refused)) => error_response(&refused, context.version),
+        match result {
+            Ok(Ok(response)) => join_response(response, context.version),
+            Ok(Err(error)) => error_response(&error, context.version),
             Err(code) => error_response(&JoinError { code, member }, context.version),
         }
     }
 
     fn refuse(refusal: AuthorizationError, _: &Self, context: &RequestContext) -> JoinGroupResponse {
-        let refused = JoinError { code: refusal.0, member: "".into() };
-        error_response(&refused, context.version)
+        let error = JoinError { code: refusal.0, member: "".into() };
+        error_response(&error, context.version)
     }
 }
 
@@ -82,8 +82,8 @@ fn join_parameters(request: JoinGroupRequest, context: &RequestContext) -> JoinR
     }
 }
 
-fn join_response(joined: JoinResponse, version: i16) -> JoinGroupResponse {
-    let members = joined.members.into_iter().map(|member| {
+fn join_response(response: JoinResponse, version: i16) -> JoinGroupResponse {
+    let members = response.members.into_iter().map(|member| {
         JoinGroupResponseMember::default()
             .with_member_id(wire_str(&member.id))
             .with_group_instance_id(wire_optional_str(&member.instance))
@@ -91,22 +91,22 @@ fn join_response(joined: JoinResponse, version: i16) -> JoinGroupResponse {
     });
 
     JoinGroupResponse::default()
-        .with_generation_id(joined.generation)
-        .with_protocol_type(wire_optional_str(&joined.protocol_type))
-        .with_protocol_name(protocol_name(wire_optional_str(&joined.protocol), version))
-        .with_leader(wire_str(&joined.leader))
-        .with_skip_assignment(joined.skip_assignment)
-        .with_member_id(wire_str(&joined.member))
+        .with_generation_id(response.generation)
+        .with_protocol_type(wire_optional_str(&response.protocol_type))
+        .with_protocol_name(protocol_name(wire_optional_str(&response.protocol), version))
+        .with_leader(wire_str(&response.leader))
+        .with_skip_assignment(response.skip_assignment)
+        .with_member_id(wire_str(&response.member))
         .with_members(members.collect())
 }
 
-fn error_response(refused: &JoinError, version: i16) -> JoinGroupResponse {
+fn error_response(error: &JoinError, version: i16) -> JoinGroupResponse {
     JoinGroupResponse::default()
-        .with_error_code(refused.code.code())
+        .with_error_code(error.code.code())
         .with_generation_id(-1)
         .with_protocol_type(None)
         .with_protocol_name(protocol_name(None, version))
-        .with_member_id(wire_str(&refused.member))
+        .with_member_id(wire_str(&error.member))
 }
 
 fn protocol_name(name: Option<StrBytes>, version: i16) -> Option<StrBytes> {

@@ -34,10 +34,10 @@ impl RequestHandler for LeaveGroupRequest {
         let group = CoordinatorKey::Group(&request.group_id);
         // Clients give all members of a request the same reason.
         let reason = request.members.first().and_then(|member| member.reason.as_deref()).unwrap_or_default();
-        let left = services.cluster.as_coordinator_sync(group, &context.leases, || {
+        let outcome = services.cluster.as_coordinator_sync(group, &context.leases, || {
             services.groups.leave(&requester, &owned_str(&request.group_id), &members, reason)
         });
-        let results = match left {
+        let results = match outcome {
             Ok(results) => results,
             Err(error) => return error_response(error),
         };
@@ -45,7 +45,8 @@ impl RequestHandler for LeaveGroupRequest {
         let audit = services.audit();
         let group = format!("Group:{}", request.group_id.as_str());
         for ((member, instance), result) in members.iter().zip(&results) {
-            // The removal of one member by its id looks like a consumer that stops, so those entries are limited.
+            // Only an administrator removes several members, or one without naming its id, so that is always audited. Any other
+            // request may be a consumer that stops, so those audit entries are rate-limited.
             let is_removal = member.is_empty() || members.len() > 1;
             if result.is_ok() && (is_removal || audit.is_routine_change_due(&context.session, &group)) {
                 let name = instance.as_ref().unwrap_or(member);

@@ -25,7 +25,7 @@ impl RequestHandler for ListGroupsRequest {
                 && (sees_all || access.allows_unaudited(Operation::Describe, ResourceType::Group, &group.group))
         });
 
-        let listed = groups.iter().map(|group| {
+        let listed_groups = groups.iter().map(|group| {
             ListedGroup::default()
                 .with_group_id(GroupId(wire_str(&group.group)))
                 .with_protocol_type(wire_str(&group.protocol_type))
@@ -37,7 +37,7 @@ impl RequestHandler for ListGroupsRequest {
             None if is_taking_over => ResponseError::CoordinatorLoadInProgress.code(),
             None => 0,
         };
-        ListGroupsResponse::default().with_error_code(error_code).with_groups(listed.collect())
+        ListGroupsResponse::default().with_error_code(error_code).with_groups(listed_groups.collect())
     }
 
     fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> ListGroupsResponse {

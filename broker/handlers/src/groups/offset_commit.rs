@@ -53,8 +53,8 @@ impl RequestHandler for OffsetCommitRequest {
         let generation = request.generation_id_or_member_epoch;
         let member = &request.member_id;
         let committer = identity(&request.group_id, generation, member, &request.group_instance_id);
-        // Tools reset offsets by a commit without a generation, which is audited. Consumers that assign partitions themselves
-        // commit in the same way, so the number of entries is limited.
+        // Tools reset offsets by a commit without a generation, so such commits are audited. But consumers that assign partitions
+        // themselves commit in the same way all the time, so these audit entries are rate-limited.
         let is_audited = generation < 0
             && !offsets.is_empty()
             && services.audit().is_routine_change_due(&context.session, &request.group_id);
@@ -77,13 +77,15 @@ impl RequestHandler for OffsetCommitRequest {
             entry.end(outcome.err());
         }
 
-        let committed = checked_topics.into_iter().map(|CheckedTopic { name, id, partitions }| {
-            let partitions =
-                partitions.into_iter().map(|(index, checked)| partition_response(index, checked.and(outcome)));
+        let allowed_topics = checked_topics.into_iter().map(|CheckedTopic { name, id, partitions }| {
+            // A partition keeps the error of its own check, and otherwise gets the outcome of the commit.
+            let partitions = partitions
+                .into_iter()
+                .map(|(index, check_result)| partition_response(index, check_result.and(outcome)));
             OffsetCommitResponseTopic::default().with_name(name).with_topic_id(id).with_partitions(partitions.collect())
         });
-        let refused = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
-        OffsetCommitResponse::default().with_topics(committed.chain(refused).collect())
+        let denied_topics = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
+        OffsetCommitResponse::default().with_topics(allowed_topics.chain(denied_topics).collect())
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> OffsetCommitResponse {
@@ -103,16 +105,16 @@ fn check_topics(
     let mut offsets = Vec::new();
     let mut checked_topics = Vec::with_capacity(topics.len());
     for topic in topics {
-        let known = image.topic(&topic.name).map(|topic| &**topic);
+        let catalog_topic = image.topic(&topic.name).map(|topic| &**topic);
         let name = owned_str(&topic.name);
 
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
-            let checked = match known {
+            let check_result = match catalog_topic {
                 None if version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
-                _ => check_partition(known, partition.partition_index, partition.committed_metadata.as_deref()),
+                _ => check_partition(catalog_topic, partition.partition_index, partition.committed_metadata.as_deref()),
             };
-            if checked.is_ok() {
+            if check_result.is_ok() {
                 let value = OffsetCommitValue {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
@@ -120,11 +122,11 @@ fn check_topics(
                     commit_timestamp: now_ms,
                     expire_timestamp,
                     second_of_first_hour: None,
-                    topic_id: known.map(|topic| topic.id),
+                    topic_id: catalog_topic.map(|topic| topic.id),
                 };
                 offsets.push(((name.clone(), partition.partition_index), value));
             }
-            partitions.push((partition.partition_index, checked));
+            partitions.push((partition.partition_index, check_result));
         }
 
         checked_topics.push(CheckedTopic { name: topic.name, id: topic.topic_id, partitions });

@@ -34,22 +34,26 @@ impl RequestHandler for OffsetDeleteRequest {
         let topics: Vec<_> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
         let entry =
             services.audit().begin(&context.session, "OffsetDelete", format!("Group:{group} topics={topics:?}"));
-        let deleted = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, deletion).await;
-        entry.end(match &deleted {
+        let outcome = services.cluster.as_coordinator(CoordinatorKey::Group(&group), &context.leases, deletion).await;
+        // The audit entry reports success if at least one offset was deleted.
+        entry.end(match &outcome {
             Ok(results) if results.iter().any(Result::is_ok) => None,
             Ok(results) => results.last().and_then(|result| result.err()),
             Err(error) => Some(*error),
         });
 
-        let results = match deleted {
+        let results = match outcome {
             Ok(results) => results,
             Err(error) => return OffsetDeleteResponse::default().with_error_code(error.code()),
         };
+
+        // The results are in the order of the request's partitions.
         let mut results = results.into_iter();
         let deleted_topics: Vec<_> =
             request.topics.iter().map(|topic| topic_response(topic, || results.next().unwrap_or(Ok(())))).collect();
-        let refused = denied.iter().map(|topic| topic_response(topic, || Err(ResponseError::TopicAuthorizationFailed)));
-        OffsetDeleteResponse::default().with_topics(deleted_topics.into_iter().chain(refused).collect())
+        let denied_topics =
+            denied.iter().map(|topic| topic_response(topic, || Err(ResponseError::TopicAuthorizationFailed)));
+        OffsetDeleteResponse::default().with_topics(deleted_topics.into_iter().chain(denied_topics).collect())
     }
 
     fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> OffsetDeleteResponse {
@@ -59,12 +63,12 @@ impl RequestHandler for OffsetDeleteRequest {
 
 fn topic_response(
     topic: &OffsetDeleteRequestTopic,
-    mut result: impl FnMut() -> Result<(), ResponseError>,
+    mut next_result: impl FnMut() -> Result<(), ResponseError>,
 ) -> OffsetDeleteResponseTopic {
     let partitions = topic.partitions.iter().map(|partition| {
         OffsetDeleteResponsePartition::default()
             .with_partition_index(partition.partition_index)
-            .with_error_code(error_code(&result()))
+            .with_error_code(error_code(&next_result()))
     });
     OffsetDeleteResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
 }

@@ -1,5 +1,8 @@
 //! OffsetFetch: the committed offsets of groups, if they are durable. Clients that require stable offsets have to retry while an open
 //! transaction may change them (KIP-447).
+//!
+//! *Batched* versions ask for several groups, *unbatched* ones for one. Kafka's types for the batched versions have plural names,
+//! such as `OffsetFetchResponseTopics` for one topic. Responses are built with those, and converted at the end for older versions.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -31,6 +34,7 @@ const TOPIC_IDS: i16 = 10;
 const GROUP_ERROR: i16 = 2;
 /// The offset of partitions without a committed offset.
 const NONE: i64 = -1;
+const NO_LEADER_EPOCH: i32 = -1;
 
 /// Topics with partition indexes. `None` means all.
 type RequestedTopics = Option<Vec<(TopicName, Vec<i32>)>>;
@@ -60,8 +64,8 @@ impl RequestHandler for OffsetFetchRequest {
             return response.with_error_code(refusal.0.code());
         }
 
-        let requested = request.topics.clone().unwrap_or_default().into_iter().map(topic_indexes).collect();
-        response.with_topics(topic_errors(requested, refusal.0).into_iter().map(unbatched_topic).collect())
+        let requested_topics = request.topics.clone().unwrap_or_default().into_iter().map(topic_indexes).collect();
+        response.with_topics(topic_errors(requested_topics, refusal.0).into_iter().map(unbatched_topic).collect())
     }
 }
 
@@ -72,19 +76,20 @@ async fn unbatched_response(
     request: AuthorizedRequest<OffsetFetchRequest>,
 ) -> OffsetFetchResponse {
     let AuthorizedRequest { request, denied, access, .. } = request;
-    let requested = request.topics.map(|topics| topics.into_iter().map(topic_indexes).collect());
+    let requested_topics = request.topics.map(|topics| topics.into_iter().map(topic_indexes).collect());
     let require_stable = request.require_stable;
 
     let group = CoordinatorKey::Group(&request.group_id);
-    let read_offsets = fetch_offsets(&services.groups, &access, &request.group_id, requested.clone(), require_stable);
+    let read_offsets =
+        fetch_offsets(&services.groups, &access, &request.group_id, requested_topics.clone(), require_stable);
     let mut topics = match services.cluster.as_coordinator(group, &context.leases, read_offsets).await {
         Ok(topics) => topics,
-        Err(error) if context.version < GROUP_ERROR => topic_errors(requested.unwrap_or_default(), error),
+        Err(error) if context.version < GROUP_ERROR => topic_errors(requested_topics.unwrap_or_default(), error),
         Err(error) => return OffsetFetchResponse::default().with_error_code(error.code()),
     };
 
-    let refused = denied.topics.into_iter().map(topic_indexes).collect();
-    topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
+    let refused_topics = denied.topics.into_iter().map(topic_indexes).collect();
+    topics.extend(topic_errors(refused_topics, ResponseError::TopicAuthorizationFailed));
     OffsetFetchResponse::default().with_topics(topics.into_iter().map(unbatched_topic).collect())
 }
 
@@ -128,11 +133,11 @@ async fn group_response(
         _ => Vec::new(),
     };
 
-    let requested = group.topics.map(|topics| topics.into_iter().map(batched_topic_indexes).collect());
+    let requested_topics = group.topics.map(|topics| topics.into_iter().map(batched_topic_indexes).collect());
     let member = group.member_id.as_deref();
     let read_offsets = async {
         services.groups.check_fetch(&group.group_id, member, group.member_epoch)?;
-        fetch_offsets(&services.groups, access, &group.group_id, requested, require_stable).await
+        fetch_offsets(&services.groups, access, &group.group_id, requested_topics, require_stable).await
     };
     let key = CoordinatorKey::Group(&group.group_id);
     let mut topics = match services.cluster.as_coordinator(key, &context.leases, read_offsets).await {
@@ -140,8 +145,8 @@ async fn group_response(
         Err(error) => return group_error(group.group_id, error),
     };
 
-    let refused = denied.into_iter().map(batched_topic_indexes).collect();
-    topics.extend(topic_errors(refused, ResponseError::TopicAuthorizationFailed));
+    let refused_topics = denied.into_iter().map(batched_topic_indexes).collect();
+    topics.extend(topic_errors(refused_topics, ResponseError::TopicAuthorizationFailed));
     if has_ids {
         topics = with_ids(topics, access.image()).chain(unknown_topics).collect();
     }
@@ -152,12 +157,12 @@ async fn fetch_offsets(
     coordinator: &Arc<GroupCoordinator>,
     access: &Access,
     group: &GroupId,
-    requested: RequestedTopics,
+    requested_topics: RequestedTopics,
     require_stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopics>, ResponseError> {
     let image = access.image();
     coordinator
-        .read_offsets(group, |offsets| match requested {
+        .read_offsets(group, |offsets| match requested_topics {
             Some(topics) => topics
                 .into_iter()
                 .map(|(name, indexes)| topic_offsets(offsets, image, name, indexes, require_stable))
@@ -178,7 +183,9 @@ fn topic_offsets(
         if require_stable && offsets.is_unstable(&name, index) {
             unstable_partition(index)
         } else {
-            partition_response(index, offsets.get(&name, index).filter(|value| value.is_current(image, &name)))
+            // An offset is not current if it was committed for a deleted topic of the same name.
+            let commit = offsets.get(&name, index).filter(|value| value.is_current(image, &name));
+            partition_response(index, commit)
         }
     });
     topic_response(name.clone(), partitions.collect())
@@ -194,8 +201,8 @@ fn all_offsets(
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     let mut last_topic = None;
     let mut is_visible = false;
-    let current = offsets.iter().filter(|stored| stored.value.is_current(image, stored.topic));
-    for StoredOffset { topic: name, partition: index, value } in current {
+    let current_offsets = offsets.iter().filter(|stored| stored.value.is_current(image, stored.topic));
+    for StoredOffset { topic: name, partition: index, value } in current_offsets {
         // Offsets are sorted by topic, so each topic is authorized once.
         if last_topic != Some(name) {
             last_topic = Some(name);
@@ -221,7 +228,9 @@ fn with_ids(
     topics: Vec<OffsetFetchResponseTopics>,
     image: &CatalogImage,
 ) -> impl Iterator<Item = OffsetFetchResponseTopics> {
-    topics.into_iter().filter_map(|topic| image.topic(&topic.name).map(|known| topic.with_topic_id(known.id)))
+    topics
+        .into_iter()
+        .filter_map(|topic| image.topic(&topic.name).map(|catalog_topic| topic.with_topic_id(catalog_topic.id)))
 }
 
 fn unknown_topic(topic: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
@@ -236,7 +245,7 @@ fn partition_response(index: i32, value: Option<&OffsetCommitValue>) -> OffsetFe
     OffsetFetchResponsePartitions::default()
         .with_partition_index(index)
         .with_committed_offset(value.map_or(NONE, |value| value.offset))
-        .with_committed_leader_epoch(value.map_or(-1, |value| value.leader_epoch))
+        .with_committed_leader_epoch(value.map_or(NO_LEADER_EPOCH, |value| value.leader_epoch))
         .with_metadata(Some(value.map_or_else(StrBytes::default, |value| wire_str(&value.metadata))))
 }
 
@@ -244,8 +253,8 @@ fn unstable_partition(index: i32) -> OffsetFetchResponsePartitions {
     partition_response(index, None).with_error_code(ResponseError::UnstableOffsetCommit.code())
 }
 
-fn topic_errors(requested: Vec<(TopicName, Vec<i32>)>, error: ResponseError) -> Vec<OffsetFetchResponseTopics> {
-    requested.into_iter().map(|(name, indexes)| topic_error(name, indexes, error)).collect()
+fn topic_errors(requested_topics: Vec<(TopicName, Vec<i32>)>, error: ResponseError) -> Vec<OffsetFetchResponseTopics> {
+    requested_topics.into_iter().map(|(name, indexes)| topic_error(name, indexes, error)).collect()
 }
 
 fn topic_error(name: TopicName, indexes: Vec<i32>, error: ResponseError) -> OffsetFetchResponseTopics {

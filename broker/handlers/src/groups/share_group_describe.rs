@@ -25,24 +25,25 @@ impl RequestHandler for ShareGroupDescribeRequest {
     ) -> ShareGroupDescribeResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
-        let named = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
+        let distinct_ids = request.group_ids.into_iter().filter(|group| seen.insert(group.clone()));
 
-        let described_groups = named.map(|group| {
-            let found = services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
-                services.groups.describe_share_group(&group)
-            });
-            match found.and_then(|description| group_description(description, &access)) {
-                Ok(described) if request.include_authorized_operations => described
+        let described_groups = distinct_ids.map(|group| {
+            let description =
+                services.cluster.as_coordinator_sync(CoordinatorKey::Group(&group), &context.leases, || {
+                    services.groups.describe_share_group(&group)
+                });
+            match description.and_then(|description| group_description(description, &access)) {
+                Ok(group_response) if request.include_authorized_operations => group_response
                     .with_authorized_operations(access.authorized_operations(ResourceType::Group, &group))
                     .with_group_id(group),
-                Ok(described) => described.with_group_id(group),
+                Ok(group_response) => group_response.with_group_id(group),
                 Err(error) => group_error(group, error),
             }
         });
 
-        let refused =
+        let denied_groups =
             denied.into_iter().map(|group| group_error(group, ResponseError::GroupAuthorizationFailed.into()));
-        ShareGroupDescribeResponse::default().with_groups(refused.chain(described_groups).collect())
+        ShareGroupDescribeResponse::default().with_groups(denied_groups.chain(described_groups).collect())
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> ShareGroupDescribeResponse {
@@ -52,11 +53,13 @@ impl RequestHandler for ShareGroupDescribeRequest {
 }
 
 fn group_description(description: ShareGroupDescription, access: &Access) -> Result<DescribedGroup, GroupError> {
-    let members: Vec<_> = description.members.into_iter().map(|found| member(found, access.image())).collect();
+    let members: Vec<_> =
+        description.members.into_iter().map(|description| member(description, access.image())).collect();
 
-    let assigned = members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
-    let subscribed = members.iter().flat_map(|member| &member.subscribed_topic_names);
-    check_described_topics(access, subscribed.chain(assigned).map(|topic| &topic.0))?;
+    let assigned_topics =
+        members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name);
+    let subscribed_topics = members.iter().flat_map(|member| &member.subscribed_topic_names);
+    check_described_topics(access, subscribed_topics.chain(assigned_topics).map(|topic| &topic.0))?;
 
     Ok(DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(description.state.name()))
@@ -67,20 +70,20 @@ fn group_description(description: ShareGroupDescription, access: &Access) -> Res
 }
 
 /// Deleted topics are left out of the assignment, because they have no name.
-fn member(found: ShareGroupMemberDescription, image: &CatalogImage) -> Member {
-    let assigned = found.assignment.into_iter().filter_map(|(id, partitions)| {
+fn member(description: ShareGroupMemberDescription, image: &CatalogImage) -> Member {
+    let assigned_topics = description.assignment.into_iter().filter_map(|(id, partitions)| {
         let name = wire_topic(image.topic_names.get(&id)?.as_str());
         Some(TopicPartitions::default().with_topic_id(id).with_topic_name(name).with_partitions(partitions))
     });
 
     Member::default()
-        .with_member_id(wire_str(&found.id))
-        .with_rack_id(wire_optional_str(&found.rack))
-        .with_member_epoch(found.epoch)
-        .with_client_id(wire_str(&found.client_id))
-        .with_client_host(wire_str(&found.client_host))
-        .with_subscribed_topic_names(found.names.iter().map(|name| wire_topic(name)).collect())
-        .with_assignment(Assignment::default().with_topic_partitions(assigned.collect()))
+        .with_member_id(wire_str(&description.id))
+        .with_rack_id(wire_optional_str(&description.rack))
+        .with_member_epoch(description.epoch)
+        .with_client_id(wire_str(&description.client_id))
+        .with_client_host(wire_str(&description.client_host))
+        .with_subscribed_topic_names(description.names.iter().map(|name| wire_topic(name)).collect())
+        .with_assignment(Assignment::default().with_topic_partitions(assigned_topics.collect()))
 }
 
 fn group_error(group: GroupId, error: GroupError) -> DescribedGroup {

@@ -78,8 +78,8 @@ fn heartbeat_response(result: ConsumerHeartbeatResponse) -> ShareGroupHeartbeatR
         .with_assignment(assignment)
 }
 
-fn error_response(refused: GroupError) -> ShareGroupHeartbeatResponse {
+fn error_response(error: GroupError) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse::default()
-        .with_error_code(refused.code.code())
-        .with_error_message(Some(wire_str(&refused.message)))
+        .with_error_code(error.code.code())
+        .with_error_message(Some(wire_str(&error.message)))
 }

@@ -25,13 +25,13 @@ impl RequestHandler for StreamsGroupDescribeRequest {
     ) -> StreamsGroupDescribeResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut seen = HashSet::new();
-        let named = request.group_ids.iter().filter(|id| seen.insert(*id));
+        let distinct_ids = request.group_ids.iter().filter(|id| seen.insert(*id));
 
-        let described = named.map(|id| {
+        let descriptions = distinct_ids.map(|id| {
             describe(services, context, &access, &request, id).unwrap_or_else(|error| group_error(id, error))
         });
-        let refused = denied.iter().map(|id| group_error(id, ResponseError::GroupAuthorizationFailed.into()));
-        StreamsGroupDescribeResponse::default().with_groups(described.chain(refused).collect())
+        let denied_groups = denied.iter().map(|id| group_error(id, ResponseError::GroupAuthorizationFailed.into()));
+        StreamsGroupDescribeResponse::default().with_groups(descriptions.chain(denied_groups).collect())
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> StreamsGroupDescribeResponse {

@@ -42,6 +42,7 @@ impl RequestHandler for StreamsGroupHeartbeatRequest {
             Err(error) => return error_response(error),
         };
 
+        // If the coordinator reports missing internal topics, create them, and append any failures to that report.
         if let Some(statuses) = &mut response.status
             && let Some(status) =
                 statuses.iter_mut().find(|status| status.status_code == StreamsStatus::MissingInternalTopics as i8)
@@ -78,8 +79,8 @@ async fn heartbeat(
         cluster.as_coordinator_sync(group, &context.leases, || {
             services.groups.check_streams_group_id(&request.group_id)
         })?;
-        let required = cluster.require_feature(Feature::StreamsGroups).await;
-        required.map_err(|error| GroupError { code: error.code, message: error.reason })?;
+        let activation = cluster.require_feature(Feature::StreamsGroups).await;
+        activation.map_err(|error| GroupError { code: error.code, message: error.reason })?;
     }
 
     cluster.as_coordinator(group, &context.leases, services.groups.streams_heartbeat(requester, &heartbeat)).await

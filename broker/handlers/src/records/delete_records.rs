@@ -6,8 +6,9 @@ use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
-use lockgate_catalog::CatalogImage;
+use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_log::store::Offset;
+use lockgate_services::topics::TopicError;
 use lockgate_services::{Services, mirrors, schemas, topics};
 
 use crate::{RequestContext, RequestHandler};
@@ -39,19 +40,20 @@ impl RequestHandler for DeleteRecordsRequest {
             })
             .buffered(at_once);
 
+        // `buffered` keeps the order, so the results arrive in the order of the request's partitions.
         for topic in request.topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let index = partition.partition_index;
-                let deleted = results.next().await.expect("a result for each partition");
+                let result = results.next().await.expect("a result for each partition");
                 let resource = format!(
                     "Topic:{} partition={index} before={}",
                     topic.name.as_str(),
-                    deleted.unwrap_or(partition.offset)
+                    result.unwrap_or(partition.offset)
                 );
-                services.audit().log_result(&context.session, "DeleteRecords", &resource, deleted.err());
+                services.audit().log_result(&context.session, "DeleteRecords", &resource, result.err());
 
-                partitions.push(match deleted {
+                partitions.push(match result {
                     Ok(low_watermark) => partition_result(index, 0).with_low_watermark(low_watermark),
                     Err(error) => partition_result(index, error.code()),
                 });
@@ -67,6 +69,7 @@ impl RequestHandler for DeleteRecordsRequest {
     }
 }
 
+/// Deletes the records before an offset, and returns the new log start offset.
 async fn delete_partition_records(
     services: &Services,
     image: &CatalogImage,
@@ -79,18 +82,21 @@ async fn delete_partition_records(
     }
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
 
-    let checked = schemas::update_protection(services, topic.name.as_str()).await.and_then(|()| {
-        schemas::check_unprotected(&services.config, &services.cluster.catalog.image(), topic, "delete records of")
-    });
-    let checked = checked.and_then(|()| mirrors::check_own_records(topic));
-    if let Err(reason) = checked {
-        // The response has no field for a message.
+    if let Err(reason) = check_unprotected(services, topic).await {
+        // The response has no field for a message, so the reason goes to the log.
         tracing::warn!(reason = reason.to_string(), "records not deleted");
         return Err(ResponseError::PolicyViolation);
     }
 
     let partition = services.cluster.partition(topic, index).map_err(|error| error.code())?;
     partition.delete_records(before).await.map_err(|error| error.code())
+}
+
+/// Refuses topics that belong to the schema registry or to a mirror.
+async fn check_unprotected(services: &Services, topic: &Topic) -> Result<(), TopicError> {
+    schemas::update_protection(services, topic.name.as_str()).await?;
+    schemas::check_unprotected(&services.config, &services.cluster.catalog.image(), topic, "delete records of")?;
+    mirrors::check_own_records(topic)
 }
 
 fn partition_result(index: i32, code: i16) -> DeleteRecordsPartitionResult {

@@ -29,6 +29,8 @@ const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 const READ_COMMITTED: i8 = 1;
+const NO_ERROR: i16 = 0;
+const NO_LEADER_EPOCH: i32 = -1;
 /// First version with leader epochs in request and response.
 const LEADER_EPOCH: i16 = 4;
 
@@ -44,21 +46,24 @@ impl RequestHandler for ListOffsetsRequest {
         let mut responses: Vec<_> =
             denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed)).collect();
 
-        let committed = request.isolation_level == READ_COMMITTED;
+        let is_read_committed = request.isolation_level == READ_COMMITTED;
         for topic in merge_topics(request.topics) {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for UniquePartition { requested, is_repeated } in deduplicate_partitions(&topic.partitions) {
-                let found = if is_repeated {
+                let lookup = if is_repeated {
                     Err(ResponseError::InvalidRequest)
                 } else {
-                    find_offset(&services.cluster, context, access.image(), &topic.name, requested, committed).await
+                    find_offset(&services.cluster, context, access.image(), &topic.name, requested, is_read_committed)
+                        .await
                 };
 
                 let index = requested.partition_index;
-                partitions.push(match found {
-                    Ok(Some(found)) if context.version >= LEADER_EPOCH => partition_response(index, 0, found),
-                    Ok(Some(found)) => partition_response(index, 0, TimestampOffset { leader_epoch: -1, ..found }),
-                    Ok(None) => partition_response(index, 0, NOT_FOUND),
+                partitions.push(match lookup {
+                    Ok(Some(record)) if context.version >= LEADER_EPOCH => partition_response(index, NO_ERROR, record),
+                    Ok(Some(record)) => {
+                        partition_response(index, NO_ERROR, TimestampOffset { leader_epoch: NO_LEADER_EPOCH, ..record })
+                    }
+                    Ok(None) => partition_response(index, NO_ERROR, NOT_FOUND),
                     Err(error) => partition_response(index, error.code(), NOT_FOUND),
                 });
             }
@@ -113,13 +118,14 @@ fn deduplicate_partitions(partitions: &[ListOffsetsPartition]) -> Vec<UniquePart
 
 const NOT_FOUND: TimestampOffset = TimestampOffset { timestamp: -1, offset: -1, leader_epoch: -1 };
 
+/// Returns `Ok(None)` if no record that the client may read matches the timestamp.
 async fn find_offset(
     cluster: &ClusterServices,
     context: &RequestContext,
     image: &CatalogImage,
     topic: &str,
     requested: &ListOffsetsPartition,
-    committed: bool,
+    is_read_committed: bool,
 ) -> Result<Option<TimestampOffset>, ResponseError> {
     let version = context.version;
     if first_version(requested.timestamp).is_none_or(|first| version < first) {
@@ -129,14 +135,16 @@ async fn find_offset(
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
     let code = |error: LogError| error.code();
     let partition = cluster.partition(topic, requested.partition_index).map_err(code)?;
-    let found = offset_in_partition(&partition, requested, committed, version).await;
-    cluster.check_lease(topic, requested.partition_index, &context.leases).and(found).map_err(code)
+    let lookup = offset_in_partition(&partition, requested, is_read_committed, version).await;
+    // A lost lease invalidates whatever was read, even an error.
+    cluster.check_lease(topic, requested.partition_index, &context.leases).map_err(code)?;
+    lookup.map_err(code)
 }
 
 async fn offset_in_partition(
     partition: &Partition,
     requested: &ListOffsetsPartition,
-    committed: bool,
+    is_read_committed: bool,
     version: i16,
 ) -> Result<Option<TimestampOffset>, LogError> {
     if version >= LEADER_EPOCH {
@@ -144,15 +152,15 @@ async fn offset_in_partition(
     }
 
     let bounds = partition.bounds();
-    let latest = if committed { bounds.last_stable } else { bounds.high_watermark };
+    let end_offset = if is_read_committed { bounds.last_stable } else { bounds.high_watermark };
     match requested.timestamp {
-        LATEST => Ok(Some(at(partition, latest))),
+        LATEST => Ok(Some(at(partition, end_offset))),
         EARLIEST | EARLIEST_LOCAL => Ok(Some(at(partition, bounds.log_start))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-        MAX_TIMESTAMP => Ok(partition.offset_of_max_timestamp().await?.filter(|found| found.offset < latest)),
+        MAX_TIMESTAMP => Ok(partition.offset_of_max_timestamp().await?.filter(|record| record.offset < end_offset)),
         timestamp => {
-            let found = partition.offset_for_time(timestamp).await?;
-            Ok(found.filter(|found| found.offset < latest))
+            let record = partition.offset_for_time(timestamp).await?;
+            Ok(record.filter(|record| record.offset < end_offset))
         }
     }
 }
@@ -169,17 +177,18 @@ fn first_version(timestamp: i64) -> Option<i16> {
     }
 }
 
+/// The answer for an offset that was not found by time, and so has no timestamp.
 fn at(partition: &Partition, offset: i64) -> TimestampOffset {
     TimestampOffset { timestamp: -1, offset, leader_epoch: partition.epoch_of(offset) }
 }
 
-fn partition_response(index: i32, error_code: i16, found: TimestampOffset) -> ListOffsetsPartitionResponse {
+fn partition_response(index: i32, error_code: i16, record: TimestampOffset) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse::default()
         .with_partition_index(index)
         .with_error_code(error_code)
-        .with_timestamp(found.timestamp)
-        .with_offset(found.offset)
-        .with_leader_epoch(found.leader_epoch)
+        .with_timestamp(record.timestamp)
+        .with_offset(record.offset)
+        .with_leader_epoch(record.leader_epoch)
 }
 
 fn topic_error(topic: &ListOffsetsTopic, error: ResponseError) -> ListOffsetsTopicResponse {

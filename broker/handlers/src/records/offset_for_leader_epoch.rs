@@ -13,6 +13,9 @@ use lockgate_services::cluster::ClusterServices;
 
 use crate::{RequestContext, RequestHandler};
 
+/// A leader epoch that passes every epoch check, so that only a failure of the partition is reported.
+const ANY_EPOCH: i32 = -1;
+
 impl RequestHandler for OffsetForLeaderEpochRequest {
     async fn handle(
         services: &Services,
@@ -43,6 +46,7 @@ impl RequestHandler for OffsetForLeaderEpochRequest {
     }
 }
 
+/// Returns `Ok(None)` if the partition does not know the end of the requested epoch.
 fn epoch_end(
     cluster: &ClusterServices,
     leases: &ConfirmedLeases,
@@ -53,6 +57,7 @@ fn epoch_end(
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
     let partition = cluster.partition(topic, requested.partition).map_err(|error| error.code())?;
     let end = epoch_end_in(&partition, requested);
+    // A lost lease invalidates whatever was read, even an error.
     cluster.check_lease(topic, requested.partition, leases).and(end).map_err(|error| error.code())
 }
 
@@ -62,7 +67,7 @@ fn epoch_end_in(partition: &Partition, requested: &OffsetForLeaderPartition) -> 
     let end = partition.epoch_end(requested.leader_epoch);
     if end.is_none() {
         // A partition that has just failed has no epochs. Clients would take that for a truncated log, so they get its error.
-        partition.check_epoch(-1)?;
+        partition.check_epoch(ANY_EPOCH)?;
     }
     Ok(end)
 }

@@ -16,7 +16,8 @@ use lockgate_share_groups::leader::{
 use super::share_response::acknowledge_response;
 use crate::{RequestContext, RequestHandler};
 
-/// The acknowledgements of a ShareFetch or ShareAcknowledge, whose types have the same fields.
+/// Collects the acknowledgements of a request by partition. It is a macro because ShareFetch and ShareAcknowledge have distinct
+/// types with the same fields.
 macro_rules! acknowledgements_of {
     ($request:expr) => {
         $request
@@ -51,7 +52,7 @@ impl RequestHandler for ShareAcknowledgeRequest {
         };
 
         let rules = session.group.refresh_rules(services);
-        let applied = acknowledge(
+        let applied_acks = acknowledge(
             services,
             &access,
             &context.leases,
@@ -63,7 +64,7 @@ impl RequestHandler for ShareAcknowledgeRequest {
             session.close(services);
         }
 
-        let mut response = acknowledge_response(confirm(services, applied).await, services, context);
+        let mut response = acknowledge_response(confirm(services, applied_acks).await, services, context);
         response.acquisition_lock_timeout_ms = rules.lock_duration_ms();
         response
     }
@@ -93,9 +94,10 @@ fn find_session(
 }
 
 /// Waits until the group's coordinator has stored the acknowledgements, and returns the result for each partition.
-pub(crate) async fn confirm(services: &Services, applied: Applied) -> Outcomes {
-    let written = applied.wait_for_coordinator().await;
-    // The lease has to hold after the write, so the one that the request has waited for does not count.
-    let leases = if written.has_writes() { services.cluster.confirm_leases().await } else { ConfirmedLeases::NONE };
-    written.confirm(services, &leases)
+pub(crate) async fn confirm(services: &Services, applied_acks: Applied) -> Outcomes {
+    let written_acks = applied_acks.wait_for_coordinator().await;
+    // This broker must still lead the partitions after the write, so confirm the leases anew instead of using the request's.
+    let leases =
+        if written_acks.has_writes() { services.cluster.confirm_leases().await } else { ConfirmedLeases::NONE };
+    written_acks.confirm(services, &leases)
 }

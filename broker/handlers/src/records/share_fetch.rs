@@ -1,4 +1,7 @@
 //! ShareFetch: applies the request's acknowledgements, and then acquires records.
+//!
+//! A member of a share group *acquires* records, which locks them for a time, and later *acknowledges* them as accepted, released
+//! or rejected. Its *session* remembers its partitions between requests. The *outcomes* collect each partition's result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,12 +47,12 @@ pub(crate) async fn share_fetch<F>(
 
     let limits = limits(&services.clients.quotas, context, &request);
     let broker: Arc<dyn Broker> = services.clone();
-    let started = start(&broker, context, &access, &request);
+    let started_fetch = start(&broker, context, &access, &request);
     drop((request, frame));
-    let StartedFetch { session, added, applied } = match started {
-        Ok(started) => started,
+    let StartedFetch { session, added, applied } = match started_fetch {
+        Ok(started_fetch) => started_fetch,
         Err(error) => {
-            // The refusal is delayed, because clients try again at once.
+            // Delay this refusal until the end of the client's wait, because clients would retry in a tight loop.
             if error.code == ResponseError::ShareSessionLimitReached {
                 services.stopping.run_until_cancelled(sleep_until(limits.deadline)).await;
             }
@@ -79,7 +82,9 @@ pub(crate) async fn share_fetch<F>(
     response.acquisition_lock_timeout_ms = session.group.rules().lock_duration_ms();
     response.throttle_time_ms = services.clients.quotas.charge(QUOTA_KEY, context.client(), bytes as f64);
 
-    let client_zone = zones::consumer_zone(services, &context.session, "");
+    // ShareFetch does not name the client's rack.
+    let no_rack = "";
+    let client_zone = zones::consumer_zone(services, &context.session, no_rack);
     if let Some(traffic) = services.metrics.zone_traffic()
         && let Some(client) = client_zone
     {
@@ -96,6 +101,7 @@ struct StartedFetch {
     session: Arc<ShareSession>,
     /// The partitions that are new in the session.
     added: Vec<PartitionId>,
+    /// The acknowledgements, which are applied in memory but not known to be stored yet.
     applied: Applied,
 }
 
@@ -109,9 +115,9 @@ fn start(
     let invalid = |message| Err(ShareError::new(ResponseError::InvalidRequest, message));
     let group = request.group_id.as_ref().map(|group| group.as_str());
     let key = SessionKey::new(&context.session.principal, group, request.member_id.as_deref())?;
-    if request.is_renew_ack
-        && [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4]
-    {
+    let asks_for_records =
+        request.max_bytes != 0 || request.min_bytes != 0 || request.max_records != 0 || request.max_wait_ms != 0;
+    if request.is_renew_ack && asks_for_records {
         return invalid("MaxBytes, MinBytes, MaxRecords and MaxWaitMs must be 0 with IsRenewAck");
     }
 
@@ -122,18 +128,19 @@ fn start(
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| PartitionId { topic: topic.topic_id, index: *index }));
     // There is an entry for each partition that the request names, with or without acknowledgements.
-    let added = acknowledgements.keys().copied().collect();
+    let named_partitions = acknowledgements.keys().copied().collect();
 
     let (session, added) = match request.share_session_epoch {
         INITIAL_EPOCH if has_acknowledgements => {
             return invalid("the request that opens a share session cannot have acknowledgements");
         }
         INITIAL_EPOCH => {
-            let change = SessionChange { added, forgotten: Vec::new() };
+            let change = SessionChange { added: named_partitions, forgotten: Vec::new() };
             broker.leader().open_session(broker, key, context.connection, &change)?
         }
         epoch => {
-            broker.leader().continue_session(&key, epoch, &SessionChange { added, forgotten: forgotten.collect() })?
+            let change = SessionChange { added: named_partitions, forgotten: forgotten.collect() };
+            broker.leader().continue_session(&key, epoch, &change)?
         }
     };
 
@@ -152,8 +159,8 @@ fn start(
 fn limits(quotas: &ClientQuotas, context: &RequestContext, request: &ShareFetchRequest) -> FetchLimits {
     // A response uses at most one second of the client's quota.
     let rate = quotas.rate(QUOTA_KEY, context.client());
-    let allowance = rate.map_or(usize::MAX, |rate| (rate as usize).max(1));
-    let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(allowance);
+    let quota_bytes = rate.map_or(usize::MAX, |rate| (rate as usize).max(1));
+    let max_bytes = (request.max_bytes.max(0) as usize).min(FETCH_BYTES).min(quota_bytes);
     let now = Instant::now();
     let wait = Duration::from_millis(request.max_wait_ms.clamp(0, FETCH_WAIT_MS) as u64);
 

@@ -18,32 +18,14 @@ use uuid::Uuid;
 
 use crate::RequestContext;
 
-/// Id and epoch of a partition's leader.
+/// Id and epoch of a partition's new leader. It is sent only along with NOT_LEADER_OR_FOLLOWER.
 type LeaderHint = Option<(i32, i32)>;
 
 /// The hint for a partition that has moved to a leader that this broker does not know.
 const UNKNOWN_LEADER: (i32, i32) = (-1, -1);
 
 pub(crate) fn fetch_response(outcomes: Outcomes, services: &Services, context: &RequestContext) -> ShareFetchResponse {
-    let (topics, leaders) = by_topic(outcomes, services, context, |index, outcome, current_leader| {
-        let (error_code, error_message) = fields(outcome.error);
-        let (acknowledge_error_code, acknowledge_error_message) = fields(outcome.acknowledge_error);
-        let acquired = outcome.acquired.into_iter().map(|range| AcquiredRecords {
-            first_offset: range.first_offset,
-            last_offset: range.last_offset,
-            delivery_count: range.delivery_count,
-        });
-        SharedPartition {
-            index,
-            error_code,
-            error_message,
-            acknowledge_error_code,
-            acknowledge_error_message,
-            current_leader,
-            records: outcome.records,
-            acquired: acquired.collect(),
-        }
-    });
+    let (topics, leaders) = by_topic(outcomes, services, context, fetched_partition);
 
     let leaders = leaders.into_iter().map(|node| NodeEndpoint {
         node_id: node.id,
@@ -58,20 +40,32 @@ pub(crate) fn fetch_response(outcomes: Outcomes, services: &Services, context: &
     }
 }
 
+fn fetched_partition(index: i32, outcome: Outcome, current_leader: LeaderHint) -> SharedPartition {
+    let (error_code, error_message) = fields(outcome.error);
+    let (acknowledge_error_code, acknowledge_error_message) = fields(outcome.acknowledge_error);
+    let acquired = outcome.acquired.into_iter().map(|range| AcquiredRecords {
+        first_offset: range.first_offset,
+        last_offset: range.last_offset,
+        delivery_count: range.delivery_count,
+    });
+    SharedPartition {
+        index,
+        error_code,
+        error_message,
+        acknowledge_error_code,
+        acknowledge_error_message,
+        current_leader,
+        records: outcome.records,
+        acquired: acquired.collect(),
+    }
+}
+
 pub(crate) fn acknowledge_response(
     outcomes: Outcomes,
     services: &Services,
     context: &RequestContext,
 ) -> ShareAcknowledgeResponse {
-    let (topics, leaders) = by_topic(outcomes, services, context, |index, outcome, leader| {
-        let (code, message) = fields(outcome.acknowledge_error);
-        let (id, epoch) = leader.unwrap_or_default();
-        PartitionData::default()
-            .with_partition_index(index)
-            .with_error_code(code)
-            .with_error_message(message)
-            .with_current_leader(LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch))
-    });
+    let (topics, leaders) = by_topic(outcomes, services, context, acknowledged_partition);
 
     let topics = topics
         .into_iter()
@@ -86,12 +80,22 @@ pub(crate) fn acknowledge_response(
     ShareAcknowledgeResponse::default().with_responses(topics.collect()).with_node_endpoints(leaders.collect())
 }
 
-/// Converts each outcome with `partition`, and groups the results by topic. Also returns the leaders that they refer to.
+fn acknowledged_partition(index: i32, outcome: Outcome, leader: LeaderHint) -> PartitionData {
+    let (code, message) = fields(outcome.acknowledge_error);
+    let (id, epoch) = leader.unwrap_or_default();
+    PartitionData::default()
+        .with_partition_index(index)
+        .with_error_code(code)
+        .with_error_message(message)
+        .with_current_leader(LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch))
+}
+
+/// Converts each partition's outcome with `to_response`, and groups the results by topic. Also returns the leaders that they name.
 fn by_topic<P>(
     outcomes: Outcomes,
     services: &Services,
     context: &RequestContext,
-    partition: impl Fn(i32, Outcome, LeaderHint) -> P,
+    to_response: impl Fn(i32, Outcome, LeaderHint) -> P,
 ) -> (IndexMap<Uuid, Vec<P>>, Vec<Node>) {
     let mut topics = IndexMap::<_, Vec<_>>::new();
     let mut leaders = Vec::new();
@@ -104,7 +108,7 @@ fn by_topic<P>(
                 leaders.push(leader);
             }
         }
-        topics.entry(id.topic).or_default().push(partition(id.index, outcome, hint));
+        topics.entry(id.topic).or_default().push(to_response(id.index, outcome, hint));
     }
 
     (topics, context.nodes(&services.cluster.membership, leaders))

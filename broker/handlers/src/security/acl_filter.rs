@@ -15,7 +15,7 @@ enum PatternFilter {
     Only(PatternType),
 }
 
-/// A filter. `None` matches everything.
+/// A parsed filter. A field that is `None` matches every value.
 #[derive(Clone, Debug)]
 pub(crate) struct AclFilter {
     resource_type: Option<ResourceType>,
@@ -41,11 +41,16 @@ pub(crate) struct WireFilter<'a> {
     pub(crate) knows_subjects: bool,
 }
 
+/// Parses the code of an enum. [`ANY`] becomes `None`.
 fn parse_code<T>(code: i8, from_code: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, String> {
     match code {
         ANY => Ok(None),
         code => from_code(code).map(Some).ok_or_else(|| format!("Unknown {what} {code} in the ACL filter.")),
     }
+}
+
+fn matches_text(filter: &Option<StrBytes>, text: &str) -> bool {
+    filter.as_deref().is_none_or(|filter| filter == text)
 }
 
 impl AclFilter {
@@ -83,7 +88,6 @@ impl AclFilter {
     }
 
     pub(crate) fn matches(&self, binding: &AclBinding) -> bool {
-        let is = |wanted: &Option<StrBytes>, found: &str| wanted.as_ref().is_none_or(|wanted| &**wanted == found);
         let matches_type = match self.resource_type {
             Some(wanted) => wanted == binding.resource_type,
             None => self.knows_subjects || binding.resource_type != ResourceType::Subject,
@@ -91,8 +95,8 @@ impl AclFilter {
 
         matches_type
             && self.matches_pattern(binding)
-            && is(&self.principal, &binding.principal)
-            && is(&self.host, &binding.host)
+            && matches_text(&self.principal, &binding.principal)
+            && matches_text(&self.host, &binding.host)
             && self.operation.is_none_or(|wanted| wanted == binding.operation)
             && self.permission.is_none_or(|wanted| wanted == binding.permission)
     }

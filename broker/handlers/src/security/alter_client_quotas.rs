@@ -26,17 +26,18 @@ impl RequestHandler for AlterClientQuotasRequest {
         request: AuthorizedRequest<Self>,
     ) -> AlterClientQuotasResponse {
         let AuthorizedRequest { request, .. } = request;
-        let changed = services.cluster.catalog.change::<_, Infallible>(|image| {
+        let catalog_change = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut changes = decide(image, &request.entries);
+            // Move the records out of the valid entries. After this, `changes` only says which entries have failed.
             let mut records = Vec::new();
-            for accepted in changes.iter_mut().flatten() {
-                records.append(accepted);
+            for entry_records in changes.iter_mut().flatten() {
+                records.append(entry_records);
             }
             let to_store = if request.validate_only { Vec::new() } else { records.clone() };
             Ok((to_store, (changes, records)))
         });
 
-        let entries = match changed.await {
+        let entries = match catalog_change.await {
             Ok((changes, records)) => {
                 if !request.validate_only {
                     services.clients.quotas.apply(&services.cluster.catalog.image());
@@ -59,9 +60,9 @@ impl RequestHandler for AlterClientQuotasRequest {
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> AlterClientQuotasResponse {
-        let refused =
+        let entries =
             request.entries.iter().map(|entry| entry_response(entry, Some((refusal.0, refusal.0.to_string()))));
-        AlterClientQuotasResponse::default().with_entries(refused.collect())
+        AlterClientQuotasResponse::default().with_entries(entries.collect())
     }
 }
 
@@ -81,12 +82,12 @@ fn audit_changes(context: &RequestContext, records: &[CatalogRecord]) {
     }
 }
 
-fn entry_response(entry: &EntryData, failed: Option<(ResponseError, String)>) -> EntryResponse {
+fn entry_response(entry: &EntryData, failure: Option<(ResponseError, String)>) -> EntryResponse {
     let entity = entry.entity.iter().map(|part| {
         EntityData::default().with_entity_type(part.entity_type.clone()).with_entity_name(part.entity_name.clone())
     });
     let entry_response = EntryResponse::default().with_entity(entity.collect()).with_error_message(None);
-    match failed {
+    match failure {
         None => entry_response,
         Some((error, message)) => entry_response.with_error_code(error.code()).with_error_message(Some(message.into())),
     }
@@ -105,28 +106,30 @@ fn decide(image: &CatalogImage, entries: &[EntryData]) -> Vec<EntryChange> {
     }
 
     let mut entities_left = limits::QUOTA_ENTITIES.saturating_sub(image.quotas.len());
-    entries
-        .iter()
-        .map(|entry| {
-            let entity = entity(entry)?;
-            if duplicates.contains(&parts(entry)) {
-                return Err(format!("Ignoring duplicate entity {entity}"));
-            }
+    entries.iter().map(|entry| decide_entry(image, entry, &duplicates, &mut entities_left)).collect()
+}
 
-            let records = records(image, &entity, &entry.ops)?;
-            let adds_entity = !image.quotas.contains_key(&entity) && !records.is_empty();
-            if adds_entity {
-                if entities_left == 0 {
-                    return Err(format!(
-                        "Quota limit reached: there can be at most {} quotas.",
-                        limits::QUOTA_ENTITIES
-                    ));
-                }
-                entities_left -= 1;
-            }
-            Ok(records)
-        })
-        .collect()
+/// `entities_left` is how many more entities may get quotas. An entry that adds one decrements it.
+fn decide_entry(
+    image: &CatalogImage,
+    entry: &EntryData,
+    duplicates: &BTreeSet<EntityParts>,
+    entities_left: &mut usize,
+) -> EntryChange {
+    let entity = entity(entry)?;
+    if duplicates.contains(&parts(entry)) {
+        return Err(format!("Ignoring duplicate entity {entity}"));
+    }
+
+    let records = records(image, &entity, &entry.ops)?;
+    let adds_entity = !image.quotas.contains_key(&entity) && !records.is_empty();
+    if adds_entity {
+        if *entities_left == 0 {
+            return Err(format!("Quota limit reached: there can be at most {} quotas.", limits::QUOTA_ENTITIES));
+        }
+        *entities_left -= 1;
+    }
+    Ok(records)
 }
 
 /// The types and names that identify an entity, in any order. A name of `None` means the default of that type.

@@ -30,15 +30,16 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
         request: AuthorizedRequest<Self>,
     ) -> AlterUserScramCredentialsResponse {
         let AuthorizedRequest { request, access: _access, .. } = request;
-        let changed = services.cluster.catalog.change::<_, Infallible>(|image| {
+        let catalog_change = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut changes = decide(image, &request);
+            // Move the records out of the valid changes. After this, `changes` only says which users have failed.
             let mut records = Vec::new();
-            for accepted in changes.values_mut().flatten() {
-                records.append(accepted);
+            for user_records in changes.values_mut().flatten() {
+                records.append(user_records);
             }
             Ok((records, changes))
         });
-        let results: Vec<_> = match changed.await {
+        let results: Vec<_> = match catalog_change.await {
             Ok(changes) => changes.into_iter().map(|(user, change)| result(user, change.err())).collect(),
             Err(ChangeError::Catalog(error)) => {
                 users(&request).into_iter().map(|user| result(user, Some((error.code(), error.to_string())))).collect()
@@ -60,24 +61,25 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
         request: &Self,
         _context: &RequestContext,
     ) -> AlterUserScramCredentialsResponse {
-        let refused = users(request).into_iter().map(|user| result(user, Some((refusal.0, refusal.0.to_string()))));
-        AlterUserScramCredentialsResponse::default().with_results(refused.collect())
+        let results = users(request).into_iter().map(|user| result(user, Some((refusal.0, refusal.0.to_string()))));
+        AlterUserScramCredentialsResponse::default().with_results(results.collect())
     }
 }
 
 fn users(request: &AlterUserScramCredentialsRequest) -> BTreeSet<StrBytes> {
-    let deleted = request.deletions.iter().map(|deletion| deletion.name.clone());
-    deleted.chain(request.upsertions.iter().map(|upsertion| upsertion.name.clone())).collect()
+    let names = request.deletions.iter().map(|deletion| deletion.name.clone());
+    names.chain(request.upsertions.iter().map(|upsertion| upsertion.name.clone())).collect()
 }
 
-fn result(user: StrBytes, invalid: Option<CredentialError>) -> AlterUserScramCredentialsResult {
+fn result(user: StrBytes, failure: Option<CredentialError>) -> AlterUserScramCredentialsResult {
     let result = AlterUserScramCredentialsResult::default().with_user(user).with_error_message(None);
-    match invalid {
+    match failure {
         None => result,
         Some((error, message)) => result.with_error_code(error.code()).with_error_message(Some(message.into())),
     }
 }
 
+/// Validates each deletion and upsertion, and groups their records by user.
 fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> UserChanges {
     let deletions =
         request.deletions.iter().map(|deletion| (&deletion.name, deletion.mechanism, delete(image, deletion)));
@@ -85,11 +87,11 @@ fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> U
         request.upsertions.iter().map(|upsertion| (&upsertion.name, upsertion.mechanism, upsert(image, upsertion)));
 
     let mut changes = UserChanges::new();
-    let mut mentioned = BTreeSet::new();
+    let mut seen_credentials = BTreeSet::new();
     let mut user_count = image.users.len();
     for (name, mechanism, mut record) in deletions.chain(upsertions) {
         let is_new_user = !image.users.contains_key(&**name) && !changes.contains_key(name);
-        let is_first_mention = mentioned.insert((name, mechanism));
+        let is_first_mention = seen_credentials.insert((name, mechanism));
         if !is_first_mention {
             record = Err(duplicate());
         } else if is_new_user && record.is_ok() {
@@ -105,7 +107,7 @@ fn decide(image: &CatalogImage, request: &AlterUserScramCredentialsRequest) -> U
         if let Ok(records) = change {
             match record {
                 Ok(record) => records.push(record),
-                Err(invalid) => *change = Err(invalid),
+                Err(failure) => *change = Err(failure),
             }
         }
     }
@@ -120,6 +122,7 @@ fn too_many_users() -> CredentialError {
     (ResponseError::PolicyViolation, format!("User limit reached: a cluster can have at most {MAX_USERS} users."))
 }
 
+/// Checks the user name, and parses the code of the mechanism.
 fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError> {
     let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));
     if name.is_empty() {
@@ -167,9 +170,9 @@ fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<
     let credential = ScramCredential::from_salted(mechanism, &upsertion.salted_password, salt, iterations);
 
     let may_only_create = upsertion.unknown_tagged_fields.contains_key(&LOCKGATE_TAG);
-    let stored = image.users.get(upsertion.name.as_str()).and_then(|credentials| credentials.get(&mechanism));
+    let old_credential = image.users.get(upsertion.name.as_str()).and_then(|credentials| credentials.get(&mechanism));
     // An identical credential has the same salt, so it comes from an earlier attempt of this request, and is no conflict.
-    if may_only_create && stored.is_some_and(|stored| *stored != credential) {
+    if may_only_create && old_credential.is_some_and(|old_credential| *old_credential != credential) {
         return Err((
             ResponseError::DuplicateResource,
             "The user already has a password for this mechanism".to_owned(),

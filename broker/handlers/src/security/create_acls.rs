@@ -26,27 +26,28 @@ impl RequestHandler for CreateAclsRequest {
         // A client that may not alter the cluster acts as the owner of its namespaces.
         let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
         let bindings = admit_creations(services, owner, &request.creations).await;
-        let valid: Vec<_> = bindings.iter().filter_map(|binding| binding.as_ref().ok()).cloned().collect();
+        let valid_acls: Vec<_> = bindings.iter().filter_map(|binding| binding.as_ref().ok()).cloned().collect();
 
-        let mut existing = BTreeSet::new();
-        let created = services.cluster.catalog.change(|image| {
-            existing = valid.iter().filter(|acl| image.acls.contains(*acl)).collect();
+        // The change also notes which of the ACLs existed before it, for the audit log.
+        let mut existing_acls = BTreeSet::new();
+        let change = services.cluster.catalog.change(|image| {
+            existing_acls = valid_acls.iter().filter(|acl| image.acls.contains(*acl)).collect();
             if owner.is_some() {
-                check_namespace_limits(image, &valid)?;
+                check_namespace_limits(image, &valid_acls)?;
             }
-            new_acl_records(image, &valid)
+            new_acl_records(image, &valid_acls)
         });
-        let failure = created.await.err().map(|error| match error {
-            ChangeError::Refused(invalid) => invalid,
+        let failure = change.await.err().map(|error| match error {
+            ChangeError::Refused(failure) => failure,
             ChangeError::Catalog(error) => (error.code(), error.to_string()),
         });
 
         let mut results = Vec::with_capacity(bindings.len());
-        for (creation, admitted) in request.creations.iter().zip(bindings) {
-            let error = admitted.err().or_else(|| failure.clone());
+        for (creation, admission) in request.creations.iter().zip(bindings) {
+            let error = admission.err().or_else(|| failure.clone());
             // An ACL that existed already is no change, so it is not audited.
             if let Ok(acl) = binding(creation)
-                && (error.is_some() || !existing.contains(&acl))
+                && (error.is_some() || !existing_acls.contains(&acl))
             {
                 let code = error.as_ref().map(|(code, _)| *code);
                 services.audit().log_result(access.session(), "CreateAcls", &acl.to_string(), code);
@@ -57,10 +58,10 @@ impl RequestHandler for CreateAclsRequest {
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _context: &RequestContext) -> CreateAclsResponse {
-        let refused = AclCreationResult::default()
+        let result = AclCreationResult::default()
             .with_error_code(refusal.0.code())
             .with_error_message(Some(refusal.0.to_string().into()));
-        CreateAclsResponse::default().with_results(vec![refused; request.creations.len()])
+        CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
     }
 }
 
@@ -72,24 +73,24 @@ async fn admit_creations(
 ) -> Vec<Result<AclBinding, AclError>> {
     // An owner's rights are checked first, because admitting a binding may activate a feature.
     let mut checks = Vec::with_capacity(creations.len());
-    let mut permitted = Vec::new();
+    let mut permitted_creations = Vec::new();
     for creation in creations {
-        let checked = match owner {
+        let owner_check = match owner {
             Some(owner) => binding(creation).and_then(|acl| check_owner(owner, &acl)),
             None => Ok(()),
         };
-        if checked.is_ok() {
-            permitted.push(creation.clone());
+        if owner_check.is_ok() {
+            permitted_creations.push(creation.clone());
         }
-        checks.push(checked);
+        checks.push(owner_check);
     }
 
     // `admit` returns one result for each permitted creation. Merge them with the refusals, in the order of the request.
-    let mut admitted = admit(services, &permitted).await.into_iter();
+    let mut admission = admit(services, &permitted_creations).await.into_iter();
     checks
         .into_iter()
-        .filter_map(|checked| match checked {
-            Ok(()) => admitted.next(),
+        .filter_map(|owner_check| match owner_check {
+            Ok(()) => admission.next(),
             Err(error) => Some(Err(error)),
         })
         .collect()
@@ -109,12 +110,12 @@ fn check_owner(owner: &Access, acl: &AclBinding) -> Result<(), AclError> {
     Err((ResponseError::ClusterAuthorizationFailed, format!("{reason}; this needs Alter on the cluster.")))
 }
 
-fn check_namespace_limits(image: &CatalogImage, wanted: &[AclBinding]) -> Result<(), AclError> {
-    let added = acls_by_namespace(image, wanted.iter().filter(|acl| !image.acls.contains(*acl)));
-    let stored = acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref));
-    for (prefix, more) in added {
+fn check_namespace_limits(image: &CatalogImage, acls: &[AclBinding]) -> Result<(), AclError> {
+    let new_counts = acls_by_namespace(image, acls.iter().filter(|acl| !image.acls.contains(*acl)));
+    let old_counts = acls_by_namespace(image, image.acls.iter().map(AsRef::as_ref));
+    for (prefix, more) in new_counts {
         let limit = image.namespaces.get(prefix).map_or(0, StoredNamespace::acl_limit);
-        let used = stored.get(prefix).unwrap_or(&0);
+        let used = old_counts.get(prefix).unwrap_or(&0);
         if used + more > limit {
             let message = format!(
                 "ACL limit reached: namespace '{prefix}' has {used} ACLs, the request adds {more}, and its limit is {limit}."
@@ -136,8 +137,8 @@ fn new_acl_records(image: &CatalogImage, bindings: &[AclBinding]) -> Result<(Vec
     Ok((new, ()))
 }
 
-fn creation_result(invalid: Option<AclError>) -> AclCreationResult {
-    match invalid {
+fn creation_result(failure: Option<AclError>) -> AclCreationResult {
+    match failure {
         None => AclCreationResult::default().with_error_message(None),
         Some((error, message)) => {
             AclCreationResult::default().with_error_code(error.code()).with_error_message(Some(message.into()))

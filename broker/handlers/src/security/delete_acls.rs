@@ -29,46 +29,46 @@ impl RequestHandler for DeleteAclsRequest {
         // A client that may not alter the cluster acts as the owner of its namespaces.
         let owner = if access.allows_on_cluster(Operation::Alter) { None } else { Some(&access) };
         let has_too_many = request.filters.len() > MAX_FILTERS;
-        let parsed = request.filters.iter().map(|filter| {
+        let parse_results = request.filters.iter().map(|filter| {
             if has_too_many {
                 Err(format!("The request has more than {MAX_FILTERS} filters."))
             } else {
                 parse_filter(filter)
             }
         });
-        let filters: Vec<_> = parsed.collect();
+        let filters: Vec<_> = parse_results.collect();
 
         // The records are kept outside of the change, so that they are audited even if storing them fails.
-        let mut planned = Vec::new();
-        let deleted = services
+        let mut planned_records = Vec::new();
+        let outcome = services
             .cluster
             .catalog
             .change::<_, std::convert::Infallible>(|image| {
                 let (records, results) = find_matches(image, &filters, owner);
-                planned.clone_from(&records);
+                planned_records.clone_from(&records);
                 Ok((records, results))
             })
             .await;
 
-        let error = if let Err(ChangeError::Catalog(error)) = &deleted { Some(error.code()) } else { None };
-        for record in &planned {
+        let error = if let Err(ChangeError::Catalog(error)) = &outcome { Some(error.code()) } else { None };
+        for record in &planned_records {
             let CatalogRecord::AclDeleted(acl) = record else { continue };
             services.audit().log_result(access.session(), "DeleteAcls", &acl.to_string(), error);
         }
 
-        let results = match deleted {
+        let results = match outcome {
             Ok(matches) => matches,
             Err(ChangeError::Catalog(error)) => {
-                let failed = filter_error(error.code(), error.to_string());
-                vec![failed; filters.len()]
+                let result = filter_error(error.code(), error.to_string());
+                vec![result; filters.len()]
             }
         };
         DeleteAclsResponse::default().with_filter_results(results)
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _context: &RequestContext) -> DeleteAclsResponse {
-        let refused = filter_error(refusal.0, refusal.0.to_string());
-        DeleteAclsResponse::default().with_filter_results(vec![refused; request.filters.len()])
+        let result = filter_error(refusal.0, refusal.0.to_string());
+        DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()])
     }
 }
 
@@ -104,38 +104,38 @@ fn find_matches(
     (records.collect(), results)
 }
 
-/// Reports the bindings that match, and adds those that the client may delete to `deleted`.
+/// Reports the bindings that match, and adds those that the client may delete to `deletions`.
 fn apply_filter<'a>(
     image: &'a CatalogImage,
     filter: &AclFilter,
     owner: Option<&Access>,
-    deleted: &mut BTreeSet<&'a AclBinding>,
+    deletions: &mut BTreeSet<&'a AclBinding>,
 ) -> DeleteAclsFilterResult {
-    // Without an error, the owner would conclude that the ACL does not exist.
+    // Refuse a filter for one exact ACL outside of the owner's namespaces. An empty result would suggest that it does not exist.
     if let Some(owner) = owner
         && filter.exact_binding().is_some_and(|acl| !owner.owns_acl(&acl))
     {
         return filter_error(ResponseError::ClusterAuthorizationFailed, denial(owner, "is outside of your namespaces"));
     }
 
-    let found: Vec<_> = match filter.exact_binding() {
+    let bindings: Vec<_> = match filter.exact_binding() {
         Some(binding) => image.acls.get(&binding).into_iter().collect(),
         None => image.acls.iter().filter(|binding| filter.matches(binding)).collect(),
     };
 
     let mut matches = Vec::new();
-    for binding in found {
+    for binding in bindings {
         match owner {
             // An owner does not learn of bindings outside of its namespaces.
             Some(owner) if !owner.owns_acl(binding) => {}
             Some(owner) if binding.permission == Permission::Deny => {
-                let refused = matching(binding)
+                let result = matching(binding)
                     .with_error_code(ResponseError::ClusterAuthorizationFailed.code())
                     .with_error_message(Some(denial(owner, "denies").into()));
-                matches.push(refused);
+                matches.push(result);
             }
             _ => {
-                deleted.insert(binding);
+                deletions.insert(binding);
                 matches.push(matching(binding));
             }
         }

@@ -20,10 +20,10 @@ impl RequestHandler for DescribeAclsRequest {
         let AuthorizedRequest { request, access, .. } = request;
         match parse_filter(&request) {
             Ok(filter) => {
-                let found = access.image().acls.iter().map(AsRef::as_ref).filter(|binding| filter.matches(binding));
+                let bindings = access.image().acls.iter().map(AsRef::as_ref).filter(|binding| filter.matches(binding));
                 let sees_all = access.allows_on_cluster(Operation::Describe);
-                let found = found.filter(|binding| sees_all || access.owns_acl(binding));
-                DescribeAclsResponse::default().with_error_message(None).with_resources(group_by_pattern(found))
+                let bindings = bindings.filter(|binding| sees_all || access.owns_acl(binding));
+                DescribeAclsResponse::default().with_error_message(None).with_resources(group_by_pattern(bindings))
             }
             Err(message) => DescribeAclsResponse::default()
                 .with_error_code(ResponseError::InvalidRequest.code())

@@ -64,6 +64,7 @@ fn entry(entity: &QuotaEntity, values: &QuotaValues) -> EntryData {
 
 /// The required name of an entity type.
 enum NameFilter {
+    /// Exactly this name. `None` is the default entity, which has no name.
     Name(Option<String>),
     Any,
 }
@@ -86,7 +87,7 @@ impl NameFilter {
 
 struct QuotaFilter {
     wanted: BTreeMap<EntityType, NameFilter>,
-    /// Entities with other types do not match.
+    /// If set, an entity must have no types besides those in `wanted`.
     strict: bool,
 }
 

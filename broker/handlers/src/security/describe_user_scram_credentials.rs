@@ -24,12 +24,12 @@ impl RequestHandler for DescribeUserScramCredentialsRequest {
         let image = access.image();
 
         // Both no list and an empty list mean all users.
-        let named = request.users.unwrap_or_default();
-        let results = if named.is_empty() {
+        let requested_users = request.users.unwrap_or_default();
+        let results = if requested_users.is_empty() {
             image.users.iter().map(|(name, user)| user_result(name.clone().into(), user)).collect()
         } else {
             let mut mentions: BTreeMap<StrBytes, usize> = BTreeMap::new();
-            for user in named {
+            for user in requested_users {
                 *mentions.entry(user.name).or_default() += 1;
             }
             mentions.into_iter().map(|(name, count)| describe_user(image, name, count)).collect()

@@ -40,7 +40,9 @@ impl RequestHandler for CreatePartitionsRequest {
 
             // The quota is charged for the new partitions. A dry run and an unknown topic cost nothing.
             let charged_partitions = match access.image().topic(&topic.name) {
-                Some(known) if !request.validate_only => topic.count.saturating_sub(known.partitions).max(0),
+                Some(catalog_topic) if !request.validate_only => {
+                    topic.count.saturating_sub(catalog_topic.partitions).max(0)
+                }
                 _ => 0,
             };
             let is_within_quota = if charged_partitions > 0 { quota.take(charged_partitions) } else { true };
@@ -89,8 +91,10 @@ fn check_assignments(
     image: &CatalogImage,
     topic: &CreatePartitionsTopic,
 ) -> Result<(), String> {
-    let (Some(assignments), Some(found)) = (&topic.assignments, image.topic(&topic.name)) else { return Ok(()) };
-    let more = topic.count.saturating_sub(found.partitions);
+    let (Some(assignments), Some(catalog_topic)) = (&topic.assignments, image.topic(&topic.name)) else {
+        return Ok(());
+    };
+    let more = topic.count.saturating_sub(catalog_topic.partitions);
     if more > 0 && assignments.len() != more as usize {
         let specified = assignments.len();
         return Err(format!(

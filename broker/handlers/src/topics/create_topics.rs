@@ -19,6 +19,9 @@ use crate::{RequestContext, RequestHandler};
 
 /// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
 const STRICT_QUOTA: i16 = 6;
+/// The number of partitions or replicas that a request or response leaves open.
+const UNSPECIFIED_PARTITIONS: i32 = -1;
+const UNSPECIFIED_REPLICAS: i16 = -1;
 
 impl RequestHandler for CreateTopicsRequest {
     async fn handle(
@@ -32,14 +35,15 @@ impl RequestHandler for CreateTopicsRequest {
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
         let brokers = services.cluster.membership.ids();
 
-        // A duplicate name gets only one result, which may be its denial.
-        let mut reported: HashSet<_> = results.iter().map(|result| result.name.clone()).collect();
-        let mut names = Vec::new();
-        let mut wanted = Vec::new();
+        // A name that the request repeats gets only one result. Denied names have theirs already.
+        let mut answered_names: HashSet<_> = results.iter().map(|result| result.name.clone()).collect();
+        // For each of `new_topics`: its name, and the partitions that the quota was charged for.
+        let mut charges = Vec::new();
+        let mut new_topics = Vec::new();
         for topic in request.topics {
             let name = topic.name.clone();
             if duplicates.contains(name.as_str()) {
-                let is_first_report = reported.insert(name.clone());
+                let is_first_report = answered_names.insert(name.clone());
                 if is_first_report {
                     let message = format!("duplicate topic '{}' in the request", name.as_str());
                     results.push(topic_error(name, (ResponseError::InvalidRequest, message)));
@@ -50,21 +54,22 @@ impl RequestHandler for CreateTopicsRequest {
             match new_topic(topic, &brokers) {
                 Ok(topic) => {
                     let partitions = partition_count(&services.config, &topic);
-                    if !request.validate_only && !quota.take(partitions) {
+                    let is_within_quota = if request.validate_only { true } else { quota.take(partitions) };
+                    if !is_within_quota {
                         let error = ResponseError::ThrottlingQuotaExceeded;
                         results.push(topic_error(name, (error, error.to_string())));
                         continue;
                     }
-                    names.push((name, partitions));
-                    wanted.push(topic);
+                    charges.push((name, partitions));
+                    new_topics.push(topic);
                 }
                 Err(reason) => results.push(topic_error(name, reason)),
             }
         }
 
-        let created = topics::create_topics(services, &context.session, wanted, request.validate_only).await;
-        for ((name, partitions), created) in names.into_iter().zip(created) {
-            results.push(match created {
+        let outcomes = topics::create_topics(services, &context.session, new_topics, request.validate_only).await;
+        for ((name, partitions), outcome) in charges.into_iter().zip(outcomes) {
+            results.push(match outcome {
                 Ok(topic) => {
                     let may_see_configs =
                         access.allows_unaudited(Operation::DescribeConfigs, ResourceType::Topic, &name);
@@ -107,13 +112,14 @@ fn denied_topic(access: &Access, name: messages::TopicName) -> CreatableTopicRes
     let mut message = "not authorized to create this topic".to_owned();
     let prefixes = access.own_prefixes();
     let namespace = access.image().namespaces.of(ResourceType::Topic, &name);
-    if !prefixes.is_empty() && !namespace.is_some_and(|namespace| access.owns(namespace)) {
+    let owns_its_namespace = namespace.is_some_and(|namespace| access.owns(namespace));
+    if !prefixes.is_empty() && !owns_its_namespace {
         message += &format!(": it is outside of your namespaces {prefixes:?}");
     }
     topic_error(name, (ResponseError::TopicAuthorizationFailed, message))
 }
 
-/// A manual assignment determines the number of partitions and replicas. Its brokers have to exist.
+/// Converts a topic of the request. If it has a manual assignment, that determines the number of partitions and replicas.
 fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (ResponseError, String)> {
     let mut configs = BTreeMap::new();
     for config in &topic.configs {
@@ -124,7 +130,7 @@ fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (Respon
         configs.insert(config.name.to_string(), value.to_string());
     }
 
-    let mut wanted = NewTopic {
+    let mut new_topic = NewTopic {
         name: topic.name.to_string(),
         partitions: topic.num_partitions,
         replication_factor: topic.replication_factor,
@@ -133,14 +139,14 @@ fn new_topic(topic: CreatableTopic, brokers: &[i32]) -> Result<NewTopic, (Respon
     if let Some(first) = topic.assignments.first() {
         let replicas = first.broker_ids.len();
         check_assignments(&topic, replicas, brokers)?;
-        wanted.partitions = topic.assignments.len() as i32;
-        wanted.replication_factor = replicas as i16;
+        new_topic.partitions = topic.assignments.len() as i32;
+        new_topic.replication_factor = replicas as i16;
     }
-    Ok(wanted)
+    Ok(new_topic)
 }
 
 fn check_assignments(topic: &CreatableTopic, replicas: usize, brokers: &[i32]) -> Result<(), (ResponseError, String)> {
-    if topic.num_partitions != -1 || topic.replication_factor != -1 {
+    if topic.num_partitions != UNSPECIFIED_PARTITIONS || topic.replication_factor != UNSPECIFIED_REPLICAS {
         let message = "with a manual assignment, partitions and replication factor must be -1".to_owned();
         return Err((ResponseError::InvalidRequest, message));
     }
@@ -183,7 +189,7 @@ fn effective_configs(services: &Services, topic: &Topic) -> Vec<CreatableTopicCo
     configs.collect()
 }
 
-/// Without permission to describe the topic's configs, a client does not see the broker's defaults (KIP-525).
+/// `configs` is `None` if the client may not describe them. The numbers of partitions and replicas are then hidden too (KIP-525).
 fn topic_result(
     name: messages::TopicName,
     topic: &Topic,
@@ -199,8 +205,8 @@ fn topic_result(
             .with_configs(Some(configs)),
         None => result
             .with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code())
-            .with_num_partitions(-1)
-            .with_replication_factor(-1)
+            .with_num_partitions(UNSPECIFIED_PARTITIONS)
+            .with_replication_factor(UNSPECIFIED_REPLICAS)
             .with_configs(Some(Vec::new())),
     }
 }
@@ -210,8 +216,8 @@ fn topic_error(name: messages::TopicName, (error, message): (ResponseError, Stri
         .with_name(name)
         .with_error_code(error.code())
         .with_error_message(Some(message.into()))
-        .with_num_partitions(-1)
-        .with_replication_factor(-1)
+        .with_num_partitions(UNSPECIFIED_PARTITIONS)
+        .with_replication_factor(UNSPECIFIED_REPLICAS)
 }
 
 #[cfg(test)]

@@ -47,49 +47,53 @@ impl RequestHandler for DeleteTopicsRequest {
         let mut results: Vec<_> =
             denied.into_iter().map(|(topic, error)| topic_error(topic, error, error.to_string())).collect();
         let mut quota = services.clients.quotas.topic_mutations(context.client(), context.version >= STRICT_QUOTA);
-        let (topics, invalid) = split_invalid(request.topics, access.image());
-        results.extend(invalid.into_iter().map(|(topic, why)| topic_error(topic, ResponseError::InvalidRequest, why)));
+        let (topics, invalid_topics) = split_invalid(request.topics, access.image());
+        results.extend(
+            invalid_topics.into_iter().map(|(topic, why)| topic_error(topic, ResponseError::InvalidRequest, why)),
+        );
 
+        // Charge the quota for the partitions of each existing topic.
         let image = access.image();
-        let mut admitted = Vec::new();
+        let mut admitted_topics = Vec::new();
         for topic in topics {
-            let known = topic_id(&topic, image).and_then(|id| image.topic_by_id(id));
-            let is_within_quota = match known {
-                Some(known) => quota.take(known.partitions),
+            let catalog_topic = topic_id(&topic, image).and_then(|id| image.topic_by_id(id));
+            let is_within_quota = match catalog_topic {
+                Some(catalog_topic) => quota.take(catalog_topic.partitions),
                 None => true,
             };
             if is_within_quota {
-                admitted.push(topic);
+                admitted_topics.push(topic);
             } else {
                 let error = ResponseError::ThrottlingQuotaExceeded;
                 results.push(topic_error(topic, error, error.to_string()));
             }
         }
 
-        let ids: Vec<_> = admitted.iter().filter_map(|topic| topic_id(topic, image)).collect();
+        let ids: Vec<_> = admitted_topics.iter().filter_map(|topic| topic_id(topic, image)).collect();
         let mut deletions = topics::delete_topics(services, &ids, &context.session).await;
 
-        for topic in admitted {
+        // Audit and answer each topic, and refund the quota for those that were not deleted.
+        for topic in admitted_topics {
             let id = topic_id(&topic, image);
-            let known = id.and_then(|id| image.topic_by_id(id));
-            let deleted = id.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
+            let catalog_topic = id.and_then(|id| image.topic_by_id(id));
+            let outcome = id.and_then(|id| deletions.remove(&id)).unwrap_or(Err(TopicError::Unknown));
 
-            let resource = match (known, &topic.name) {
-                (Some(known), _) => format!("Topic:{}", known.name.as_str()),
+            let resource = match (catalog_topic, &topic.name) {
+                (Some(catalog_topic), _) => format!("Topic:{}", catalog_topic.name.as_str()),
                 (None, Some(name)) => format!("Topic:{}", name.as_str()),
                 (None, None) => format!("Topic:{}", topic.topic_id),
             };
-            let error = deleted.as_ref().err().map(TopicError::code);
+            let error = outcome.as_ref().err().map(TopicError::code);
             services.audit().log_result(&context.session, "DeleteTopics", &resource, error);
-            if deleted.is_err()
-                && let Some(known) = known
+            if outcome.is_err()
+                && let Some(catalog_topic) = catalog_topic
             {
-                quota.refund(known.partitions);
+                quota.refund(catalog_topic.partitions);
             }
 
-            results.push(match deleted {
+            results.push(match outcome {
                 Ok(()) => {
-                    let name = known.map(|known| wire_topic(known.name.as_str()));
+                    let name = catalog_topic.map(|catalog_topic| wire_topic(catalog_topic.name.as_str()));
                     topic_result(topic).with_name(name).with_topic_id(id.unwrap_or_default()).with_error_message(None)
                 }
                 Err(TopicError::Unknown) if topic.name.is_none() => {
@@ -120,19 +124,19 @@ fn split_invalid(
     topics: Vec<DeleteTopicState>,
     image: &CatalogImage,
 ) -> (Vec<DeleteTopicState>, Vec<(DeleteTopicState, String)>) {
-    let mut ids: HashMap<Uuid, usize> = HashMap::new();
-    let mut names: HashMap<TopicName, usize> = HashMap::new();
+    let mut mentions_by_id: HashMap<Uuid, usize> = HashMap::new();
+    let mut mentions_by_name: HashMap<TopicName, usize> = HashMap::new();
     for topic in &topics {
         if let Some(id) = topic_id(topic, image) {
-            *ids.entry(id).or_default() += 1;
+            *mentions_by_id.entry(id).or_default() += 1;
         }
         if let Some(name) = &topic.name {
-            *names.entry(name.clone()).or_default() += 1;
+            *mentions_by_name.entry(name.clone()).or_default() += 1;
         }
     }
 
-    let mut valid = Vec::new();
-    let mut invalid = Vec::new();
+    let mut valid_topics = Vec::new();
+    let mut invalid_topics = Vec::new();
     let mut reported_ids = HashSet::new();
     let mut reported_names = HashSet::new();
     for topic in topics {
@@ -140,10 +144,10 @@ fn split_invalid(
         let problem = match &topic.name {
             Some(_) if !topic.topic_id.is_nil() => InvalidTopic::NameAndId,
             None if topic.topic_id.is_nil() => InvalidTopic::NoNameOrId,
-            Some(name) if names[name] > 1 => InvalidTopic::DuplicateName,
-            _ if id.is_some_and(|id| ids[&id] > 1) => InvalidTopic::DuplicateId,
+            Some(name) if mentions_by_name[name] > 1 => InvalidTopic::DuplicateName,
+            _ if id.is_some_and(|id| mentions_by_id[&id] > 1) => InvalidTopic::DuplicateId,
             _ => {
-                valid.push(topic);
+                valid_topics.push(topic);
                 continue;
             }
         };
@@ -158,10 +162,10 @@ fn split_invalid(
                 Some(id) if problem == InvalidTopic::DuplicateId => topic.with_topic_id(id),
                 _ => topic,
             };
-            invalid.push((topic, problem.message().to_owned()));
+            invalid_topics.push((topic, problem.message().to_owned()));
         }
     }
-    (valid, invalid)
+    (valid_topics, invalid_topics)
 }
 
 fn topic_result(topic: DeleteTopicState) -> DeletableTopicResult {

@@ -1,4 +1,7 @@
 //! DescribeConfigs: the value of each config, its source, and the values that it overrides.
+//!
+//! Kafka calls the values of one config in its different sources *synonyms*. A broker has two kinds of configs: *dynamic* ones are
+//! the defaults of topics and streams groups, and *fixed* ones show settings of the config file under Kafka's names.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -14,7 +17,7 @@ use lockgate_catalog::topic_config::{
     ConfigDefinition, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicDefaults, acknowledge, effective_configs,
     min_insync,
 };
-use lockgate_catalog::{CatalogImage, share_config, streams_config};
+use lockgate_catalog::{CatalogImage, Topic, share_config, streams_config};
 use lockgate_config::Config;
 use lockgate_config::kafka_configs;
 use lockgate_config::kafka_configs::FixedConfig;
@@ -47,9 +50,9 @@ impl RequestHandler for DescribeConfigsRequest {
                 continue;
             }
 
-            let described =
+            let description =
                 describe_resource(&image, &services.config, services.cluster.membership.id(), &resource, options);
-            results.push(match described {
+            results.push(match description {
                 Ok(configs) => DescribeConfigsResult::default()
                     .with_resource_type(resource.resource_type)
                     .with_resource_name(resource.resource_name)
@@ -62,10 +65,10 @@ impl RequestHandler for DescribeConfigsRequest {
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DescribeConfigsResponse {
-        let refused = request.resources.iter().map(|resource| {
+        let results = request.resources.iter().map(|resource| {
             resource_error(resource.resource_type, resource.resource_name.clone(), (refusal.0, refusal.0.to_string()))
         });
-        DescribeConfigsResponse::default().with_results(refused.collect())
+        DescribeConfigsResponse::default().with_results(results.collect())
     }
 }
 
@@ -88,63 +91,112 @@ fn describe_resource(
     image: &CatalogImage,
     config: &Config,
     node_id: i32,
-    requested: &DescribeConfigsResource,
+    resource: &DescribeConfigsResource,
     options: DescribeOptions,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigsError> {
-    let keys = requested.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
-    let is_requested = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| &**key == name));
+    let keys = resource.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
+    let file_defaults = acknowledgement::file_defaults(config);
+    let defaults = image.config_defaults(&file_defaults);
+    let describer = Describer { image, config, defaults, keys, options };
 
-    let file = acknowledgement::file_defaults(config);
-    let defaults = image.config_defaults(&file);
-
-    // Dynamic broker configs are the defaults of topics and streams groups. Fixed ones are settings of the config file.
-    let streams_configs = streams_config::definitions().filter(|known| is_described(known, None, image));
-    let dynamic = TOPIC_CONFIGS
-        .iter()
-        .chain(streams_configs)
-        .filter(|known| is_requested(known.broker_name) && !known.broker_name.is_empty());
-    let finish = |described: ConfigDescription| described.into_masked_result(config, image, options);
-
-    Ok(match find_resource(image, node_id, requested.resource_type, &requested.resource_name)? {
-        Resource::Topic(topic) => {
-            let known = effective_configs(&topic.configs, &defaults)
-                .map(|effective| effective.config)
-                .filter(|known| is_requested(known.name));
-            let own = Some(&topic.configs);
-            known.map(|known| finish(describe_own_config(own, ConfigSource::Topic, known, &defaults))).collect()
-        }
-        Resource::Broker => {
-            // In a cluster, the controller assigns the id.
-            let config = &Config { node_id, ..config.clone() };
-            let fixed = kafka_configs::fixed(config).filter(|fixed| is_requested(fixed.name));
-            let fixed = fixed.map(|fixed| describe_setting(fixed, image).into_result(options));
-            fixed.chain(dynamic.map(|known| finish(describe_broker_config(known, &defaults)))).collect()
-        }
-        Resource::BrokerDefaults => {
-            let set = dynamic.filter(|known| image.broker_configs.contains_key(known.broker_name));
-            let settings = kafka_configs::fixed(config)
-                .filter(|fixed| is_requested(fixed.name) && image.broker_configs.contains_key(fixed.name))
-                .map(|fixed| describe_setting(fixed, image));
-            settings.chain(set.map(|known| describe_broker_config(known, &defaults))).map(finish).collect()
-        }
-        Resource::Group(group) => {
-            let file = group_config::from_file(config.groups.consumer_times(), &config.share_groups);
-            let defaults = image.config_defaults(&file);
-            let own = image.group_configs.get(&group);
-            GROUP_CONFIGS
-                .iter()
-                .filter(|known| is_requested(known.name) && is_described(known, own, image))
-                .map(|known| describe_own_config(own, ConfigSource::Group, known, &defaults).into_result(options))
-                .collect()
-        }
+    Ok(match find_resource(image, node_id, resource.resource_type, &resource.resource_name)? {
+        Resource::Topic(topic) => describer.topic(&topic),
+        Resource::Broker => describer.broker(node_id),
+        Resource::BrokerDefaults => describer.broker_defaults(),
+        Resource::Group(group) => describer.group(&group),
     })
 }
 
+/// Describes the requested configs of one resource.
+struct Describer<'a> {
+    image: &'a CatalogImage,
+    config: &'a Config,
+    defaults: TopicDefaults<'a>,
+    /// The names of the requested configs, or `None` for all.
+    keys: Option<&'a [StrBytes]>,
+    options: DescribeOptions,
+}
+
+impl Describer<'_> {
+    fn topic(&self, topic: &Topic) -> Vec<DescribeConfigsResourceResult> {
+        effective_configs(&topic.configs, &self.defaults)
+            .map(|effective| effective.config)
+            .filter(|definition| self.is_requested(definition.name))
+            .map(|definition| {
+                describe_own_config(Some(&topic.configs), ConfigSource::Topic, definition, &self.defaults)
+            })
+            .map(|description| self.masked_result(description))
+            .collect()
+    }
+
+    fn broker(&self, node_id: i32) -> Vec<DescribeConfigsResourceResult> {
+        // In a cluster the controller assigns the broker's id, so show that one instead of the config file's.
+        let config = Config { node_id, ..self.config.clone() };
+        let fixed_configs = kafka_configs::fixed(&config)
+            .filter(|setting| self.is_requested(setting.name))
+            .map(|setting| describe_setting(setting, self.image).into_result(self.options));
+        let dynamic_configs = self
+            .dynamic_definitions()
+            .map(|definition| self.masked_result(describe_broker_config(definition, &self.defaults)));
+        fixed_configs.chain(dynamic_configs).collect()
+    }
+
+    /// Describes only the configs that have a cluster-wide value in the catalog.
+    fn broker_defaults(&self) -> Vec<DescribeConfigsResourceResult> {
+        let catalog_values = &self.image.broker_configs;
+        let fixed_configs = kafka_configs::fixed(self.config)
+            .filter(|setting| self.is_requested(setting.name) && catalog_values.contains_key(setting.name))
+            .map(|setting| describe_setting(setting, self.image));
+        let dynamic_configs = self
+            .dynamic_definitions()
+            .filter(|definition| catalog_values.contains_key(definition.broker_name))
+            .map(|definition| describe_broker_config(definition, &self.defaults));
+        fixed_configs.chain(dynamic_configs).map(|description| self.masked_result(description)).collect()
+    }
+
+    fn group(&self, group: &str) -> Vec<DescribeConfigsResourceResult> {
+        let file_defaults = group_config::from_file(self.config.groups.consumer_times(), &self.config.share_groups);
+        let defaults = self.image.config_defaults(&file_defaults);
+        let own_configs = self.image.group_configs.get(group);
+        GROUP_CONFIGS
+            .iter()
+            .filter(|definition| {
+                self.is_requested(definition.name) && is_described(definition, own_configs, self.image)
+            })
+            .map(|definition| describe_own_config(own_configs, ConfigSource::Group, definition, &defaults))
+            .map(|description| description.into_result(self.options))
+            .collect()
+    }
+
+    /// The requested dynamic broker configs. A definition with an empty `broker_name` has no broker config.
+    fn dynamic_definitions(&self) -> impl Iterator<Item = &'static ConfigDefinition> {
+        let no_group = None;
+        let streams_configs =
+            streams_config::definitions().filter(move |definition| is_described(definition, no_group, self.image));
+        TOPIC_CONFIGS
+            .iter()
+            .chain(streams_configs)
+            .filter(|definition| self.is_requested(definition.broker_name) && !definition.broker_name.is_empty())
+    }
+
+    fn is_requested(&self, name: &str) -> bool {
+        self.keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name))
+    }
+
+    fn masked_result(&self, description: ConfigDescription) -> DescribeConfigsResourceResult {
+        description.into_masked_result(self.config, self.image, self.options)
+    }
+}
+
 /// Some configs are described only if the group or the brokers have a value for them.
-fn is_described(known: &ConfigDefinition, own: Option<&BTreeMap<String, String>>, image: &CatalogImage) -> bool {
-    !DESCRIBED_IF_SET.contains(&known.name)
-        || own.is_some_and(|own| own.contains_key(known.name))
-        || image.broker_configs.contains_key(known.broker_name)
+fn is_described(
+    definition: &ConfigDefinition,
+    own_configs: Option<&BTreeMap<String, String>>,
+    image: &CatalogImage,
+) -> bool {
+    !DESCRIBED_IF_SET.contains(&definition.name)
+        || own_configs.is_some_and(|own_configs| own_configs.contains_key(definition.name))
+        || image.broker_configs.contains_key(definition.broker_name)
 }
 
 /// A config with the values of all its sources, the one in effect first.
@@ -166,54 +218,61 @@ struct Synonym {
 
 /// A config of a topic or group. Its own value overrides the broker's.
 fn describe_own_config(
-    own: Option<&BTreeMap<String, String>>,
+    own_configs: Option<&BTreeMap<String, String>>,
     source: ConfigSource,
-    known: &'static ConfigDefinition,
+    definition: &'static ConfigDefinition,
     defaults: &TopicDefaults,
 ) -> ConfigDescription {
     let mut values = Vec::new();
-    if let Some(value) = own.and_then(|own| own.get(known.name)) {
-        values.push(Synonym { source, name: known.name, value: value.clone() });
+    if let Some(value) = own_configs.and_then(|own_configs| own_configs.get(definition.name)) {
+        values.push(Synonym { source, name: definition.name, value: value.clone() });
     }
 
-    let broker_name = if known.name == acknowledge::NAME {
+    let broker_name = if definition.name == acknowledge::NAME {
         acknowledgement::SETTING
-    } else if known.broker_name.is_empty() {
-        known.name
+    } else if definition.broker_name.is_empty() {
+        definition.name
     } else {
-        known.broker_name
+        definition.broker_name
     };
-    for (source, value) in defaults.values_of(known) {
+    for (source, value) in defaults.values_of(definition) {
         values.push(Synonym { source, name: broker_name, value: value.to_owned() });
     }
 
-    ConfigDescription { name: known.name, kind: known.kind, doc: known.doc, read_only: false, values }
+    ConfigDescription { name: definition.name, kind: definition.kind, doc: definition.doc, read_only: false, values }
 }
 
-fn describe_broker_config(known: &'static ConfigDefinition, defaults: &TopicDefaults) -> ConfigDescription {
+fn describe_broker_config(definition: &'static ConfigDefinition, defaults: &TopicDefaults) -> ConfigDescription {
     let values = defaults
-        .values_of(known)
-        .map(|(source, value)| Synonym { source, name: known.broker_name, value: value.to_owned() })
+        .values_of(definition)
+        .map(|(source, value)| Synonym { source, name: definition.broker_name, value: value.to_owned() })
         .collect();
-    ConfigDescription { name: known.broker_name, kind: known.kind, doc: known.doc, read_only: false, values }
+    ConfigDescription {
+        name: definition.broker_name,
+        kind: definition.kind,
+        doc: definition.doc,
+        read_only: false,
+        values,
+    }
 }
 
-fn describe_setting(fixed: FixedConfig, image: &CatalogImage) -> ConfigDescription {
+fn describe_setting(setting: FixedConfig, image: &CatalogImage) -> ConfigDescription {
     let mut values = Vec::new();
-    if let Some(value) = image.broker_configs.get(fixed.name) {
-        values.push(Synonym { source: ConfigSource::DynamicDefaultBroker, name: fixed.name, value: value.clone() });
+    if let Some(value) = image.broker_configs.get(setting.name) {
+        values.push(Synonym { source: ConfigSource::DynamicDefaultBroker, name: setting.name, value: value.clone() });
     }
-    if fixed.value != fixed.default {
-        values.push(Synonym { source: ConfigSource::StaticBroker, name: fixed.name, value: fixed.value });
+    if setting.value != setting.default {
+        values.push(Synonym { source: ConfigSource::StaticBroker, name: setting.name, value: setting.value });
     }
-    values.push(Synonym { source: ConfigSource::Default, name: fixed.name, value: fixed.default });
+    values.push(Synonym { source: ConfigSource::Default, name: setting.name, value: setting.default });
 
-    let read_only = share_config::find_broker_config(fixed.name).is_none();
-    ConfigDescription { name: fixed.name, kind: fixed.kind, doc: fixed.doc, read_only, values }
+    let read_only = share_config::find_broker_config(setting.name).is_none();
+    ConfigDescription { name: setting.name, kind: setting.kind, doc: setting.doc, read_only, values }
 }
 
 impl ConfigDescription {
-    /// Masks `min.insync.replicas` where that applies. The configured value then follows as the second synonym.
+    /// Like [`Self::into_result`], but *masks* `min.insync.replicas` if the setting `mask_min_insync_replicas` applies: clients see
+    /// [`min_insync::MASKED_VALUE`], and the configured value follows as the second synonym.
     fn into_masked_result(
         mut self,
         config: &Config,

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions: topics sorted by name, in pages (KIP-966).
+//! DescribeTopicPartitions: topics sorted by name, in pages (KIP-966). A *cursor* is the topic and partition at which a page starts.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,19 +28,21 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
     ) -> DescribeTopicPartitionsResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let cursor = request.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
-        let mut named: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+        let mut allowed_names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
         let mut denied: BTreeSet<&str> = denied.iter().map(|name| name.as_str()).collect();
-        let wants_all_topics = named.is_empty() && denied.is_empty();
+        let wants_all_topics = allowed_names.is_empty() && denied.is_empty();
 
         if let Some((topic, partition)) = cursor {
-            let is_requested = wants_all_topics || named.contains(topic) || denied.contains(topic);
+            let is_requested = wants_all_topics || allowed_names.contains(topic) || denied.contains(topic);
             if partition < 0 || !is_requested {
                 // An error of the whole request is returned for each of its topics, as in Kafka.
-                let names = named.iter().chain(&denied);
-                let refused = names.map(|name| topic_error(name, ResponseError::InvalidRequest)).collect();
-                return DescribeTopicPartitionsResponse::default().with_topics(refused);
+                let names = allowed_names.iter().chain(&denied);
+                let topic_errors = names.map(|name| topic_error(name, ResponseError::InvalidRequest)).collect();
+                return DescribeTopicPartitionsResponse::default().with_topics(topic_errors);
             }
-            named.retain(|name| *name >= topic);
+
+            // Topics before the cursor were on earlier pages.
+            allowed_names.retain(|name| *name >= topic);
             denied.retain(|name| *name >= topic);
         }
 
@@ -55,20 +57,20 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
                 .filter(|name| *name >= from && access.sees_topic(name));
             fill_page(access.image(), names, cursor, limit)
         } else {
-            fill_page(access.image(), named.into_iter(), cursor, limit)
+            fill_page(access.image(), allowed_names.into_iter(), cursor, limit)
         };
 
-        let described = page.topics.into_iter().map(|described| match described {
+        let descriptions = page.topics.into_iter().map(|entry| match entry {
             Ok((topic, partitions)) => describe(services, &access, &topic, partitions),
             Err((name, error)) => topic_error(name, error)
                 .with_topic_authorized_operations(access.authorized_operations(ResourceType::Topic, name)),
         });
-        let refused = denied.into_iter().map(|name| topic_error(name, ResponseError::TopicAuthorizationFailed));
+        let topic_errors = denied.into_iter().map(|name| topic_error(name, ResponseError::TopicAuthorizationFailed));
         let next = page.next.map(|(topic, partition)| {
             Cursor::default().with_topic_name(wire_topic(topic)).with_partition_index(partition)
         });
         DescribeTopicPartitionsResponse::default()
-            .with_topics(described.chain(refused).collect())
+            .with_topics(descriptions.chain(topic_errors).collect())
             .with_next_cursor(next)
     }
 
@@ -95,10 +97,10 @@ fn fill_page<'a>(
     cursor: Option<(&str, i32)>,
     limit: i32,
 ) -> TopicPage<'a> {
-    let mut left = limit;
+    let mut partitions_left = limit;
     let mut topics = Vec::new();
     for name in names {
-        if left == 0 {
+        if partitions_left == 0 {
             return TopicPage { topics, next: Some((name, 0)) };
         }
         let Some(topic) = image.topic(name) else {
@@ -114,12 +116,13 @@ fn fill_page<'a>(
             Some((cursor_topic, partition)) if cursor_topic == name => partition,
             _ => 0,
         };
-        let end = topic.partitions.min(start.saturating_add(left));
+        let end = topic.partitions.min(start.saturating_add(partitions_left));
         topics.push(Ok((topic.clone(), start..end)));
         if end < topic.partitions {
             return TopicPage { topics, next: Some((name, end)) };
         }
-        left -= (end - start).max(0);
+        // A cursor beyond the topic's last partition makes the difference negative.
+        partitions_left -= (end - start).max(0);
     }
     TopicPage { topics, next: None }
 }

@@ -40,13 +40,13 @@ fn resources(
     version: i16,
     types: &[i8],
 ) -> Result<Vec<ConfigResource>, ResponseError> {
-    let known: &[i8] =
+    let supported_types: &[i8] =
         if version == 0 { &[CLIENT_METRICS] } else { &[TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP] };
-    if types.iter().any(|kind| !known.contains(kind)) {
+    if types.iter().any(|kind| !supported_types.contains(kind)) {
         return Err(ResponseError::UnsupportedVersion);
     }
 
-    let wanted = |kind: i8| if types.is_empty() { known.contains(&kind) } else { types.contains(&kind) };
+    let wanted = |kind: i8| if types.is_empty() { supported_types.contains(&kind) } else { types.contains(&kind) };
     let resource = |kind: i8, name: String| {
         ConfigResource::default().with_resource_type(kind).with_resource_name(StrBytes::from_string(name))
     };

@@ -23,6 +23,8 @@ use crate::{RequestContext, RequestHandler};
 
 /// The value of authorized operations that were not requested.
 const NOT_REQUESTED: i32 = i32::MIN;
+/// First version with `allow_auto_topic_creation`. Earlier ones always allow it.
+const OPTIONAL_CREATION: i16 = 4;
 
 impl RequestHandler for MetadataRequest {
     async fn handle(
@@ -43,14 +45,13 @@ impl RequestHandler for MetadataRequest {
             operations: request.include_topic_authorized_operations,
         };
 
-        let mut found: Vec<_> = denied.into_iter().map(|topic| describer.denied_topic(topic)).collect();
+        let mut responses: Vec<_> = denied.into_iter().map(|topic| describer.denied_topic(topic)).collect();
         if wants_all_topics {
-            found.extend(describer.visible_topics());
+            responses.extend(describer.visible_topics());
         } else {
-            let wanted = request.topics.unwrap_or_default();
-            // Versions 0 to 3 lack `allow_auto_topic_creation`, and always allow creation.
-            let expects_creation = context.version < 4 || request.allow_auto_topic_creation;
-            found.extend(describer.requested_topics(wanted, expects_creation).await);
+            let request_topics = request.topics.unwrap_or_default();
+            let expects_creation = context.version < OPTIONAL_CREATION || request.allow_auto_topic_creation;
+            responses.extend(describer.requested_topics(request_topics, expects_creation).await);
         }
 
         let brokers =
@@ -67,7 +68,7 @@ impl RequestHandler for MetadataRequest {
             .with_brokers(brokers.collect())
             .with_cluster_id(Some(StrBytes::from_string(services.cluster.id.to_string())))
             .with_controller_id(BrokerId(services.cluster.membership.controller(&context.listener)))
-            .with_topics(found)
+            .with_topics(responses)
             .with_cluster_authorized_operations(cluster_operations)
     }
 
@@ -88,7 +89,7 @@ struct TopicDescriber<'a> {
 }
 
 impl TopicDescriber<'_> {
-    /// A topic that the client may not describe. An id must not reveal its name.
+    /// The error for a topic that the client may not describe. If it asked by id, it learns neither the name nor that the topic exists.
     fn denied_topic(&self, topic: MetadataRequestTopic) -> MetadataResponseTopic {
         match topic.name {
             Some(name) => topic_error(Some(name), Uuid::nil(), ResponseError::TopicAuthorizationFailed),
@@ -99,34 +100,34 @@ impl TopicDescriber<'_> {
     /// All topics that the client may describe.
     fn visible_topics(&self) -> Vec<MetadataResponseTopic> {
         let image = self.access.image();
-        let seen = image.topics.values().filter(|topic| self.access.sees_topic(topic.name.as_str()));
-        seen.map(|topic| self.describe_topic(topic)).collect()
+        let topics = image.topics.values().filter(|topic| self.access.sees_topic(topic.name.as_str()));
+        topics.map(|topic| self.describe_topic(topic)).collect()
     }
 
     async fn requested_topics(
         &self,
-        wanted: Vec<MetadataRequestTopic>,
+        request_topics: Vec<MetadataRequestTopic>,
         expects_creation: bool,
     ) -> Vec<MetadataResponseTopic> {
-        let mut found = Vec::with_capacity(wanted.len());
-        let mut missing = Vec::new();
+        let mut responses = Vec::with_capacity(request_topics.len());
+        let mut missing_names = Vec::new();
         let mut seen = HashSet::new();
-        for topic in wanted {
+        for topic in request_topics {
             let is_first_mention = seen.insert((topic.name.clone(), topic.topic_id));
             if !is_first_mention {
                 continue;
             }
             match (find_topic(self.access.image(), &topic), topic.name) {
-                (Some(known), _) => found.push(self.describe_topic(&known)),
-                (None, Some(name)) => missing.push(name),
-                (None, None) => found.push(topic_error(None, topic.topic_id, ResponseError::UnknownTopicId)),
+                (Some(catalog_topic), _) => responses.push(self.describe_topic(&catalog_topic)),
+                (None, Some(name)) => missing_names.push(name),
+                (None, None) => responses.push(topic_error(None, topic.topic_id, ResponseError::UnknownTopicId)),
             }
         }
 
         if expects_creation && self.services.config.auto_create_topics {
-            found.extend(self.create_topics(missing).await);
+            responses.extend(self.create_topics(missing_names).await);
         } else {
-            for name in missing {
+            for name in missing_names {
                 if expects_creation {
                     let reason = "`auto_create_topics` is false; create the topic, or change the setting";
                     self.services.clients.missing_topics.log(&name, &self.context.session, reason);
@@ -135,33 +136,34 @@ impl TopicDescriber<'_> {
                     Ok(_) => ResponseError::UnknownTopicOrPartition,
                     Err(_) => ResponseError::InvalidTopicException,
                 };
-                found.push(topic_error(Some(name), Uuid::nil(), error));
+                responses.push(topic_error(Some(name), Uuid::nil(), error));
             }
         }
-        found
+        responses
     }
 
     /// Creates the missing topics that the client may create.
-    async fn create_topics(&self, missing: Vec<WireName>) -> Vec<MetadataResponseTopic> {
+    async fn create_topics(&self, missing_names: Vec<WireName>) -> Vec<MetadataResponseTopic> {
         let may_create_all = self.access.allows_on_cluster(Operation::Create);
-        let (allowed, refused): (Vec<_>, Vec<_>) = missing
+        let (allowed_names, denied_names): (Vec<_>, Vec<_>) = missing_names
             .into_iter()
             .partition(|name| may_create_all || self.access.allows(Operation::Create, ResourceType::Topic, name));
-        let refused = refused
+        let denials = denied_names
             .into_iter()
             .map(|name| topic_error(Some(name), Uuid::nil(), ResponseError::TopicAuthorizationFailed));
 
-        let wanted = allowed.iter().map(|name| NewTopic {
+        // -1 asks for the broker's defaults.
+        let new_topics = allowed_names.iter().map(|name| NewTopic {
             name: name.to_string(),
             partitions: -1,
             replication_factor: -1,
             configs: BTreeMap::new(),
         });
         let validate_only = false;
-        let created =
-            topics::create_topics(self.services, &self.context.session, wanted.collect(), validate_only).await;
+        let results =
+            topics::create_topics(self.services, &self.context.session, new_topics.collect(), validate_only).await;
 
-        let created = allowed.into_iter().zip(created).map(|(name, created)| match created {
+        let responses = allowed_names.into_iter().zip(results).map(|(name, result)| match result {
             Ok(topic) => self.describe_topic(&topic),
             // Another request created it at the same time: the client retries and finds it.
             Err(TopicError::Exists(_)) => topic_error(Some(name), Uuid::nil(), ResponseError::LeaderNotAvailable),
@@ -170,7 +172,7 @@ impl TopicDescriber<'_> {
                 topic_error(Some(name), Uuid::nil(), error.code())
             }
         });
-        created.chain(refused).collect()
+        responses.chain(denials).collect()
     }
 
     fn describe_topic(&self, topic: &Topic) -> MetadataResponseTopic {

@@ -29,9 +29,9 @@ impl RequestHandler for AddOffsetsToTxnRequest {
                 .await
         };
         let id = CoordinatorKey::TransactionalId(&request.transactional_id);
-        let added = services.cluster.as_coordinator(id, &context.leases, add).await;
+        let result = services.cluster.as_coordinator(id, &context.leases, add).await;
 
-        let code = match added {
+        let code = match result {
             Ok(()) => 0,
             Err(error) => error_for_version(error, context.version, FENCED).code(),
         };

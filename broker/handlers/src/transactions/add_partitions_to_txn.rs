@@ -1,8 +1,6 @@
 //! AddPartitionsToTxn: adds partitions to a transaction. Clients before transaction version 2 send it before they produce. The batched
 //! form is for brokers, and can also verify without adding.
 
-use std::sync::Arc;
-
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use kafka_protocol::messages::add_partitions_to_txn_response::{
@@ -74,7 +72,7 @@ async fn add_or_verify(
         // One invalid partition keeps all others from being added.
         return topic_results(topics, |topic, index| match check(topic, index) {
             Ok(()) => Err(ResponseError::OperationNotAttempted),
-            refused => refused,
+            Err(error) => Err(error),
         });
     }
 
@@ -88,25 +86,30 @@ async fn add_or_verify(
     let client_error = |error| error_for_version(error, context.version, FENCED);
 
     if transaction.verify_only {
-        let verified = services.transactions.verify_partitions(id, producer, &partitions);
-        let verified = services.cluster.as_coordinator(key, &context.leases, verified).await;
-        return topic_results(topics, |topic, index| {
-            let missing = verified.as_ref().map_err(|error| client_error(*error))?;
-            let is_missing = missing.get(&Arc::from(topic)).is_some_and(|indexes| indexes.contains(&index));
-            if !is_missing {
-                Ok(())
-            } else if context.version >= ABORTABLE {
-                Err(ResponseError::TransactionAbortable)
-            } else {
-                Err(ResponseError::InvalidTxnState)
-            }
-        });
+        let verification = services.transactions.verify_partitions(id, producer, &partitions);
+        return match services.cluster.as_coordinator(key, &context.leases, verification).await {
+            Ok(missing_partitions) => verification_results(topics, &missing_partitions, context.version),
+            Err(error) => topic_results(topics, |_, _| Err(client_error(error))),
+        };
     }
 
     let client_version = if context.version > BATCHED { TRANSACTION_VERSION_2 } else { TRANSACTION_VERSION_1 };
-    let added = services.transactions.add_partitions(id, producer, partitions, client_version);
-    let added = services.cluster.as_coordinator(key, &context.leases, added).await;
-    topic_results(topics, |_, _| added.map_err(client_error))
+    let addition = services.transactions.add_partitions(id, producer, partitions, client_version);
+    let result = services.cluster.as_coordinator(key, &context.leases, addition).await;
+    topic_results(topics, |_, _| result.map_err(client_error))
+}
+
+/// Gives an error to each partition that is missing from the transaction.
+fn verification_results(
+    topics: &[AddPartitionsToTxnTopic],
+    missing_partitions: &TransactionPartitions,
+    version: i16,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let error = if version >= ABORTABLE { ResponseError::TransactionAbortable } else { ResponseError::InvalidTxnState };
+    topic_results(topics, |topic, index| {
+        let is_missing = missing_partitions.get(topic).is_some_and(|indexes| indexes.contains(&index));
+        if is_missing { Err(error) } else { Ok(()) }
+    })
 }
 
 fn check_partition(access: &Access, version: i16, topic: &str, index: i32) -> Result<(), ResponseError> {
@@ -115,12 +118,13 @@ fn check_partition(access: &Access, version: i16, topic: &str, index: i32) -> Re
         return Err(ResponseError::TopicAuthorizationFailed);
     }
     match access.image().topic(topic) {
-        Some(known) if known.active_mirror().is_some() => Err(ResponseError::PolicyViolation),
-        Some(known) if (0..known.partitions).contains(&index) => Ok(()),
+        Some(catalog_topic) if catalog_topic.active_mirror().is_some() => Err(ResponseError::PolicyViolation),
+        Some(catalog_topic) if (0..catalog_topic.partitions).contains(&index) => Ok(()),
         _ => Err(ResponseError::UnknownTopicOrPartition),
     }
 }
 
+/// Builds the results of all partitions, by calling `result` with each topic name and partition index.
 fn topic_results(
     topics: &[AddPartitionsToTxnTopic],
     result: impl Fn(&str, i32) -> Result<(), ResponseError>,

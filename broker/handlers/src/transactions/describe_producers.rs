@@ -17,7 +17,7 @@ impl RequestHandler for DescribeProducersRequest {
         request: AuthorizedRequest<Self>,
     ) -> DescribeProducersResponse {
         let AuthorizedRequest { request, denied, access, .. } = request;
-        let described = request.topics.iter().map(|topic| {
+        let descriptions = request.topics.iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|&index| {
                 match active_producers(services, context, &access, &topic.name, index) {
                     Ok(producers) => PartitionResponse::default()
@@ -29,8 +29,8 @@ impl RequestHandler for DescribeProducersRequest {
             topic_response(topic, partitions.collect())
         });
 
-        let refused = denied.iter().map(|topic| refuse(topic, ResponseError::TopicAuthorizationFailed));
-        DescribeProducersResponse::default().with_topics(described.chain(refused).collect())
+        let denied_topics = denied.iter().map(|topic| refuse(topic, ResponseError::TopicAuthorizationFailed));
+        DescribeProducersResponse::default().with_topics(descriptions.chain(denied_topics).collect())
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> DescribeProducersResponse {
@@ -46,9 +46,9 @@ fn active_producers(
     topic: &str,
     index: i32,
 ) -> Result<Vec<ActiveProducer>, LogError> {
-    let known = access.image().topic(topic).ok_or(LogError::UnknownPartition)?;
-    let producers = services.cluster.partition(known, index)?.active_producers();
-    services.cluster.check_lease(known, index, &context.leases)?;
+    let catalog_topic = access.image().topic(topic).ok_or(LogError::UnknownPartition)?;
+    let producers = services.cluster.partition(catalog_topic, index)?.active_producers();
+    services.cluster.check_lease(catalog_topic, index, &context.leases)?;
     producers
 }
 

@@ -19,7 +19,7 @@ impl RequestHandler for EndTxnRequest {
         let AuthorizedRequest { request, .. } = request;
         let client_version = if context.version >= EPOCHS { TRANSACTION_VERSION_2 } else { TRANSACTION_VERSION_1 };
         let producer = (request.producer_id.0, request.producer_epoch);
-        let ended = services.transactions.end_transaction(
+        let decision = services.transactions.end_transaction(
             &request.transactional_id,
             producer,
             request.committed,
@@ -27,7 +27,7 @@ impl RequestHandler for EndTxnRequest {
         );
 
         let id = CoordinatorKey::TransactionalId(&request.transactional_id);
-        match services.cluster.as_coordinator(id, &context.leases, ended).await {
+        match services.cluster.as_coordinator(id, &context.leases, decision).await {
             Ok((id, epoch)) if context.version >= EPOCHS => {
                 EndTxnResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
             }

@@ -21,6 +21,7 @@ impl RequestHandler for InitProducerIdRequest {
     ) -> InitProducerIdResponse {
         let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
+        // A producer that has no id and epoch yet sends -1 for both.
         let current = match (request.producer_id.0, request.producer_epoch) {
             (-1, -1) => None,
             (id, epoch) if id >= 0 && epoch >= 0 => Some((id, epoch)),
@@ -32,7 +33,8 @@ impl RequestHandler for InitProducerIdRequest {
             let key = CoordinatorKey::TransactionalId(id);
             return match services.cluster.as_coordinator(key, &context.leases, init).await {
                 Ok((id, epoch)) => {
-                    if epoch == 0 {
+                    let is_new_id = epoch == 0;
+                    if is_new_id {
                         services.metrics.producer_ids.inc();
                     }
                     InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)

@@ -35,33 +35,35 @@ impl RequestHandler for ListTransactionsRequest {
         };
 
         let status_of = |name: &StrBytes| TransactionStatus::ALL.into_iter().find(|status| status.name() == &**name);
-        let wanted: Vec<TransactionStatus> = request.state_filters.iter().filter_map(status_of).collect();
-        let unknown = request.state_filters.iter().filter(|name| status_of(name).is_none()).cloned().collect();
+        let wanted_states: Vec<TransactionStatus> = request.state_filters.iter().filter_map(status_of).collect();
+        let unknown_states = request.state_filters.iter().filter(|name| status_of(name).is_none()).cloned().collect();
 
         let now_ms = services.clock.now_ms();
         if services.cluster.has_moving_partitions(CoordinatorKind::Transaction) {
             return error_response(ResponseError::CoordinatorLoadInProgress);
         }
-        let all = match services.transactions.list().await {
-            Ok(all) => all,
+        let transactions = match services.transactions.list().await {
+            Ok(transactions) => transactions,
             Err(error) => return error_response(error),
         };
 
-        let states = all.into_iter().filter(|(id, transaction)| {
+        let states = transactions.into_iter().filter(|(id, transaction)| {
             // A transaction that moved to another broker is listed there.
             let is_own =
                 services.cluster.check_coordinator(CoordinatorKey::TransactionalId(id), &context.leases).is_ok();
-            let by_state = request.state_filters.is_empty() || wanted.contains(&transaction.status);
-            let by_producer = request.producer_id_filters.is_empty()
+            let matches_state = request.state_filters.is_empty() || wanted_states.contains(&transaction.status);
+            let matches_producer = request.producer_id_filters.is_empty()
                 || request.producer_id_filters.contains(&ProducerId(transaction.producer_id));
             let age_ms = now_ms.saturating_sub(transaction.started_ms);
-            let by_age = request.duration_filter < 0 || transaction.started_ms >= 0 && age_ms > request.duration_filter;
-            let by_name = pattern.as_ref().is_none_or(|pattern: &Regex| pattern.is_match(id));
+            let has_duration_filter = request.duration_filter >= 0;
+            let has_started = transaction.started_ms >= 0;
+            let matches_age = if has_duration_filter { has_started && age_ms > request.duration_filter } else { true };
+            let matches_name = pattern.as_ref().is_none_or(|pattern: &Regex| pattern.is_match(id));
             is_own
-                && by_state
-                && by_producer
-                && by_age
-                && by_name
+                && matches_state
+                && matches_producer
+                && matches_age
+                && matches_name
                 && access.allows(Operation::Describe, ResourceType::TransactionalId, id)
         });
 
@@ -72,7 +74,7 @@ impl RequestHandler for ListTransactionsRequest {
                 .with_transaction_state(StrBytes::from_static_str(transaction.status.name()))
         });
         ListTransactionsResponse::default()
-            .with_unknown_state_filters(unknown)
+            .with_unknown_state_filters(unknown_states)
             .with_transaction_states(states.collect())
     }
 

@@ -30,6 +30,7 @@ const ABORTABLE: i16 = 4;
 const IMPLICIT: i16 = 5;
 /// First version with topic ids, and whose clients know STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
 const TOPIC_IDS: i16 = 6;
+const NO_GENERATION: i32 = -1;
 
 impl RequestHandler for TxnOffsetCommitRequest {
     newest_codec!();
@@ -46,18 +47,22 @@ impl RequestHandler for TxnOffsetCommitRequest {
         let mut offsets = Vec::new();
         let mut checked_topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
-            let known = access.image().topic(&topic.name).map(|topic| &**topic);
+            let catalog_topic = access.image().topic(&topic.name).map(|topic| &**topic);
             let mut checked_partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
-                let checked = match known {
+                let check_result = match catalog_topic {
                     None if context.version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
-                    _ => check_partition(known, partition.partition_index, partition.committed_metadata.as_deref()),
+                    _ => check_partition(
+                        catalog_topic,
+                        partition.partition_index,
+                        partition.committed_metadata.as_deref(),
+                    ),
                 };
-                if checked.is_ok() {
+                if check_result.is_ok() {
                     let key = (owned_str(&topic.name), partition.partition_index);
-                    offsets.push((key, offset_value(known, partition, now_ms)));
+                    offsets.push((key, offset_value(catalog_topic, partition, now_ms)));
                 }
-                checked_partitions.push((partition.partition_index, checked));
+                checked_partitions.push((partition.partition_index, check_result));
             }
             checked_topics.push((topic, checked_partitions));
         }
@@ -70,13 +75,15 @@ impl RequestHandler for TxnOffsetCommitRequest {
             services.cluster.as_coordinator(group, &context.leases, commit).await
         };
 
-        let committed = checked_topics.into_iter().map(|(topic, partitions)| {
-            let partitions =
-                partitions.into_iter().map(|(index, checked)| partition_response(index, checked.and(outcome)));
+        let allowed_topics = checked_topics.into_iter().map(|(topic, partitions)| {
+            // A partition keeps the error of its own check, and otherwise gets the outcome of the commit.
+            let partitions = partitions
+                .into_iter()
+                .map(|(index, check_result)| partition_response(index, check_result.and(outcome)));
             topic_response(topic).with_partitions(partitions.collect())
         });
-        let refused = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
-        TxnOffsetCommitResponse::default().with_topics(committed.chain(refused).collect())
+        let denied_topics = denied.iter().map(|topic| topic_error(topic, ResponseError::TopicAuthorizationFailed));
+        TxnOffsetCommitResponse::default().with_topics(allowed_topics.chain(denied_topics).collect())
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, _: &RequestContext) -> TxnOffsetCommitResponse {
@@ -96,12 +103,13 @@ async fn verify_and_commit(
     let producer = (request.producer_id.0, request.producer_epoch);
     let (generation, member, instance) = match context.version {
         MEMBERS.. => (request.generation_id, request.member_id.clone(), request.group_instance_id.clone()),
-        _ => (-1, Default::default(), None),
+        // Earlier versions name no member.
+        _ => (NO_GENERATION, Default::default(), None),
     };
     let committer = identity(&request.group_id, generation, &member, &instance);
 
-    // Only a transaction's first commit for this group has to be verified. It gets a guard, which makes the commit fail if
-    // the transaction ends after the verification.
+    // Only a transaction's first commit for this group has to be verified, and only then does the group coordinator hand out a
+    // guard. The guard makes the commit fail if the transaction ends after the verification.
     let read_guard = || services.groups.begin_verification(&request.group_id, producer);
     let mut guard = read_guard()?;
     if guard.is_some() {

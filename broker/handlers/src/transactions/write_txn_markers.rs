@@ -46,7 +46,7 @@ async fn write_topic_markers(
     marker: &WritableTxnMarker,
     topic: &WritableTxnMarkerTopic,
 ) -> WritableTxnMarkerTopicResult {
-    let end = EndMarker {
+    let end_marker = EndMarker {
         producer_id: marker.producer_id.0,
         producer_epoch: marker.producer_epoch,
         coordinator_epoch: marker.coordinator_epoch,
@@ -55,11 +55,11 @@ async fn write_topic_markers(
         decided_ms: None,
     };
 
-    let written = topic.partition_indexes.iter().map(|&index| async move {
-        let written = markers.try_write(&topic.name, index, end).await;
-        partition_result(index, written.err().map_or(0, |error| error.code().code()))
+    let writes = topic.partition_indexes.iter().map(|&index| async move {
+        let result = markers.try_write(&topic.name, index, end_marker).await;
+        partition_result(index, result.err().map_or(0, |error| error.code().code()))
     });
-    let partitions = join_all(written).await;
+    let partitions = join_all(writes).await;
     WritableTxnMarkerTopicResult::default().with_name(topic.name.clone()).with_partitions(partitions)
 }
 

@@ -1,11 +1,13 @@
-//! Fetch: reads whole batches from many partitions, and waits for new records as long as the client allows. Responses refer to
-//! records in files.
+//! Fetch: reads whole batches from many partitions, and waits for new records as long as the client allows.
 //!
-//! No read waits for a bucket. A fetch returns what is in memory and starts the loads of the rest, which run concurrently and
-//! outlive it.
+//! 1. The client's fetch session supplies the *plan*: the partitions to read, with their offsets.
+//! 2. A *pass* reads these partitions (`read.rs`). It never waits for the bucket. For a *cold* partition, whose next records are
+//!    only in the bucket, it starts a *load*, which runs in the background and may outlive the fetch.
+//! 3. If there are not enough records, the fetch waits for a load or a *subscription*, a future that completes when its partition
+//!    changes. Then it makes another pass.
+//! 4. The last pass becomes the response (`response.rs`).
 //!
-//! A partition is *cold* if its next records are only in the bucket. A *gap* is a read that returns nothing but an empty batch,
-//! which moves the client past offsets that have no records.
+//! A *gap* is a read that returns nothing but an empty batch, which moves the client past offsets that have no records.
 
 mod read;
 mod response;
@@ -85,8 +87,10 @@ fn throttled_response(
 
 /// Partitions of a fetch with their topics. Those that the client may not read get errors.
 struct FetchTargets<'a> {
+    /// Whether the request names its topics by id.
     keys: &'a indexmap::map::Slice<FetchKey, FetchPosition>,
     by_id: bool,
+    /// Filled by `authorize`, with one entry for each key.
     topics: Vec<Result<Arc<Topic>, ResponseError>>,
 }
 
@@ -134,6 +138,7 @@ struct FetchReader<'a> {
     isolation: IsolationLevel,
     max_bytes: usize,
     min_bytes: usize,
+    /// When the wait for new records ends.
     deadline: Instant,
     /// This deadline applies instead while records are being loaded from the bucket.
     load_deadline: Instant,
@@ -153,7 +158,7 @@ struct ReadResult {
     /// Bytes of the partitions that have only an empty batch, before version [`EMPTY_BATCHES`]. They are not in `bytes`.
     gap_bytes: usize,
     has_errors: bool,
-    /// The next fetch of the session starts after this partition.
+    /// The position of the last partition that returned records. The next fetch of the session starts after it.
     last_served: Option<usize>,
     /// The partitions whose next records are in the bucket.
     cold: Vec<ColdPartition>,
@@ -177,7 +182,7 @@ enum WakeUp {
 impl<'a> FetchReader<'a> {
     fn new(services: &'a Services, context: &'a RequestContext, request: &FetchRequest, plan: FetchPlan) -> Self {
         // A response uses at most one second of the client's quota, so that throttle times stay short.
-        let allowance =
+        let quota_bytes =
             services.clients.quotas.rate(QUOTA_KEY, context.client()).map_or(usize::MAX, |rate| rate as usize);
         let wait = Duration::from_millis(request.max_wait_ms.clamp(0, limits::FETCH_WAIT_MS) as u64);
         let now = Instant::now();
@@ -193,8 +198,8 @@ impl<'a> FetchReader<'a> {
             } else {
                 IsolationLevel::ReadUncommitted
             },
-            max_bytes: (request.max_bytes.max(0) as usize).min(limits::FETCH_BYTES).min(allowance),
-            min_bytes: (request.min_bytes.max(0) as usize).min(allowance),
+            max_bytes: (request.max_bytes.max(0) as usize).min(limits::FETCH_BYTES).min(quota_bytes),
+            min_bytes: (request.min_bytes.max(0) as usize).min(quota_bytes),
             deadline: now + wait,
             load_deadline: now + if wait.is_zero() { STORED_RECORDS_WAIT } else { wait },
             client_deadline: now + Duration::from_millis(request.max_wait_ms.max(0) as u64),
@@ -204,7 +209,7 @@ impl<'a> FetchReader<'a> {
     }
 
     async fn run(mut self, mut subscriptions: Subscriptions) -> FetchResponse {
-        self.add_changed(None, &mut subscriptions);
+        self.add_changed(&mut subscriptions);
         let mut result = self.read_partitions(ReadResult::default()).await;
 
         while !self.is_complete(&result) {
@@ -217,16 +222,15 @@ impl<'a> FetchReader<'a> {
                 () = self.loaded.notified() => WakeUp::Loaded,
                 () = self.services.stopping.cancelled() => WakeUp::End,
             };
-            let changed = match wake_up {
-                WakeUp::Changed(key) => Some(key),
-                WakeUp::Loaded => None,
+            match wake_up {
+                WakeUp::Changed(key) => self.add_changed_after(Some(key), &mut subscriptions),
+                WakeUp::Loaded => self.add_changed(&mut subscriptions),
                 WakeUp::End => {
                     self.recheck_leases(&mut result);
                     break;
                 }
-            };
+            }
 
-            self.add_changed(changed, &mut subscriptions);
             result = self.read_partitions(result).await;
         }
 
@@ -236,21 +240,25 @@ impl<'a> FetchReader<'a> {
             result = self.read_partitions(result).await;
         }
 
+        // While many partitions are loading, hold a small response back briefly, so that the next fetch finds more records.
         let linger = linger(&result.cold, result.bytes, self.max_bytes);
         if !linger.is_zero() && !result.has_errors {
             tokio::time::sleep_until(self.deadline.min(Instant::now() + linger)).await;
         }
 
-        // If the wait was cut short, as by a stop of the broker, an empty batch would come too early for kafka-go (see
-        // `GAP_DELAY`), so it is left out. That client asks for one partition at a time.
+        self.drop_early_gap(&mut result);
+        self.into_response(result, subscriptions)
+    }
+
+    /// Leaves out an empty batch that would come too early for kafka-go (see [`GAP_DELAY`]). That happens if the wait was cut short,
+    /// as by a stop of the broker. kafka-go asks for one partition at a time, so other responses stay as they are.
+    fn drop_early_gap(&self, result: &mut ReadResult) {
         if result.has_only_gaps()
             && Instant::now() < self.client_deadline + GAP_DELAY
-            && let [only] = &mut result.partitions[..]
+            && let [only_partition] = &mut result.partitions[..]
         {
-            only.records.pieces.clear();
+            only_partition.records.pieces.clear();
         }
-
-        self.into_response(result, subscriptions)
     }
 
     /// Authorizes and looks up the partitions that were added to the plan since the last call.
@@ -271,6 +279,7 @@ impl<'a> FetchReader<'a> {
         }
     }
 
+    /// Whether the response can be sent without further waiting.
     fn is_complete(&self, result: &ReadResult) -> bool {
         // Do not wait for `min_bytes` if more records are in the bucket: they count as available, like those of older segments
         // in Kafka. Gaps alone never complete a fetch, even if `min_bytes` is 0.
@@ -290,24 +299,33 @@ impl<'a> FetchReader<'a> {
             let (Ok(partition), fetched) = read else { continue };
             if fetched.error_code == 0 && !position.is_subscribed {
                 position.is_subscribed = true;
-                let mut durable = partition.watch();
+                let mut partition_state = partition.watch();
                 let key = key.clone();
                 let seen_watermark = fetched.high_watermark;
                 subscriptions.push(Box::pin(async move {
-                    let _ = durable.wait_for(|durable| durable.end != seen_watermark || durable.failed.is_some()).await;
+                    // An error means that the partition is gone, which is a change too.
+                    let _ =
+                        partition_state.wait_for(|state| state.end != seen_watermark || state.failed.is_some()).await;
                     key
                 }));
             }
         }
     }
 
-    /// Adds `first`, and all other partitions that have changed by now, to the plan.
-    fn add_changed(&mut self, first: Option<FetchKey>, subscriptions: &mut Subscriptions) {
+    /// Adds the partitions whose subscriptions have completed by now to the plan.
+    fn add_changed(&mut self, subscriptions: &mut Subscriptions) {
+        let received_key = None;
+        self.add_changed_after(received_key, subscriptions);
+    }
+
+    /// Like [`Self::add_changed`], beginning with a key that the caller has already received from `subscriptions`.
+    fn add_changed_after(&mut self, received_key: Option<FetchKey>, subscriptions: &mut Subscriptions) {
         // Without `unconstrained`, Tokio would report ready subscriptions as pending once the task has used up its budget.
-        let ready = std::iter::from_fn(|| tokio::task::unconstrained(subscriptions.next()).now_or_never()?);
-        let changed: Vec<_> = first.into_iter().chain(ready).collect();
-        if !changed.is_empty() {
-            self.services.clients.fetch_sessions.add_changed(&mut self.plan, &changed);
+        let ready_keys =
+            std::iter::from_fn(|| tokio::task::unconstrained(subscriptions.next()).now_or_never().flatten());
+        let changed_keys: Vec<_> = received_key.into_iter().chain(ready_keys).collect();
+        if !changed_keys.is_empty() {
+            self.services.clients.fetch_sessions.add_changed(&mut self.plan, &changed_keys);
         }
     }
 
@@ -327,7 +345,7 @@ impl<'a> FetchReader<'a> {
         self.services.cluster.check_lease(topic, self.key(at).index, &self.context.leases)
     }
 
-    /// Leases may have expired during a wait without new records.
+    /// Replaces the reads of partitions whose leases have expired during the wait with errors.
     fn recheck_leases(&self, result: &mut ReadResult) {
         for (at, fetched) in result.partitions.iter_mut().enumerate() {
             if fetched.error_code == 0

@@ -1,4 +1,7 @@
 //! One pass of a fetch over its partitions: reads what is available, and starts the loads of what is in the bucket.
+//!
+//! The *plan* lists the partitions to read, and `at` is a position in it. A partition is *cold* if its next records are only in
+//! the bucket; a *load* brings them into memory in the background. A *gap* is a read that returns only an empty batch.
 
 use kafka_protocol::ResponseError;
 use lockgate_log::read_ahead::{ColdPartition, start_loads};
@@ -11,10 +14,14 @@ use super::{EMPTY_BATCHES, FetchReader, ReadResult};
 
 /// First version with the epoch of the client's last record, by which it learns that its log diverges (KIP-320).
 const LAST_FETCHED_EPOCH: i16 = 12;
+/// A leader epoch that passes every epoch check.
+const ANY_EPOCH: i32 = -1;
 
 /// The result of reading one partition.
 struct PartitionRead {
+    /// The partition's part of the response.
     fetched: FetchedPartition,
+    /// Set if the partition is cold.
     cold: Option<ColdRead>,
     is_gap: bool,
 }
@@ -44,10 +51,10 @@ impl FetchReader<'_> {
         self.find_partitions();
 
         let mut result = ReadResult { partitions: Vec::with_capacity(self.partitions.len()), ..ReadResult::default() };
-        let mut previous = previous.partitions.into_iter();
+        let mut previous_reads = previous.partitions.into_iter();
         for (at, (key, position)) in self.plan.partitions.iter().enumerate() {
             // A partition that is still subscribed has not changed since the previous pass.
-            let previous_read = previous.next();
+            let previous_read = previous_reads.next();
             if let Some(fetched) = previous_read
                 && position.is_subscribed
                 && self.is_at_end(at, &fetched)
@@ -62,6 +69,7 @@ impl FetchReader<'_> {
             let fetched = match &self.partitions[at] {
                 Ok(partition) => {
                     let read = self.read_partition(partition, key, position, bytes_left, at_least_one).await;
+                    // A lost lease invalidates whatever was read, even an error.
                     match self.check_lease(at).and(read) {
                         Ok(read) => result.count_read(at, read),
                         Err(error) => self.partition_error(at, &error),
@@ -82,7 +90,7 @@ impl FetchReader<'_> {
         result
     }
 
-    /// Starts loading the records of cold partitions from the bucket.
+    /// Starts loading the records of cold partitions from the bucket, and adjusts where the session's next fetch starts.
     fn read_ahead(&self, result: &mut ReadResult) {
         let first_without_load =
             start_loads(&result.cold, self.max_bytes, |cold, bytes| match &self.partitions[cold.at] {
@@ -97,6 +105,7 @@ impl FetchReader<'_> {
         {
             result.last_served = match result.last_served {
                 Some(last_served) if first_without_load > 0 => Some(last_served.min(first_without_load - 1)),
+                // The next fetch starts at the first partition.
                 _ => None,
             };
         }
@@ -110,9 +119,9 @@ impl FetchReader<'_> {
                 IsolationLevel::ReadUncommitted => fetched.high_watermark,
                 IsolationLevel::ReadCommitted => fetched.last_stable,
             };
-            let cold = result.cold.binary_search_by_key(&at, |cold| cold.at);
-            let is_waiting = cold.is_ok_and(|found| result.cold[found].is_waiting());
-            self.plan.partitions[at].offset < end_offset && !is_waiting
+            let cold_index = result.cold.binary_search_by_key(&at, |cold| cold.at);
+            let waits_for_bucket = cold_index.is_ok_and(|index| result.cold[index].is_waiting());
+            self.plan.partitions[at].offset < end_offset && !waits_for_bucket
         })
     }
 
@@ -126,20 +135,13 @@ impl FetchReader<'_> {
     ) -> Result<PartitionRead, LogError> {
         partition.check_epoch(position.current_epoch)?;
         if let Some(diverging) = self.diverging_epoch(partition, position)? {
-            let bounds = partition.bounds();
-            let fetched = FetchedPartition {
-                high_watermark: bounds.high_watermark,
-                last_stable: bounds.last_stable,
-                log_start: bounds.log_start,
-                diverging: Some(diverging),
-                ..FetchedPartition::error(key.index, 0)
-            };
+            let fetched = diverging_response(key.index, partition.bounds(), diverging);
             return Ok(PartitionRead { fetched, cold: None, is_gap: false });
         }
 
         let max_bytes = (position.max_bytes.max(0) as usize).min(bytes_left);
         let from = position.offset;
-        let FilteredFetch { fetched, cold, is_gap } = if self.context.version < EMPTY_BATCHES {
+        let FilteredFetch { fetched: log_read, cold, is_gap } = if self.context.version < EMPTY_BATCHES {
             partition.fetch_without_empty_batches(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?
         } else {
             let (fetched, cold) =
@@ -150,18 +152,19 @@ impl FetchReader<'_> {
         let fetched = FetchedPartition {
             index: key.index,
             error_code: 0,
-            high_watermark: fetched.bounds.high_watermark,
-            last_stable: fetched.bounds.last_stable,
-            log_start: fetched.bounds.log_start,
-            aborted: (self.isolation == IsolationLevel::ReadCommitted).then_some(fetched.aborted),
+            high_watermark: log_read.bounds.high_watermark,
+            last_stable: log_read.bounds.last_stable,
+            log_start: log_read.bounds.log_start,
+            aborted: (self.isolation == IsolationLevel::ReadCommitted).then_some(log_read.aborted),
             diverging: None,
             current_leader: None,
-            records: fetched.slice,
+            records: log_read.slice,
         };
         Ok(PartitionRead { fetched, cold, is_gap })
     }
 
-    /// The epoch and end offset from which the client's log diverges: the epoch of its last record ended earlier in this log.
+    /// Checks whether the client has read records that this log does not have, because their leader epoch ended earlier here.
+    /// If so, returns the epoch and the end offset to which the client has to go back.
     fn diverging_epoch(
         &self,
         partition: &Partition,
@@ -172,8 +175,8 @@ impl FetchReader<'_> {
         }
 
         let Some(end) = partition.epoch_end(position.last_fetched_epoch) else {
-            // A partition that has just failed has no epochs. With -1, which means any epoch, `check_epoch` returns only that failure.
-            partition.check_epoch(-1)?;
+            // A partition that has just failed has no epochs. In that case report the failure, which is all that this check can find.
+            partition.check_epoch(ANY_EPOCH)?;
             return Err(LogError::Refused {
                 code: ResponseError::OffsetOutOfRange,
                 message: format!("the end offset of leader epoch {} is unknown", position.last_fetched_epoch),
@@ -188,5 +191,17 @@ impl FetchReader<'_> {
 
         let differs = end.leader_epoch < position.last_fetched_epoch || end.end_offset < position.offset;
         Ok(differs.then_some((end.leader_epoch, end.end_offset)))
+    }
+}
+
+/// A response without records or an error, which tells the client the epoch and offset at which its log diverges.
+fn diverging_response(index: i32, bounds: LogBounds, diverging: (i32, Offset)) -> FetchedPartition {
+    let no_error = 0;
+    FetchedPartition {
+        high_watermark: bounds.high_watermark,
+        last_stable: bounds.last_stable,
+        log_start: bounds.log_start,
+        diverging: Some(diverging),
+        ..FetchedPartition::error(index, no_error)
     }
 }

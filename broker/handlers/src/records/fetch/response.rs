@@ -1,17 +1,27 @@
 //! Ends a fetch: charges the quota, updates the session, and builds the response.
+//!
+//! The *plan* lists the partitions of the fetch, and `at` is a position in it.
 
-use lockgate_protocol::fetch::{FetchResponse, FetchedTopic, NodeEndpoint};
+use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
 use lockgate_services::clients::fetch_sessions::{FetchKey, Subscriptions};
 use lockgate_services::usage::Direction;
 
 use super::{FetchReader, QUOTA_KEY, ReadResult, is_empty};
+
+/// What a response says about its partitions.
+struct ResponseContent {
+    topics: Vec<FetchedTopic>,
+    /// The brokers that are named as new leaders.
+    leader_ids: Vec<i32>,
+    record_bytes: u64,
+}
 
 impl FetchReader<'_> {
     pub(super) fn into_response(mut self, result: ReadResult, mut subscriptions: Subscriptions) -> FetchResponse {
         let quotas = &self.services.clients.quotas;
         let mut throttle_time_ms = 0;
         if quotas.is_set(QUOTA_KEY) {
-            // Other connections of the same client may have used up the quota during the wait.
+            // Other connections of the same client may have used up the quota during the wait. The records are then withheld.
             throttle_time_ms = quotas.debt_ms(QUOTA_KEY, self.context.client());
             if throttle_time_ms > 0 && result.bytes > 0 {
                 let principal = &self.context.session.principal;
@@ -21,17 +31,40 @@ impl FetchReader<'_> {
             throttle_time_ms = quotas.charge(QUOTA_KEY, self.context.client(), result.bytes as f64);
         }
 
-        let mut unfinished = None;
+        // A session remembers which partitions have more to read, and watches the others until the next fetch.
+        let mut unfinished_keys = None;
         let has_session = self.plan.session_id != 0;
         if has_session {
-            unfinished = Some(self.unfinished_partitions(&result).collect());
+            unfinished_keys = Some(self.unfinished_partitions(&result).collect());
             self.subscribe(&result, &mut subscriptions);
         }
 
+        let ResponseContent { topics, leader_ids, record_bytes } = self.build_content(result.partitions);
+
+        if let Some(unfinished_keys) = unfinished_keys {
+            self.services.clients.fetch_sessions.record_response(&self.plan, unfinished_keys, subscriptions);
+        }
+        if let Some(traffic) = self.services.metrics.zone_traffic()
+            && let Some(client) = &self.client_zone
+        {
+            traffic.count_fetched(client, record_bytes);
+        }
+
+        FetchResponse {
+            throttle_time_ms,
+            session_id: self.plan.session_id,
+            topics,
+            leaders: self.leader_endpoints(leader_ids),
+            ..FetchResponse::default()
+        }
+    }
+
+    /// Groups the partitions by topic. Also counts their bytes in the metrics, and notes in the plan which offsets the client is told.
+    fn build_content(&mut self, partitions: Vec<FetchedPartition>) -> ResponseContent {
         let mut topics: Vec<FetchedTopic> = Vec::new();
-        let mut leaders = Vec::new();
-        let mut bytes = 0;
-        for (at, fetched) in result.partitions.into_iter().enumerate() {
+        let mut leader_ids = Vec::new();
+        let mut record_bytes = 0;
+        for (at, fetched) in partitions.into_iter().enumerate() {
             let offsets = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
             let previous_offsets = std::mem::replace(&mut self.plan.partitions[at].last_sent, offsets);
             // A session leaves out the partitions about which there is nothing new to say.
@@ -40,11 +73,11 @@ impl FetchReader<'_> {
             }
 
             if let Some((leader_id, _)) = fetched.current_leader {
-                leaders.push(leader_id);
+                leader_ids.push(leader_id);
             }
             if !fetched.records.is_empty() {
                 self.count_sent(at, fetched.records.len());
-                bytes += fetched.records.len() as u64;
+                record_bytes += fetched.records.len() as u64;
             }
 
             let key = self.key(at);
@@ -53,23 +86,7 @@ impl FetchReader<'_> {
                 _ => topics.push(FetchedTopic { name: key.name.clone(), id: key.id, partitions: vec![fetched] }),
             }
         }
-
-        if let Some(unfinished) = unfinished {
-            self.services.clients.fetch_sessions.record_response(&self.plan, unfinished, subscriptions);
-        }
-        if let Some(traffic) = self.services.metrics.zone_traffic()
-            && let Some(client) = &self.client_zone
-        {
-            traffic.count_fetched(client, bytes);
-        }
-
-        FetchResponse {
-            throttle_time_ms,
-            session_id: self.plan.session_id,
-            topics,
-            leaders: self.leader_endpoints(leaders),
-            ..FetchResponse::default()
-        }
+        ResponseContent { topics, leader_ids, record_bytes }
     }
 
     /// The partitions that the session's next fetch reads. It starts behind the last one that was served, so that none starves.

@@ -1,4 +1,7 @@
 //! Appends the batches of a produce request that has nothing more to wait for, and builds its response.
+//!
+//! A request has one batch for each partition, and each batch succeeds or fails on its own. Nothing here waits: the response is
+//! built as if all appends were durable, and [`PendingProduce`] holds it back until they are.
 
 use std::collections::HashSet;
 
@@ -26,6 +29,8 @@ use crate::{RequestContext, topic_name};
 
 /// First version with the current leader along with NOT_LEADER_OR_FOLLOWER (KIP-951).
 const CURRENT_LEADER: i16 = 10;
+/// The log start offset in a response that does not report it.
+const NO_LOG_START: Offset = -1;
 
 pub(super) fn append(
     services: &Services,
@@ -68,9 +73,11 @@ struct BatchAppender<'a> {
     services: &'a Services,
     context: &'a RequestContext,
     acks: Acks,
+    /// Set if the request's `acks` has an invalid value. Every partition then gets this error.
     invalid_acks: Option<ResponseError>,
     has_transactional_id: bool,
     checks: &'a Checks,
+    /// The appends that have to become durable before the response is sent.
     undurable: Vec<UndurableAppend>,
     /// Leaders that the response refers to.
     leader_hints: Vec<i32>,
@@ -79,6 +86,7 @@ struct BatchAppender<'a> {
     /// The partitions that the request has named so far.
     seen: HashSet<(Uuid, i32)>,
     appended_bytes: u64,
+    /// Measures the request, for the choice between journal and bucket. `None` on a single broker.
     sample: Option<ProduceSample>,
 }
 
@@ -99,7 +107,7 @@ impl BatchAppender<'_> {
         for topic in responses {
             for partition in &topic.partition_responses {
                 let Some(error) = ResponseError::try_from_code(partition.error_code) else { continue };
-                // This error asks a producer to retry while the coordinator of its transaction moves.
+                // This error only asks a producer to retry while the coordinator of its transaction moves, so it is not reported.
                 if self.has_transactional_id && error == ResponseError::NotEnoughReplicas {
                     continue;
                 }
@@ -133,13 +141,13 @@ impl BatchAppender<'_> {
                 Err(error) => partition_error(partition.index, error),
             };
 
-            // Later batches of an idempotent producer must not overtake one that it will send again.
+            // Remember a batch that the producer will send again, so that its later batches cannot overtake it.
             if ResponseError::try_from_code(response.error_code).is_some_and(is_retried) {
-                let sent = match topic {
+                let batch = match topic {
                     Ok(topic) => sent_batch(topic.name.as_str(), topic.id, partition),
                     Err(_) => sent_batch(data.name.as_str(), Uuid::nil(), partition),
                 };
-                self.services.clients.refused_batches.note_refused(sent);
+                self.services.clients.refused_batches.note_refused(batch);
             }
             responses.push(response);
         }
@@ -203,42 +211,49 @@ impl BatchAppender<'_> {
 
         self.check_batch(topic, data.index, &records)?;
 
+        // The guard makes the append fail if the transaction has ended since its coordinator verified it.
         let guard = self
             .checks
             .transactions
             .guard(topic.id, data.index)
             .map_err(|code| refused(code, "verification by the transaction coordinator failed"))?;
 
-        let sent = sent_batch(topic.name.as_str(), topic.id, data);
-        let earlier = self.services.clients.refused_batches.earlier_than(sent);
+        let batch = sent_batch(topic.name.as_str(), topic.id, data);
+        let earlier_batches = self.services.clients.refused_batches.earlier_than(batch);
         if let Some(sample) = &mut self.sample {
+            // With `acknowledge = "auto"`, this chooses journal or bucket for the batch.
             sample.route(self.services, topic, &partition, bytes);
         }
-        let appended = partition.append_verified(records, self.acks, guard, earlier).map_err(|error| {
+
+        let appended = partition.append_verified(records, self.acks, guard, earlier_batches).map_err(|error| {
             // Without a lease, the state that refused the batch may be out of date, so the lease's error takes precedence.
             let error = match self.services.cluster.check_lease(topic, data.index, &self.context.leases) {
                 Ok(()) => error,
                 Err(lease_error) => lease_error,
             };
-            let log_start = if has_log_start(&error) { partition.bounds().log_start } else { -1 };
+            let log_start = if has_log_start(&error) { partition.bounds().log_start } else { NO_LOG_START };
             AppendError { error, log_start }
         })?;
 
         if !appended.duplicate {
-            self.services.clients.refused_batches.note_appended(sent);
+            self.services.clients.refused_batches.note_appended(batch);
         }
         if appended.is_expired {
             let record_count = appended.last_offset - appended.base_offset + 1;
             self.context.report_expired(self.services, topic.name.as_str(), record_count as u64);
         }
 
+        self.count_appended(topic, data.index, bytes);
+        Ok(appended)
+    }
+
+    fn count_appended(&mut self, topic: &Topic, index: i32, bytes: u64) {
         self.services.metrics.count_produced(topic.name.as_str(), bytes);
         self.services.count_traffic(&self.context.session, topic.id, Direction::Produced, bytes);
         self.appended_bytes += bytes;
         if let Some(sample) = &mut self.sample {
-            sample.add_batch(topic, data.index, bytes);
+            sample.add_batch(topic, index, bytes);
         }
-        Ok(appended)
     }
 
     /// Refuses a batch that lacks its transactional id, has invalid schema ids, or is for a shard without room.
@@ -293,17 +308,17 @@ impl BatchAppender<'_> {
 /// Why a batch was not appended.
 struct AppendError {
     error: LogError,
-    /// The log start offset if the response has it along with this error, otherwise -1.
+    /// The log start offset to report along with the error, or [`NO_LOG_START`].
     log_start: Offset,
 }
 
 impl From<LogError> for AppendError {
     fn from(error: LogError) -> Self {
-        Self { error, log_start: -1 }
+        Self { error, log_start: NO_LOG_START }
     }
 }
 
-/// Whether the response has the log start offset along with this error: Kafka tells it with errors that it calls unexpected.
+/// Whether the response reports the log start offset along with this error. Kafka does so for all errors except these.
 fn has_log_start(error: &LogError) -> bool {
     !matches!(
         error.code(),

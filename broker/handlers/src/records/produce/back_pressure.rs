@@ -50,8 +50,8 @@ impl BackPressure {
 
         let mut waits = Vec::new();
         for (shard, demand) in demands {
-            if let Some(turn) = demand.partition.and_then(|partition| partition.throttle(demand.bytes)) {
-                waits.push((shard, turn));
+            if let Some(wait_for_room) = demand.partition.and_then(|partition| partition.throttle(demand.bytes)) {
+                waits.push((shard, wait_for_room));
             }
         }
         if waits.is_empty() { None } else { Some(Self(waits)) }
@@ -59,8 +59,8 @@ impl BackPressure {
 
     /// Returns the shards that had no room before the deadline.
     pub(crate) async fn wait(self, deadline: Instant) -> Vec<u32> {
-        let waits = self.0.into_iter().map(|(shard, turn)| async move {
-            match timeout_at(deadline, turn).await {
+        let waits = self.0.into_iter().map(|(shard, wait_for_room)| async move {
+            match timeout_at(deadline, wait_for_room).await {
                 Ok(()) => None,
                 Err(_) => Some(shard),
             }

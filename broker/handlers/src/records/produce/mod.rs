@@ -1,4 +1,12 @@
 //! Produce: appends batches in the order of the requests, and answers when they are as durable as the client's acks demand.
+//!
+//! An authorized request goes through these steps. Most requests need none of the first three, and are appended at once.
+//!
+//! 1. Wait for partitions that are moving between shards (`move_wait.rs`).
+//! 2. Run the *checks*: validate schema ids, and verify a new transaction with its coordinator (`verification.rs`).
+//! 3. Wait for *room* in shards whose bucket cannot keep up (`back_pressure.rs`).
+//! 4. Append the batches (`append.rs`).
+//! 5. Wait until they are durable ([`PendingProduce::response`]).
 
 mod append;
 mod back_pressure;
@@ -99,26 +107,30 @@ pub enum ProduceProgress {
 impl ProduceProgress {
     /// Spawns the append as a task. Other requests may be queued behind it, so it must not depend on the connection's task,
     /// which can be blocked by a client that does not read.
-    fn waiting_for(appending: impl Future<Output = PendingProduce> + Send + 'static) -> Self {
-        Self::Waiting(AbortOnDropHandle::new(tokio::spawn(appending)))
+    fn waiting_for(deferred_append: impl Future<Output = PendingProduce> + Send + 'static) -> Self {
+        Self::Waiting(AbortOnDropHandle::new(tokio::spawn(deferred_append)))
     }
 }
 
 /// Appends all batches of a request, at once unless it has to wait for something.
 pub fn produce(services: &Arc<Services>, context: &RequestContext, request: ProduceRequest) -> ProduceProgress {
     let options = ProduceOptions::of(&request);
-    let mut authorized = match authorize(request, services.access(&context.session)) {
-        Ok(authorized) => authorized,
+    let mut authorized_request = match authorize(request, services.access(&context.session)) {
+        Ok(authorized_request) => authorized_request,
         Err((refusal, request)) => {
-            context.report_refused(services, "", refusal.0, "");
+            let no_topic = "";
+            let no_message = "";
+            context.report_refused(services, no_topic, refusal.0, no_message);
             return ProduceProgress::Appended(refuse_request(&request, refusal.0, &options));
         }
     };
 
-    let Some(moves) = MoveWait::of(services, authorized.access.image(), &authorized.request, context.version) else {
-        return match check_and_append(services, context, authorized, options) {
+    let Some(moves) =
+        MoveWait::of(services, authorized_request.access.image(), &authorized_request.request, context.version)
+    else {
+        return match check_and_append(services, context, authorized_request, options) {
             Append::Done(appended) => ProduceProgress::Appended(appended),
-            Append::Deferred(appending) => ProduceProgress::waiting_for(appending),
+            Append::Deferred(deferred_append) => ProduceProgress::waiting_for(deferred_append),
         };
     };
 
@@ -127,11 +139,11 @@ pub fn produce(services: &Arc<Services>, context: &RequestContext, request: Prod
     context.detach();
     ProduceProgress::waiting_for(async move {
         moves.wait(&services).await;
-        // The newest catalog has the partitions in their new shards.
-        authorized.access = services.access(&context.session);
-        match check_and_append(&services, &context, authorized, options) {
+        // `access` carries a snapshot of the catalog. Renew it, so that the partitions are found in their new shards.
+        authorized_request.access = services.access(&context.session);
+        match check_and_append(&services, &context, authorized_request, options) {
             Append::Done(appended) => appended,
-            Append::Deferred(appending) => appending.await,
+            Append::Deferred(deferred_append) => deferred_append.await,
         }
     })
 }
@@ -156,23 +168,23 @@ enum Append {
 fn check_and_append(
     services: &Arc<Services>,
     context: &RequestContext,
-    authorized: AuthorizedRequest<ProduceRequest>,
+    authorized_request: AuthorizedRequest<ProduceRequest>,
     options: ProduceOptions,
 ) -> Append {
-    let image = authorized.access.image();
+    let image = authorized_request.access.image();
     let verification =
-        TransactionVerification::needed_for(&services.cluster, image, &authorized.request, context.version);
-    let validation = batches_to_validate(services, image, &authorized.request, context.version);
-    let has_checks = verification.is_some() || !validation.is_empty();
+        TransactionVerification::needed_for(&services.cluster, image, &authorized_request.request, context.version);
+    let schema_batches = batches_to_validate(services, image, &authorized_request.request, context.version);
+    let has_checks = verification.is_some() || !schema_batches.is_empty();
 
-    // The checks take time, so a request that has any asks for room after them.
+    // The checks take time, during which the room may change. So a request with checks asks for room only after them, below.
     let mut back_pressure = if has_checks {
         None
     } else {
-        BackPressure::of(&services.cluster, image, &authorized.request, context.version)
+        BackPressure::of(&services.cluster, image, &authorized_request.request, context.version)
     };
     if !has_checks && back_pressure.is_none() {
-        return Append::Done(append(services, context, authorized, options, &Checks::default()));
+        return Append::Done(append(services, context, authorized_request, options, &Checks::default()));
     }
 
     let services = Arc::clone(services);
@@ -181,17 +193,21 @@ fn check_and_append(
     Append::Deferred(Box::pin(async move {
         let mut checks = Checks::default();
         if has_checks {
-            checks.schemas = services.schemas.validate(&services, validation).await;
+            checks.schemas = services.schemas.validate(&services, schema_batches).await;
             if let Some(verification) = verification {
                 checks.transactions = verification.ask_coordinator(&services).await;
             }
-            back_pressure =
-                BackPressure::of(&services.cluster, authorized.access.image(), &authorized.request, context.version);
+            back_pressure = BackPressure::of(
+                &services.cluster,
+                authorized_request.access.image(),
+                &authorized_request.request,
+                context.version,
+            );
         }
         if let Some(back_pressure) = back_pressure {
             checks.full_shards = back_pressure.wait(options.deadline).await;
         }
-        append(&services, &context, authorized, options, &checks)
+        append(&services, &context, authorized_request, options, &checks)
     }))
 }
 

@@ -1,4 +1,7 @@
 //! Makes a produce request wait while one of its partitions is between two shards, so that the response names the new leader.
+//!
+//! A *move* closes a partition in one shard and opens it in another, usually on another broker. The catalog lists the running
+//! moves. A partition has *arrived* when its move has ended, but the new leader still needs a moment to open it.
 
 use std::time::Duration;
 
@@ -11,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::topic_of;
 
-/// Time after the start of a move in which produce requests for its partition wait for the new leader. Clients that are refused
-/// pause twice as long each time, and would return long after the move has finished.
+/// For how long after the start of a move, or after the arrival, requests wait instead of being refused. Refused clients back off
+/// exponentially, and would return long after the move has finished.
 pub(crate) const MOVE_WAIT: Duration = Duration::from_secs(2);
 /// How often a request checks whether this broker has opened a partition that has arrived.
 const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -39,13 +42,13 @@ impl MoveWait {
         }
 
         let mut partitions = Vec::new();
-        let mut longest = Duration::ZERO;
+        let mut longest_wait = Duration::ZERO;
         for data in &request.topic_data {
             let Ok(topic) = topic_of(image, data, version) else { continue };
             for id in data.partition_data.iter().map(|data| PartitionId { topic: topic.id, index: data.index }) {
-                if let Some(left) = wait_time(services, image, id) {
+                if let Some(remaining_time) = wait_time(services, image, id) {
                     partitions.push(id);
-                    longest = longest.max(left);
+                    longest_wait = longest_wait.max(remaining_time);
                 }
             }
         }
@@ -54,46 +57,52 @@ impl MoveWait {
         }
 
         let client_timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
-        Some(Self { partitions, deadline: Instant::now() + longest.min(client_timeout) })
+        Some(Self { partitions, deadline: Instant::now() + longest_wait.min(client_timeout) })
     }
 
     pub(crate) async fn wait(mut self, services: &Services) {
-        let mut changes = services.cluster.catalog.watch();
-        let arrived = async {
-            loop {
-                let image = services.cluster.catalog.image();
-                self.partitions.retain(|id| wait_time(services, &image, *id).is_some());
-                if self.partitions.is_empty() {
-                    return;
-                }
-
-                // The catalog reports the end of a move, but nothing reports that this broker has opened the partition.
-                if !self.partitions.iter().any(|id| image.moves.running.contains_key(id)) {
-                    sleep(OPEN_CHECK_INTERVAL).await;
-                } else if changes.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-
+        let deadline = self.deadline;
         // After a timeout the request goes on, and the partitions that have not arrived refuse it, as during a failover.
-        let _ = timeout_at(self.deadline, arrived).await;
+        let _ = timeout_at(deadline, self.wait_for_arrivals(services)).await;
+    }
+
+    async fn wait_for_arrivals(&mut self, services: &Services) {
+        let mut changes = services.cluster.catalog.watch();
+        loop {
+            let image = services.cluster.catalog.image();
+            self.partitions.retain(|id| wait_time(services, &image, *id).is_some());
+            if self.partitions.is_empty() {
+                return;
+            }
+
+            let has_running_move = self.partitions.iter().any(|id| image.moves.running.contains_key(id));
+            if has_running_move {
+                // The end of a move is a change of the catalog.
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            } else {
+                // Nothing signals that this broker has opened a partition, so poll.
+                sleep(OPEN_CHECK_INTERVAL).await;
+            }
+        }
     }
 }
 
-/// How much longer to wait for a partition. `None` unless it is moving from or to this broker, or has just arrived, and is not open.
+/// How much longer to wait for a partition that is moving from or to this broker, or has just arrived here.
+/// Returns `None` for any other partition, for one that is open, and when the time is up.
 fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Option<Duration> {
     let cluster = &services.cluster;
     let is_own = |shard| cluster.membership.may_read(shard);
     let since_ms = match image.moves.running.get(&id) {
-        Some(running) if is_own(running.from) || is_own(running.to) => running.started_ms,
+        Some(running_move) if is_own(running_move.from) || is_own(running_move.to) => running_move.started_ms,
         Some(_) => return None,
-        None => image.moves.placed(id).filter(|placed| is_own(placed.shard))?.moved_ms,
+        None => image.moves.placed(id).filter(|placement| is_own(placement.shard))?.moved_ms,
     };
 
-    let left = time_left(&*services.clock, since_ms)?;
+    let remaining_time = time_left(&*services.clock, since_ms)?;
     let is_open = cluster.logs.get(id).is_ok();
-    if is_open { None } else { Some(left) }
+    if is_open { None } else { Some(remaining_time) }
 }
 
 /// What is left of [`MOVE_WAIT`] after `since_ms`. That time is from another broker's clock, and so may be in the future.

@@ -1,6 +1,9 @@
 //! Verification of transactional batches (KIP-890). A batch may start a transaction in its partition only if the coordinator knows that
 //! the partition belongs to it, because nothing else would end the transaction there. For clients of transaction version 2, the
 //! broker also adds the partition.
+//!
+//! The transaction may end between the coordinator's answer and the append. So each partition hands out a *guard* before the
+//! coordinator is asked, and refuses an append with that guard if a transaction marker has arrived since.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -78,7 +81,8 @@ impl TransactionVerification {
 
                 let Ok(log) = cluster.partition(topic, partition.index) else { continue };
                 // The log hands out a guard only if the transaction is not open in this partition yet.
-                if let Ok(Some(_)) = log.begin_verification(header.producer_id, header.producer_epoch) {
+                let guard = log.begin_verification(header.producer_id, header.producer_epoch).unwrap_or(None);
+                if guard.is_some() {
                     partitions.insert((topic.id, partition.index), Arc::from(topic.name.as_str()));
                 }
             }
@@ -98,21 +102,23 @@ impl TransactionVerification {
             ABORTABLE.. => ResponseError::TransactionAbortable,
             _ => ResponseError::InvalidTxnState,
         };
-        let mut verified = HashMap::new();
+        let mut results = HashMap::new();
         for (&(topic_id, index), name) in &self.partitions {
             let result = match &answer {
-                Ok((_, missing)) if missing.get(name).is_some_and(|indexes| indexes.contains(&index)) => {
+                Ok((_, missing_partitions))
+                    if missing_partitions.get(name).is_some_and(|indexes| indexes.contains(&index)) =>
+                {
                     Err(not_in_transaction)
                 }
                 Ok((guards, _)) => Ok(guards.get(&(topic_id, index)).copied().flatten()),
                 Err(error) => Err(produce_error(*error, self.version)),
             };
-            verified.insert((topic_id, index), result);
+            results.insert((topic_id, index), result);
         }
-        VerifiedPartitions(verified)
+        VerifiedPartitions(results)
     }
 
-    /// Returns the guard of each partition that is open here and still needs one.
+    /// Gets the current guard of each partition. It is `None` if the partition needs none any more, or is not available.
     fn begin_verifications(&self, services: &Services) -> HashMap<PartitionKey, Option<VerificationGuard>> {
         let (producer_id, producer_epoch) = self.producer;
         let mut guards = HashMap::with_capacity(self.partitions.len());
