@@ -12,6 +12,7 @@ pub enum ArchiveAction {
 }
 
 impl Run<'_> {
+    /// Locks the host, and backs up or restores its broker. Returns the messages of the script that does it.
     pub(crate) async fn archive(
         &self,
         member: &Member,
@@ -23,10 +24,10 @@ impl Run<'_> {
         }
 
         let _lock = member.host.lock(self.holder).await.map_err(|error| member.refusal(error))?;
-        let found = member.host.inspect().await.map_err(|error| member.refusal(error))?;
+        let inspection = member.host.inspect().await.map_err(|error| member.refusal(error))?;
         let home = BrokerHome::of(&member.files.config).url;
         let has_broker =
-            found.parsed_config().is_some_and(|config| is_same_cluster(&BrokerHome::of(&config).url, &home));
+            inspection.parsed_config().is_some_and(|config| is_same_cluster(&BrokerHome::of(&config).url, &home));
         if !has_broker {
             return Err(member.refusal(format!("has no broker on {home}; run `lockgate fleet apply` first")));
         }

@@ -20,7 +20,7 @@ pub struct BrokerPackage {
     pub version: String,
     /// Whether it is for ARM.
     pub is_arm: bool,
-    /// The glibc that a packed program needs.
+    /// The major and minor version of glibc that the program needs. Only [`Self::of_program`] determines it.
     glibc: Option<(u32, u32)>,
 }
 
@@ -90,7 +90,8 @@ fn check_system(program: &[u8]) -> Result<(), String> {
     }
 }
 
-/// The interpreter in the program headers of a little-endian ELF file with 64 bits. `None` if it is linked statically.
+/// Returns the path of the dynamic loader that a 64-bit little-endian ELF file names in its program headers, or `None`
+/// if the program is linked statically.
 fn loader(program: &[u8]) -> Option<&[u8]> {
     const PT_INTERP: [u8; 4] = [3, 0, 0, 0];
     const HEADER_BYTES: usize = 56;
@@ -99,12 +100,15 @@ fn loader(program: &[u8]) -> Option<&[u8]> {
     const HEADER_COUNT_AT: usize = 56;
     const CONTENT_OFFSET_AT: usize = 8;
 
-    let count = u16::from_le_bytes(*program.get(HEADER_COUNT_AT..)?.first_chunk()?);
-    let headers = program.get(read_offset(program, HEADERS_OFFSET_AT)?..)?;
+    let count_bytes = program.get(HEADER_COUNT_AT..)?.first_chunk()?;
+    let count = u16::from_le_bytes(*count_bytes);
+    let headers_start = read_offset(program, HEADERS_OFFSET_AT)?;
+    let headers = program.get(headers_start..)?;
     let header = headers.chunks_exact(HEADER_BYTES).take(count.into()).find(|header| header.starts_with(&PT_INTERP))?;
 
-    let path = program.get(read_offset(header, CONTENT_OFFSET_AT)?..)?;
-    path.split(|byte| *byte == 0).next()
+    // The path ends with a NUL byte.
+    let path_start = read_offset(header, CONTENT_OFFSET_AT)?;
+    program.get(path_start..)?.split(|byte| *byte == 0).next()
 }
 
 fn read_offset(bytes: &[u8], position: usize) -> Option<usize> {

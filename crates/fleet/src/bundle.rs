@@ -1,4 +1,4 @@
-//! The support bundle: what someone needs to find out why a fleet does not work.
+//! The support bundle: an archive with the status, logs, systemd units and configs of all hosts. Secrets are redacted.
 
 use std::io::{self, Write};
 
@@ -11,12 +11,13 @@ use crate::run::{Member, Run};
 
 /// The folder in the archive that has all files.
 const FOLDER: &str = "lockgate-support";
+/// The text that stands in for a secret.
 const REPLACED: &str = "(secret)";
 /// Words in names of settings whose values are secret, unless they name a file.
 const SECRET_NAMES: [&str; 5] = ["password", "passphrase", "secret", "token", "credential"];
 /// Settings of a unit whose values are secret.
 const SECRET_DIRECTIVES: [&str; 3] = ["Environment", "SetCredential", "SetCredentialEncrypted"];
-/// Messages of systemd that go on with the text of a variable.
+/// Log messages of systemd that are followed by the name and value of an environment variable.
 const QUOTING_MESSAGES: [&str; 4] = [
     "invalid environment assignment",
     "Invalid environment assignment",
@@ -24,6 +25,7 @@ const QUOTING_MESSAGES: [&str; 4] = [
     "invalid UTF-8 value",
 ];
 
+/// The name and content of each file.
 type Files = Vec<(String, Vec<u8>)>;
 
 pub(crate) async fn collect(run: &Run<'_>) -> Result<Vec<u8>, FleetError> {
@@ -44,12 +46,12 @@ pub(crate) async fn collect(run: &Run<'_>) -> Result<Vec<u8>, FleetError> {
 async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
     let mut files = member.host.report().await?;
     for (name, content) in &mut files {
-        let clean = match name.as_str() {
+        let redact = match name.as_str() {
             "unit.txt" => without_environment,
             "log.txt" => without_ignored_assignments,
             _ => continue,
         };
-        *content = clean(&String::from_utf8_lossy(content)).into_bytes();
+        *content = redact(&String::from_utf8_lossy(content)).into_bytes();
     }
 
     if let Some(config) = member.host.inspect().await?.config {
@@ -58,15 +60,17 @@ async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
     Ok(files)
 }
 
-/// Hides the variables and credentials that a unit sets, also in comments. Only the first name of each line stays.
+/// Redacts the variables and credentials that a systemd unit sets, also in comments: `Environment=A=1 B=2` becomes
+/// `Environment=A=(secret)`. The continuation lines of such a directive are left out.
 fn without_environment(unit: &str) -> String {
-    let mut shown = String::new();
-    let mut is_continued = false;
+    let mut redacted = String::new();
+    let mut is_inside_secret = false;
     for line in unit.lines() {
-        let ends_open = line.trim_end().ends_with('\\');
-        if is_continued {
-            // systemd skips comments between the lines of a value.
-            is_continued = ends_open || line.trim_start().starts_with(['#', ';']);
+        let continues_on_next_line = line.trim_end().ends_with('\\');
+        if is_inside_secret {
+            // systemd skips comments between the lines of a value, so a comment does not end the secret.
+            let is_comment = line.trim_start().starts_with(['#', ';']);
+            is_inside_secret = continues_on_next_line || is_comment;
             continue;
         }
 
@@ -74,35 +78,35 @@ fn without_environment(unit: &str) -> String {
             && SECRET_DIRECTIVES.contains(&key.trim_matches(['#', ';', ' ', '\t']))
         {
             let name = value.split_once(['=', ':']).map_or("", |(name, _)| name.trim_matches(['"', '\'', ' ']));
-            shown.extend([key, "=", name, "=", REPLACED]);
-            is_continued = ends_open;
+            redacted.extend([key, "=", name, "=", REPLACED]);
+            is_inside_secret = continues_on_next_line;
         } else {
-            shown.push_str(line);
+            redacted.push_str(line);
         }
-        shown.push('\n');
+        redacted.push('\n');
     }
-    shown
+    redacted
 }
 
-/// Hides the variables that systemd could not read, which it logs with their values.
+/// Redacts the variables that systemd could not parse, which it logs with their values.
 fn without_ignored_assignments(log: &str) -> String {
-    let mut shown = String::new();
-    let mut is_continued = false;
+    let mut redacted = String::new();
+    let mut is_inside_secret = false;
     for line in log.lines() {
-        // `journalctl` indents the further lines of a message.
-        if is_continued && line.starts_with(' ') {
+        // `journalctl` indents the continuation lines of a message, so an indented line is still part of the secret.
+        if is_inside_secret && line.starts_with(' ') {
             continue;
         }
 
-        let end = QUOTING_MESSAGES.iter().find_map(|message| Some(line.find(message)? + message.len()));
-        is_continued = end.is_some();
-        match end {
-            Some(end) => shown.extend([&line[..end], " ", REPLACED]),
-            None => shown.push_str(line),
+        let secret_start = QUOTING_MESSAGES.iter().find_map(|message| Some(line.find(message)? + message.len()));
+        is_inside_secret = secret_start.is_some();
+        match secret_start {
+            Some(start) => redacted.extend([&line[..start], " ", REPLACED]),
+            None => redacted.push_str(line),
         }
-        shown.push('\n');
+        redacted.push('\n');
     }
-    shown
+    redacted
 }
 
 fn without_secrets(config: &str) -> String {
@@ -139,8 +143,8 @@ fn replace_secrets(name: &str, value: &mut Value) {
 /// Replaces user and password of a URL.
 fn without_login(text: &str) -> String {
     let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
-    let end = rest.find(['/', '?']).unwrap_or(rest.len());
-    match rest[..end].rfind('@') {
+    let authority_end = rest.find(['/', '?']).unwrap_or(rest.len());
+    match rest[..authority_end].rfind('@') {
         Some(at) => format!("{scheme}://{REPLACED}{}", &rest[at..]),
         None => text.to_owned(),
     }

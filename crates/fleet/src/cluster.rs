@@ -24,6 +24,7 @@ pub(crate) struct BrokerStatus {
 pub(crate) struct ShardStatus {
     pub shard: u32,
     pub owner: Option<i32>,
+    /// The brokers whose journal records the shard is waiting for.
     #[serde(default)]
     pub waits_for: Vec<JournalMember>,
 }
@@ -38,7 +39,8 @@ impl ClusterStatus {
         self.shards.iter().filter(|shard| shard.owner == Some(broker)).map(|shard| shard.shard).collect()
     }
 
-    /// The broker at one of these addresses. A changed address is registered at the broker's next start.
+    /// Finds the broker at one of a host's addresses. A host can have an old and a new one, because its broker registers
+    /// a changed address only at its next start.
     pub(crate) fn find(&self, addresses: &[String]) -> Option<&BrokerStatus> {
         self.brokers.iter().find(|broker| broker.address.as_ref().is_some_and(|address| addresses.contains(address)))
     }

@@ -11,8 +11,10 @@ use tar::{Builder, EntryType, Header};
 use crate::files::{NEEDRESTART, SERVICE_FILES};
 use crate::payload::{Payload, PayloadKind};
 
+/// The path and content of the config that the package installs.
 const DEFAULT_CONFIG: (&str, &str) = ("/etc/lockgate/lockgate.toml", include_str!("../../../packaging/lockgate.toml"));
 const PROGRAM: &str = "/usr/bin/lockgate";
+/// The name and content of each maintainer script.
 const SCRIPTS: [(&str, &str); 3] = [
     ("postinst", include_str!("../../../packaging/deb/postinst")),
     ("prerm", include_str!("../../../packaging/deb/prerm")),
@@ -45,8 +47,8 @@ const MONITORING: &[(&str, &str)] = monitoring_files![
 /// Builds the `.deb`. Unlike the packages of `make dist`, it has no manuals and no completions.
 pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
     let mut data = Archive::default();
-    for (path, text) in SERVICE_FILES.into_iter().chain([NEEDRESTART, DEFAULT_CONFIG]).chain(MONITORING.iter().copied())
-    {
+    let text_files = SERVICE_FILES.into_iter().chain([NEEDRESTART, DEFAULT_CONFIG]).chain(MONITORING.iter().copied());
+    for (path, text) in text_files {
         data.add(path, 0o644, text.as_bytes())?;
     }
     data.add(PROGRAM, 0o755, program.content())?;
@@ -79,6 +81,7 @@ fn append_member(package: &mut Vec<u8>, name: &str, content: &[u8]) -> io::Resul
 
 fn control_file(program: &Payload) -> String {
     let PayloadKind::Program { glibc } = program.kind else { panic!("the payload must be a program, not a package") };
+    // A program that needs no glibc gets a minimum version that every system satisfies.
     let (major, minor) = glibc.unwrap_or((2, 0));
     let architecture = if program.architecture == Some("aarch64") { "arm64" } else { "amd64" };
     include_str!("../../../packaging/deb/control")
@@ -104,6 +107,7 @@ impl Default for Archive {
 }
 
 impl Archive {
+    /// Adds a file, after those of its parent folders that the archive does not have yet.
     fn add(&mut self, path: &str, mode: u32, content: &[u8]) -> io::Result<()> {
         let folders: Vec<_> = Path::new(path).ancestors().skip(1).map(|folder| folder.display().to_string()).collect();
         for folder in folders.into_iter().rev().filter(|folder| folder != "/") {

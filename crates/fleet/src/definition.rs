@@ -1,4 +1,4 @@
-//! What a fleet should be: the file `fleet.toml`, or the attributes of `lockgate_fleet`.
+//! The desired state of a fleet: the file `fleet.toml`, or the attributes of the Terraform resource `lockgate_fleet`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
@@ -140,7 +140,7 @@ impl FleetDefinition {
         }
     }
 
-    /// Reports everything that is wrong without a connection: names, addresses, ports, settings of the brokers.
+    /// Reports all problems that can be found without connecting to a host: in names, addresses, ports and broker settings.
     pub fn validate(&self) -> Result<(), FleetError> {
         let problems = validation::find_problems(self);
         if problems.is_empty() { Ok(()) } else { Err(FleetError::Definition(problems)) }

@@ -10,46 +10,56 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let mut variables = BTreeMap::new();
     let mut problems = Vec::new();
     let mut rest = text;
-    let mut next_number = 1;
+    let mut next_line_number = 1;
     while !rest.is_empty() {
-        let (line, following) = rest.split_at(entry_length(rest));
-        let number = next_number;
-        next_number += line.lines().count();
-        rest = following;
+        let (entry, after_entry) = rest.split_at(entry_length(rest));
+        let line_number = next_line_number;
+        next_line_number += entry.lines().count();
+        rest = after_entry;
 
-        let line = line.trim();
-        if line.is_empty() || line.starts_with(['#', ';']) {
+        let entry = entry.trim();
+        if entry.is_empty() || entry.starts_with(['#', ';']) {
             continue;
         }
-        let assignment = line.strip_prefix("export ").unwrap_or(line);
+        let assignment = entry.strip_prefix("export ").unwrap_or(entry);
         if let Some((name, value)) = assignment.split_once('=')
             && is_name(name.trim())
         {
             variables.insert(name.trim().to_owned(), unquote(value.trim()).into());
         } else {
-            problems.push(format!("line {number} does not have the form NAME=value"));
+            problems.push(format!("line {line_number} does not have the form NAME=value"));
         }
     }
 
     if problems.is_empty() { Ok(variables) } else { Err(problems) }
 }
 
-/// The length of the first line, or of all lines of a value whose closing double quote ends a later line.
+/// Returns the length of the first entry in bytes. An entry is one line, except that `NAME="…"` extends to the line
+/// that ends with its closing quote.
 fn entry_length(text: &str) -> usize {
     let line = first_line(text);
     let Some((name, _)) = line.split_once("=\"").filter(|(name, _)| is_name(name)) else { return line.len() };
 
     let value_start = name.len() + "=\"".len();
+    let Some(quote_position) = find_closing_quote(text, value_start) else { return line.len() };
+
+    let line_from_quote = first_line(&text[quote_position..]);
+    let quote_ends_line = line_from_quote.trim_end() == "\"";
+    if quote_ends_line { quote_position + line_from_quote.len() } else { line.len() }
+}
+
+/// Returns the position of the first unescaped double quote at or after `value_start`.
+fn find_closing_quote(text: &str, value_start: usize) -> Option<usize> {
     let mut bytes = text.bytes().enumerate().skip(value_start);
     while let Some((position, byte)) = bytes.next() {
         if byte == b'\\' {
+            // Skip the escaped byte.
             bytes.next();
         } else if byte == b'"' {
-            let end = first_line(&text[position..]);
-            return if end.trim_end() == "\"" { position + end.len() } else { line.len() };
+            return Some(position);
         }
     }
-    line.len()
+    None
 }
 
 fn first_line(text: &str) -> &str {
@@ -77,7 +87,7 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// Removes quotes around a value. Between double ones, a backslash keeps the next character.
+/// Removes the quotes around a value. Between double quotes, a backslash escapes the next character.
 fn unquote(value: &str) -> String {
     let inner = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
     if let Some(text) = inner('\'') {

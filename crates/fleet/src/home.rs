@@ -28,12 +28,15 @@ impl BrokerHome {
         Self { url: format!("file://{data}"), is_cluster: false }
     }
 
-    /// Fails if the broker would leave its records behind. A broker that does not run may get another URL, since a mistyped one has
-    /// to be corrected. But it loses its URL only after it has been disabled.
+    /// Fails if moving to the `wanted` home would leave the broker's records behind.
+    ///
+    /// A stopped broker may move, so that a mistyped URL can be corrected. To leave its cluster and become a single
+    /// broker, it also has to be disabled.
     pub fn check_move(&self, wanted: &Self, service: ServiceUse) -> Result<(), String> {
         let present = &self.url;
         let advice = "stop it first: systemctl disable --now lockgate";
-        if self.is_cluster && !wanted.is_cluster && (service.is_active || service.is_enabled) {
+        let leaves_cluster = self.is_cluster && !wanted.is_cluster;
+        if leaves_cluster && (service.is_active || service.is_enabled) {
             return Err(format!(
                 "the broker belongs to the cluster {present}, and its records would stay there: the new settings have no \
                  cluster URL. Check that all variables are loaded. To make it an empty single broker, {advice}"

@@ -1,4 +1,4 @@
-//! What the engine needs from a host, at the level of the steps of an operation, so that tests can simulate many hosts.
+//! [`Host`]: the steps that an operation performs on one host. It is a trait so that tests can simulate many hosts.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(crate) enum HostError {
     #[error("{message}")]
     Unreachable {
         message: String,
-        /// A machine that has just been created may be reachable soon.
+        /// Whether the error may be temporary, as for a machine that is still booting.
         may_pass: bool,
     },
     #[error("{0}")]
@@ -44,7 +44,7 @@ pub(crate) enum Readiness {
     Failed(String),
 }
 
-/// What a new configuration is checked with before anything changes.
+/// The inputs for checking a new configuration on a host, before anything changes there.
 pub(crate) struct ConfigCheck<'a> {
     /// The program or package that checks it. `None` means the installed program.
     pub payload: Option<&'a Payload>,
@@ -64,7 +64,7 @@ pub(crate) struct ProbeTarget {
     pub name: String,
     pub host: String,
     pub port: u16,
-    /// Whether it sends a line that is to be read.
+    /// Whether the listener sends a greeting line, which the probe has to read.
     pub greets: bool,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct LogLine {
     /// Microseconds since 1970, by the host's clock.
     pub time: u64,
     pub text: String,
-    /// Place in the journal, to continue there.
+    /// The line's position in systemd's journal, from which a later read can continue.
     pub cursor: String,
 }
 
@@ -98,7 +98,7 @@ pub(crate) trait Host: Send + Sync {
     /// Locks the host for this run. If another run has the lock, the error names its holder.
     async fn lock(&self, holder: &str) -> HostResult<HostLock>;
 
-    /// Whether SSH has reached the host under a name that this machine cannot resolve, because its config names another one.
+    /// Whether the host's name is only an alias in the SSH config, which this machine cannot resolve otherwise.
     async fn is_ssh_alias(&self) -> bool;
 
     /// Looks up names on the host, except its own, and returns their addresses.
@@ -109,7 +109,7 @@ pub(crate) trait Host: Send + Sync {
 
     async fn stop_listening(&self) -> HostResult;
 
-    /// Connects to the targets from the host. Returns the results by name, or none if the host has no tool for that.
+    /// Connects to the targets from the host. Returns the results by target name, or an empty map if the host lacks bash.
     async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>>;
 
     /// Sends the program or package to its file system, without installing it.
@@ -118,7 +118,7 @@ pub(crate) trait Host: Send + Sync {
     /// Lets the program check the new configuration, and whether the bucket can be used from here.
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport>;
 
-    /// Installs what was uploaded, with the files that a program needs and a package has. The running broker continues.
+    /// Installs the uploaded payload. Only a bare program needs `service_files`. A running broker is not restarted.
     async fn install(&self, payload: &Payload, service_files: &[HostFile]) -> HostResult;
 
     async fn write_files(&self, files: &[HostFile]) -> HostResult;
@@ -142,9 +142,11 @@ pub(crate) trait Host: Send + Sync {
     /// Moves the shards of a broker to the others.
     async fn drain(&self, broker: i32, at_most: Duration) -> HostResult;
 
+    /// Lets a drained broker take shards again.
     async fn resume(&self, broker: i32) -> HostResult;
 
-    /// Waits until the shards are balanced and at least this many brokers take them. Returns the reason if it takes longer.
+    /// Waits until the shards are balanced over at least this many brokers. Returns `None` once they are, or the reason
+    /// why they are not after `at_most`.
     async fn balanced(&self, brokers: usize, at_most: Duration) -> HostResult<Option<String>>;
 
     async fn set_mark(&self, mark: Mark, is_set: bool) -> HostResult;

@@ -16,17 +16,13 @@ pub(crate) fn read_definition(
     inspections: &BTreeMap<&str, Inspection>,
 ) -> Result<FleetDefinition, FleetError> {
     let mut imported = definition.clone();
-    let mut is_first = true;
+    let mut is_first_host = true;
     let mut problems = Vec::new();
-    for (name, found) in inspections {
-        let config = match found.config.as_ref().map(|text| text.parse::<Table>()) {
-            Some(Ok(config)) => config,
-            Some(Err(error)) => {
-                problems.push(problem(name, format!("{} is not valid TOML: {}", files::CONFIG, error.message())));
-                continue;
-            }
-            None => {
-                problems.push(problem(name, format!("has no broker: {} is missing", files::CONFIG)));
+    for (name, inspection) in inspections {
+        let config = match parse_config(inspection) {
+            Ok(config) => config,
+            Err(message) => {
+                problems.push(problem(name, message));
                 continue;
             }
         };
@@ -34,18 +30,23 @@ pub(crate) fn read_definition(
         let mut host_config = HostConfig { settings: config };
         let host = imported.hosts.get_mut(*name).expect("only hosts of the definition are inspected");
         if let Some(advertised) = host_config.take_advertised() {
-            let is_address = host.ssh_address(name).is_ok_and(|address| address.host == advertised);
-            host.advertised = if is_address { None } else { Some(advertised) };
+            let is_default = host.ssh_address(name).is_ok_and(|address| address.host == advertised);
+            host.advertised = if is_default { None } else { Some(advertised) };
         }
         host.zone = host_config.take_text("cluster", "zone").filter(|zone| !zone.is_empty());
 
-        if is_first {
+        if is_first_host {
             host_config.move_to(&mut imported);
-            is_first = false;
+            is_first_host = false;
         }
     }
 
     if problems.is_empty() { Ok(imported) } else { Err(FleetError::Refused(problems)) }
+}
+
+fn parse_config(inspection: &Inspection) -> Result<Table, String> {
+    let Some(text) = &inspection.config else { return Err(format!("has no broker: {} is missing", files::CONFIG)) };
+    text.parse::<Table>().map_err(|error| format!("{} is not valid TOML: {}", files::CONFIG, error.message()))
 }
 
 fn problem(host: &str, message: String) -> HostProblem {
@@ -83,16 +84,17 @@ impl HostConfig {
         Some(host.trim_matches(['[', ']']).to_owned())
     }
 
-    /// Sets what the hosts have in common. Default values are left out.
+    /// Moves the settings that all hosts share into `definition`. Default values are left out.
     fn move_to(mut self, definition: &mut FleetDefinition) {
         definition.cluster = self.take_text("cluster", "url");
         definition.peer_port = self.take_port("cluster", "bind").filter(|port| *port != DEFAULT_PEER_PORT);
+        // This setting is discarded, because the fleet derives it from the host's `advertised` and from `peer_port`.
         self.take("cluster", "advertised");
 
         definition.http_port = self.take_port("http", "bind").filter(|port| *port != DEFAULT_HTTP_PORT);
         let token_file = self.take_text("http", "token_file");
         if token_file.as_deref() == Some(files::METRICS_TOKEN) {
-            // The fleet enables TLS together with its own token.
+            // The fleet enables TLS whenever it installs a token, so the user's `config` does not need this setting.
             self.take("http", "tls");
         }
 
@@ -108,6 +110,7 @@ impl HostConfig {
             }
         }
 
+        // Remove the listener, the lists and the sections that the steps above have emptied.
         for (_, value) in &mut self.settings {
             if let Value::Array(items) = value {
                 items.retain(|item| !is_default_listener(item));

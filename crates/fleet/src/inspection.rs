@@ -1,4 +1,4 @@
-//! What a host is now, as the script `inspect.sh` reports it.
+//! The current state of a host, parsed from the report of the script `inspect.sh`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +8,17 @@ use crate::package::PackageFormat;
 
 /// State of a socket that listens, in the kernel's tables.
 const LISTENING: &str = " 0A";
-/// Digits of a time down to microseconds: `2026-12-24 07:49:46.123456`.
+/// The length of a timestamp with microseconds: `2026-12-24 07:49:46.123456`.
 const TIME_LENGTH: usize = 26;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Inspection {
     /// Seconds since 1970, by the host's clock.
     pub time: i64,
-    /// How far that is ahead of this machine's clock (seconds). Set by the caller, who knows when the host was asked.
+    /// How far the host's clock is ahead of this machine's (seconds). It is not part of the report: the caller sets it.
     pub clock_ahead: i64,
     pub architecture: String,
-    /// `None` without a glibc.
+    /// The major and minor version of glibc, or `None` if the host has no glibc.
     pub glibc: Option<(u32, u32)>,
     pub has_systemd: bool,
     pub package_format: Option<PackageFormat>,
@@ -66,7 +66,7 @@ pub(crate) struct ServiceState {
     pub status: String,
 }
 
-/// What decides which folders and ports the service can use.
+/// The facts that determine which folders and ports the service can use.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct SandboxState {
     /// A unit in `/etc` replaces the usual one.
@@ -76,7 +76,7 @@ pub(crate) struct SandboxState {
     pub first_unprivileged_port: u16,
     /// The wanted data folder without symbolic links.
     pub real_data: Option<String>,
-    /// A folder above it that other users may not enter.
+    /// A parent of the data folder that other users, such as the broker's, may not enter.
     pub closed_folder: Option<String>,
 }
 
@@ -86,12 +86,12 @@ impl SandboxState {
     }
 }
 
-/// A note that a run leaves in `/run/lockgate-…`. It outlives the connection, but not a reboot.
+/// A marker file `/run/lockgate-…`, which lets a run continue an interrupted one. It outlives the connection, but not a reboot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mark {
     /// This broker is still to be restarted. Shared with the playbook `rolling_restart`.
     Restart,
-    /// All brokers of the run are marked. Shared with the playbook.
+    /// A rolling restart has set [`Mark::Restart`] on all hosts. Also shared with the playbook.
     Roll,
     /// The fleet's tools have drained this broker in order to restart it.
     Drain,
@@ -114,22 +114,22 @@ impl Mark {
 impl Inspection {
     /// Parses the report's `name=value` lines. Everything after the line `config=` is the text of the config.
     pub(crate) fn parse(report: &str) -> Self {
-        let mut found = Self::default();
+        let mut inspection = Self::default();
         let mut rest = report;
         while let Some((line, following)) = rest.split_once('\n') {
             rest = following;
             let Some((name, value)) = line.split_once('=') else { continue };
             if name == "config" {
-                found.config = Some(rest.to_owned());
+                inspection.config = Some(rest.to_owned());
                 break;
             }
-            found.set(name, value);
+            inspection.set(name, value);
         }
 
-        if let Some(port) = found.probe_port {
-            found.listening.remove(&port);
+        if let Some(port) = inspection.probe_port {
+            inspection.listening.remove(&port);
         }
-        found
+        inspection
     }
 
     /// Parses the host's config. Returns `None` if there is none, or if it is not valid TOML.
@@ -137,6 +137,7 @@ impl Inspection {
         self.config.as_ref()?.parse().ok()
     }
 
+    /// Applies one `name=value` line of the report.
     fn set(&mut self, name: &str, value: &str) {
         match name {
             "time" => self.time = value.parse().unwrap_or_default(),
@@ -186,7 +187,7 @@ impl Inspection {
         }
     }
 
-    /// Whether the file has changed after the broker's process has started.
+    /// Whether the running broker has not read the current file, because the file was modified after the broker's start.
     pub(crate) fn is_unread(&self, path: &str) -> bool {
         let started = &self.service.started;
         if !self.service.has_process || started.is_empty() {
@@ -218,11 +219,13 @@ impl ServiceState {
     }
 }
 
+/// Parses the major and minor number of a version such as `2.34` or `2.34.1`.
 fn two_numbers(text: &str) -> Option<(u32, u32)> {
     let (first, second) = text.split_once('.')?;
     Some((first.parse().ok()?, second.split('.').next()?.parse().ok()?))
 }
 
+/// Parses a socket's port and state, both hexadecimal, such as `2385 0A`. Returns the port if the socket listens.
 fn listening_port(socket: &str) -> Option<u16> {
     u16::from_str_radix(socket.strip_suffix(LISTENING)?, 16).ok()
 }

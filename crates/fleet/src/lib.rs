@@ -9,9 +9,9 @@
 //! | `definition`, `validation`, `environment` | what the user writes |
 //! | `files`, `payload`, `package` | what a host gets |
 //! | `broker_package`, `debian` | a package for machines that install it themselves |
-//! | `inspection`, `planning` | what a host is, and what has to change |
+//! | `inspection`, `planning` | the current state of a host, and what has to change |
 //! | `home`, `sandbox`, `names`, `connections` | whether brokers will work there, before anything changes |
-//! | `health` | whether they do |
+//! | `health` | whether the running brokers serve clients |
 //! | `run`, `rollout`, `removal` | the order of the steps on all hosts |
 //! | `schedule`, `archive` | backups of a cluster, and of a single broker |
 //! | `host` | the steps on one host; `ssh_host` does them with the scripts in `scripts` |

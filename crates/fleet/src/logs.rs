@@ -1,4 +1,4 @@
-//! The brokers' logs in the order of their times.
+//! Prints the logs of several brokers, merged by time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use crate::run::{Member, Run};
 
 /// How often new lines are fetched while following.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// Lines of a host that are read at once while following. More of them in one interval are left out.
+/// The maximum number of lines per host and interval while following. Further lines are left out.
 const FOLLOWED_LINES: u32 = 10_000;
 
 type Output<'a> = &'a mut (dyn AsyncWrite + Send + Unpin);
@@ -33,20 +33,21 @@ pub(crate) async fn write<'a>(
 
     loop {
         // A host that cannot be read is reported only when it begins to fail.
-        let known: Vec<_> = problems.iter().map(|problem| problem.host.clone()).collect();
+        let failing_hosts: Vec<_> = problems.iter().map(|problem| problem.host.clone()).collect();
         sleep(FOLLOW_INTERVAL).await;
         problems = read(run, &members, FOLLOWED_LINES, &mut cursors, output).await?;
-        for problem in problems.iter().filter(|problem| !known.contains(&problem.host)) {
+        for problem in problems.iter().filter(|problem| !failing_hosts.contains(&problem.host)) {
             write_line(output, &problem.host, &format!("(no log: {})", problem.message)).await?;
         }
     }
 }
 
-/// Writes new lines of all hosts. Returns the hosts that cannot be read.
+/// Reads the lines after each host's cursor, writes them to `output`, and advances the cursors. Returns the problems of
+/// the hosts that cannot be read.
 async fn read<'a>(
     run: &Run<'a>,
     members: &[&'a Member],
-    lines: u32,
+    max_lines: u32,
     cursors: &mut BTreeMap<&'a str, String>,
     output: Output<'_>,
 ) -> Result<Vec<HostProblem>, FleetError> {
@@ -54,7 +55,7 @@ async fn read<'a>(
     let logs = run
         .call_each(members.iter().copied(), |member| {
             let after = read_after.get(member.name.as_str()).map(String::as_str);
-            member.host.log(lines, after)
+            member.host.log(max_lines, after)
         })
         .await;
 

@@ -52,6 +52,7 @@ pub(crate) fn program_sha256(content: &[u8]) -> Option<String> {
     Some(sha256(&program))
 }
 
+/// Translates a package's architecture to the name that `uname -m` prints. `None` if the package fits all.
 fn architecture(name: &str) -> Result<Option<&'static str>, String> {
     match name {
         "amd64" | "x86_64" => Ok(Some("x86_64")),
@@ -69,7 +70,8 @@ fn deb_control(members: &[u8]) -> io::Result<Option<Vec<u8>>> {
     read_file(archive.take(MAX_CONTROL_BYTES), "control")
 }
 
-/// Finds a tar archive among the members of an `ar` archive, and decompresses it.
+/// Finds the tar archive `wanted` among the members of an `ar` archive, and returns a reader that decompresses it.
+/// Returns `None` if it is missing, or if the `ar` archive is damaged.
 fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box<dyn Read + 'a>>> {
     // The length of a member's header, and two of its fields.
     const HEADER: usize = 60;
@@ -81,10 +83,14 @@ fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box
         let Some((content, rest)) = size.and_then(|size| rest.split_at_checked(size)) else { return Ok(None) };
 
         let name = String::from_utf8_lossy(&header[NAME]);
-        match name.trim_end().trim_end_matches('/').strip_prefix(wanted) {
+        let compression_suffix = name.trim_end().trim_end_matches('/').strip_prefix(wanted);
+        match compression_suffix {
             Some("") => return Ok(Some(Box::new(content))),
             Some(".gz") => return Ok(Some(Box::new(flate2::read::GzDecoder::new(content)))),
-            Some(".xz") => return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, true)))),
+            Some(".xz") => {
+                let allow_multiple_streams = true;
+                return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, allow_multiple_streams))));
+            }
             Some(".zst") => return Ok(Some(Box::new(zstd::Decoder::new(content)?))),
             _ => {}
         }
@@ -120,14 +126,17 @@ fn deb_description(control: &str) -> Described {
     })
 }
 
-/// Finds the header with the description. It follows the lead and a header of signatures, which is padded to 8 bytes.
+/// Finds the main header, which describes the package. Before it come a preamble of fixed size, called the lead, and a
+/// header of signatures that is padded to a multiple of 8 bytes.
 fn rpm_header(content: &[u8]) -> Option<RpmHeader<'_>> {
     const LEAD: usize = 96;
     let signatures = RpmHeader::read(content.get(LEAD..)?)?;
-    RpmHeader::read(content.get(LEAD + signatures.size.next_multiple_of(8)..)?)
+    let main_header_start = LEAD + signatures.size.next_multiple_of(8);
+    RpmHeader::read(content.get(main_header_start..)?)
 }
 
-/// The header has lists with an entry for each file: its checksum, its name, and the number of its folder.
+/// Looks up the checksum of `/usr/bin/lockgate` in the main header. That header has three parallel lists with an entry
+/// for each file: its checksum, its name, and the index of its folder in a fourth list.
 fn rpm_program_sha256(content: &[u8]) -> Option<String> {
     const CHECKSUMS: u32 = 1035;
     const FOLDER_NUMBERS: u32 = 1116;
@@ -143,7 +152,7 @@ fn rpm_program_sha256(content: &[u8]) -> Option<String> {
             continue;
         }
         let folder = number(folder_numbers, index * size_of::<u32>())? as usize;
-        // Old releases of rpmbuild use the shorter MD5.
+        // The length tells SHA-256 from the MD5 checksums that old releases of rpmbuild write.
         if folder == wanted_folder && checksum.len() == SHA256_HEX_DIGITS {
             return Some(String::from_utf8_lossy(checksum).into_owned());
         }
@@ -167,6 +176,7 @@ struct RpmHeader<'a> {
     /// Tag, type, offset and count of each value, 16 bytes together.
     index: &'a [u8],
     values: &'a [u8],
+    /// The size of the whole header (bytes).
     size: usize,
 }
 
@@ -189,7 +199,7 @@ impl<'a> RpmHeader<'a> {
         Some(Self { index, values, size })
     }
 
-    /// The bytes from the first value of a tag on, and the number of its values.
+    /// Looks up a tag. Returns the bytes from its first value to the end of the header, and how many values it has.
     fn list(&self, tag: u32) -> Option<(&'a [u8], usize)> {
         // Positions in an entry of the index.
         const TAG_AT: usize = 0;
@@ -202,6 +212,7 @@ impl<'a> RpmHeader<'a> {
         Some((self.values.get(offset..)?, count))
     }
 
+    /// The values of a tag that holds NUL-terminated strings.
     fn texts(&self, tag: u32) -> Option<impl Iterator<Item = &'a [u8]>> {
         let (values, count) = self.list(tag)?;
         Some(values.split(|byte| *byte == 0).take(count))

@@ -14,7 +14,7 @@ use crate::package::{self, PackageFormat};
 /// The size limit of a payload (bytes), far above that of the program and of its packages.
 pub(crate) const MAX_BYTES: u64 = 1 << 30;
 
-/// A program or package that hosts get, with what they need for it.
+/// A program or package to install, with its requirements for the host.
 #[derive(Debug)]
 pub(crate) struct Payload {
     pub kind: PayloadKind,
@@ -26,7 +26,9 @@ pub(crate) struct Payload {
     /// Size of the file on the host (bytes).
     pub size: u64,
     content: Arc<[u8]>,
+    /// The content compressed with gzip, cached by the first upload of a program.
     packed: Arc<OnceLock<Arc<[u8]>>>,
+    /// For a package, the cached result of [`Self::program_sha256`].
     packaged_program_sha256: OnceLock<Option<String>>,
 }
 
@@ -73,7 +75,8 @@ impl Payload {
         &self.content
     }
 
-    /// The checksum that the installed program will have. For a package, the first call takes a second.
+    /// The checksum that the installed program will have, or `None` if it cannot be read from the package. The first call
+    /// may take a second to unpack the package.
     pub(crate) fn program_sha256(&self) -> Option<&str> {
         if !self.is_package() {
             return Some(&self.sha256);
@@ -81,7 +84,7 @@ impl Payload {
         self.packaged_program_sha256.get_or_init(|| package::program_sha256(&self.content)).as_deref()
     }
 
-    /// Returns the bytes to send: a program with gzip, a package as it is. The first call takes a second.
+    /// Returns the bytes to upload: a package as it is, or a program compressed with gzip, which takes a second once.
     pub(crate) async fn upload(&self) -> Arc<[u8]> {
         if self.is_package() {
             return self.content.clone();
@@ -143,8 +146,8 @@ impl Payload {
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let mut content = Vec::new();
-    let file = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut content));
-    file.map_err(|error| format!("{}: {error}", path.display()))?;
+    let result = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut content));
+    result.map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(content)
 }
 
@@ -160,7 +163,7 @@ fn version_of(program: &Path) -> Result<String, String> {
     }
 }
 
-/// Runs this file, also if its path has no slash and would be looked up in PATH.
+/// Creates a command that runs exactly this file. A relative path gets `./`, so that it is not looked up in PATH.
 pub(crate) fn command(program: &Path) -> Command {
     Command::new(if program.is_relative() { Path::new(".").join(program) } else { program.to_owned() })
 }
@@ -193,13 +196,16 @@ pub(crate) fn elf_architecture(program: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Looks for the names of symbol versions, such as `GLIBC_2.34`. They are whole strings in the program's string table.
+/// Returns the newest glibc that the program's symbols need. It searches for version names such as `GLIBC_2.34`, which
+/// are NUL-delimited strings in the program's string table.
 fn needed_glibc(program: &[u8]) -> Option<(u32, u32)> {
     const NAME: &[u8] = b"\0GLIBC_";
     let versions = memchr::memmem::find_iter(program, NAME).filter_map(|start| {
         let name = program[start + NAME.len()..].split(|byte| *byte == 0).next()?;
         let mut numbers = std::str::from_utf8(name).ok()?.split('.');
-        Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+        let major = numbers.next()?.parse().ok()?;
+        let minor = numbers.next()?.parse().ok()?;
+        Some((major, minor))
     });
     versions.max()
 }

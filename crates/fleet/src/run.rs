@@ -1,4 +1,7 @@
-//! One run of an operation: its hosts, what was found on them, and steps on many of them at once.
+//! [`Run`]: the context of one operation on a fleet, with helpers that perform a step on many hosts in parallel.
+//!
+//! A failure on one host does not stop the step on the others. [`HostResults`] collects the results and the problems,
+//! and the caller decides whether to go on. Other modules add the operations themselves to [`Run`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use crate::cluster::ClusterStatus;
 use crate::error::{FleetError, HostProblem};
 use crate::files::{self, HostFiles};
 use crate::host::{Host, HostError, HostLock, HostResult};
-use crate::inspection::Inspection;
+use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
 use crate::plan::FleetPlan;
 use crate::planning::{self, HostWork, Scope};
@@ -26,7 +29,7 @@ const STATUS_ATTEMPTS: usize = 3;
 /// How many lines of the broker's log an error shows.
 const LOG_LINES: u32 = 20;
 
-/// A host of the fleet, and what it has to be.
+/// A host of the fleet, with the files that it should have.
 #[derive(Clone)]
 pub(crate) struct Member {
     pub name: String,
@@ -40,13 +43,13 @@ pub(crate) struct Run<'a> {
     /// How long a broker may take to become ready, and the shards to become balanced.
     pub ready_limit: Duration,
     pub is_cluster: bool,
-    /// Who runs this, for others that find a host locked.
+    /// The local user and machine. Other runs see this text when they find a host locked.
     pub holder: &'a str,
 }
 
 type BoxedStep<'a, 'f, T> = (&'a Member, BoxFuture<'f, Result<T, HostProblem>>);
 
-/// Results by host name, and the problems of the other hosts.
+/// The results of the hosts on which a step succeeded, by name, and the problems of those on which it failed.
 pub(crate) struct HostResults<'a, T> {
     pub results: BTreeMap<&'a str, T>,
     pub problems: Vec<HostProblem>,
@@ -64,7 +67,7 @@ impl<'a, T> HostResults<'a, T> {
     }
 }
 
-/// What was found on the hosts.
+/// The state of the hosts and of their cluster before the run changes anything.
 #[derive(Default)]
 pub(crate) struct FleetState<'a> {
     pub inspections: BTreeMap<&'a str, Inspection>,
@@ -73,11 +76,18 @@ pub(crate) struct FleetState<'a> {
     pub warnings: Vec<String>,
 }
 
+impl FleetState<'_> {
+    pub(crate) fn any_host_has(&self, mark: Mark) -> bool {
+        self.inspections.values().any(|inspection| inspection.marks.contains(&mark))
+    }
+}
+
 impl Member {
     pub(crate) fn problem(&self, message: impl ToString) -> HostProblem {
         HostProblem { host: self.name.clone(), message: message.to_string(), log: Vec::new() }
     }
 
+    /// The error of an operation that this host prevents before anything has changed.
     pub(crate) fn refusal(&self, message: impl ToString) -> FleetError {
         FleetError::Refused(vec![self.problem(message)])
     }
@@ -88,11 +98,19 @@ impl Member {
         HostProblem { log: lines.into_iter().map(|line| line.text).collect(), ..self.problem(message) }
     }
 
-    /// Where the other brokers reach this one: by its new configuration, and by the present one.
-    pub(crate) fn peer_addresses(&self, found: Option<&Inspection>) -> Vec<String> {
+    pub(crate) async fn set_mark(&self, mark: Mark) -> HostResult {
+        self.host.set_mark(mark, true).await
+    }
+
+    pub(crate) async fn clear_mark(&self, mark: Mark) -> HostResult {
+        self.host.set_mark(mark, false).await
+    }
+
+    /// The addresses at which other brokers may know this one: that of its new config, and that of its current one.
+    pub(crate) fn peer_addresses(&self, inspection: Option<&Inspection>) -> Vec<String> {
         let address = |config: &toml::Table| files::setting(config, "cluster", "advertised").map(str::to_owned);
         let wanted = address(&self.files.config);
-        let present = found.and_then(Inspection::parsed_config).and_then(|config| address(&config));
+        let present = inspection.and_then(Inspection::parsed_config).and_then(|config| address(&config));
         [wanted, present].into_iter().flatten().collect()
     }
 }
@@ -102,7 +120,7 @@ impl<'a> Run<'a> {
         self.progress.report(Event { host: Some(member.name.clone()), step });
     }
 
-    /// Runs a step on many hosts, some at a time.
+    /// Runs a step on many hosts, on at most `at_once` of them at a time.
     pub(crate) async fn on_each<T, F>(
         &self,
         members: impl IntoIterator<Item = &'a Member>,
@@ -135,7 +153,7 @@ impl<'a> Run<'a> {
         .await
     }
 
-    /// Takes boxed futures, so that `join_all` is not compiled for each step.
+    /// Runs the steps, and reports those that fail. They are boxed so that `join_all` is not compiled for each kind of step.
     async fn run_steps<T>(&self, steps: Vec<BoxedStep<'a, '_, T>>, at_once: usize) -> HostResults<'a, T> {
         let permits = &Semaphore::new(at_once);
         let steps = steps.into_iter().map(|(member, work)| async move {
@@ -143,40 +161,40 @@ impl<'a> Run<'a> {
             (member, work.await)
         });
 
-        let mut gathered = HostResults { results: BTreeMap::new(), problems: Vec::new() };
+        let mut outcome = HostResults { results: BTreeMap::new(), problems: Vec::new() };
         for (member, result) in join_all(steps).await {
             match result {
                 Ok(result) => {
-                    gathered.results.insert(member.name.as_str(), result);
+                    outcome.results.insert(member.name.as_str(), result);
                 }
                 Err(problem) => {
                     self.report(member, Step::Failed { message: problem.message.clone() });
-                    gathered.problems.push(problem);
+                    outcome.problems.push(problem);
                 }
             }
         }
-        gathered
+        outcome
     }
 
     /// Locks all hosts that can be reached. The first host is locked before the others: it decides between runs that begin
     /// at the same time, so that one of them succeeds.
     pub(crate) async fn lock(&self) -> HostResults<'a, HostLock> {
-        let connected = self
+        let logins = self
             .call_each(self.members.values(), |member| async move {
                 self.report(member, Step::Connecting);
                 member.host.connect().await
             })
             .await;
-        let reachable: Vec<_> = connected.results.keys().map(|name| &self.members[*name]).collect();
+        let reachable_members: Vec<_> = logins.results.keys().map(|name| &self.members[*name]).collect();
 
         let lock = |member: &'a Member| member.host.lock(self.holder);
-        let mut locked = self.call_each(reachable.iter().copied().take(1), lock).await;
-        let others = self.call_each(reachable.into_iter().skip(1), lock).await;
+        let mut locks = self.call_each(reachable_members.iter().copied().take(1), lock).await;
+        let other_locks = self.call_each(reachable_members.into_iter().skip(1), lock).await;
 
-        locked.results.extend(others.results);
-        locked.problems.extend(connected.problems);
-        locked.problems.extend(others.problems);
-        locked
+        locks.results.extend(other_locks.results);
+        locks.problems.extend(logins.problems);
+        locks.problems.extend(other_locks.problems);
+        locks
     }
 
     pub(crate) async fn inspect(&self, members: impl IntoIterator<Item = &'a Member>) -> HostResults<'a, Inspection> {
@@ -193,44 +211,44 @@ impl<'a> Run<'a> {
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> HostResult<ClusterStatus> {
         let mut active = Vec::new();
-        for (name, found) in inspections {
-            if self.is_cluster && found.service.is_active {
+        for (name, inspection) in inspections {
+            if self.is_cluster && inspection.service.is_active {
                 active.push(&self.members[*name]);
             }
         }
         self.first_status(active).await.map(|(_, status)| status)
     }
 
-    /// The status of the cluster, and the first of these hosts that got it.
+    /// Asks the members in order for the cluster's status. Returns the first member that answers, with its answer.
     pub(crate) async fn first_status(&self, members: Vec<&'a Member>) -> HostResult<(&'a Member, ClusterStatus)> {
-        let mut last = HostError::Failed("no broker of a cluster is running".to_owned());
+        let mut last_error = HostError::Failed("no broker of a cluster is running".to_owned());
         for member in members.into_iter().take(STATUS_ATTEMPTS) {
             match member.host.cluster_status().await {
                 Ok(status) => return Ok((member, status)),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
-    /// Compares all hosts with what they have to be.
+    /// Plans the work of each inspected host.
     pub(crate) fn plan(
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
         payload: &Payload,
         scope: Scope,
     ) -> HostResults<'a, HostWork> {
-        let mut gathered = HostResults { results: BTreeMap::new(), problems: Vec::new() };
-        for (name, found) in inspections {
+        let mut outcome = HostResults { results: BTreeMap::new(), problems: Vec::new() };
+        for (name, inspection) in inspections {
             let member = &self.members[*name];
-            match planning::plan_host(&member.files, payload, found, scope) {
+            match planning::plan_host(&member.files, payload, inspection, scope) {
                 Ok(work) => {
-                    gathered.results.insert(*name, work);
+                    outcome.results.insert(*name, work);
                 }
-                Err(reasons) => gathered.problems.extend(reasons.iter().map(|reason| member.problem(reason))),
+                Err(reasons) => outcome.problems.extend(reasons.iter().map(|reason| member.problem(reason))),
             }
         }
-        gathered
+        outcome
     }
 
     pub(crate) fn fleet_plan(&self, work: &BTreeMap<&'a str, HostWork>, state: &FleetState<'a>) -> FleetPlan {

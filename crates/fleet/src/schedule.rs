@@ -51,13 +51,16 @@ impl BackupDefinition {
 
     /// The settings that brokers with a backup get, unless `config` says otherwise.
     pub(crate) fn broker_settings(&self, config: &Table) -> [(&'static str, Value); 3] {
-        let configured = config.get("cluster").and_then(|cluster| cluster.get("backup_interval_ms")?.as_integer());
-        let point_ms = configured.unwrap_or(DEFAULT_POINT_INTERVAL_MS);
-        // The newest copied point is normally at most as old as both intervals together. Twice that age is allowed.
-        let usual_age_ms = point_ms.saturating_add(i64::from(self.copy_seconds()) * 1000);
+        let configured_interval_ms =
+            config.get("cluster").and_then(|cluster| cluster.get("backup_interval_ms")?.as_integer());
+        let point_interval_ms = configured_interval_ms.unwrap_or(DEFAULT_POINT_INTERVAL_MS);
+        let copy_interval_ms = i64::from(self.copy_seconds()) * 1000;
+
+        // The newest restore point in the backup is normally no older than both intervals together. Twice that age is allowed.
+        let usual_age_ms = point_interval_ms.saturating_add(copy_interval_ms);
         [
             ("cluster.create", false.into()),
-            ("cluster.backup_interval_ms", point_ms.into()),
+            ("cluster.backup_interval_ms", point_interval_ms.into()),
             ("cluster.backup_copy_max_age_ms", usual_age_ms.saturating_mul(2).into()),
         ]
     }

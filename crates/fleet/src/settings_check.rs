@@ -11,14 +11,14 @@ const MISSING_FILE: &str = "which is not there";
 
 /// Runs `check-config`. It also succeeds if the program cannot run here, since the hosts check the configuration again.
 pub(crate) fn check(program: &Path, config: &str) -> Result<(), Vec<String>> {
-    // Variables of this session do not apply to the brokers.
+    // The local environment is cleared, because the brokers will not have its variables.
     let mut command = payload::command(program);
     command.args(["check-config", "/dev/stdin"]).env_clear();
     let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
     let Ok(mut child) = child else { return Ok(()) };
 
     if let Some(mut input) = child.stdin.take() {
-        // A program that does not read it has another problem, which it prints.
+        // A failed write is ignored: the program has then exited early, and its error is read below.
         let _ = input.write_all(config.as_bytes());
     }
     let Ok(output) = child.wait_with_output() else { return Ok(()) };

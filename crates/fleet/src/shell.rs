@@ -1,19 +1,20 @@
 //! Shell scripts that run as root on a host. Values get into them through [`quote`] only.
 
-/// Decodes the script in its arguments, and runs it as root. It stands in single quotes, so it has nothing that [`portable_words`] escapes.
+/// Shell code that decodes the script in its arguments, and runs it as root. It is sent in single quotes as it is, so it
+/// must not contain any character that [`portable_words`] would escape.
 const AS_ROOT: &str =
     r#"s=$(printf %b "$@"); if [ "$(id -u)" = 0 ]; then exec sh -c "$s"; else exec sudo -n -- sh -c "$s"; fi"#;
 
 /// The length from which a word for the login shell is split (bytes). Some builds of csh refuse words of more than 1 KiB.
 const WORD_BYTES: usize = 512;
 
-/// What all scripts begin with. Sessions without a login shell may lack the folders of `ldconfig` and other tools of the system.
+/// The start of every script. It sets PATH, which may lack the folders of system tools in a session without a login shell.
 const PRELUDE: &str = include_str!("scripts/prelude.sh");
 
 /// The line that `prelude.sh` prints before the output of a script.
 const OUTPUT_MARK: &[u8] = b"lockgate-output\n";
 
-/// Returns what the script itself has printed, without what came before its start.
+/// Returns what the script itself has printed, without earlier output such as that of the user's shell profile.
 pub(crate) fn own_output(mut output: Vec<u8>) -> Vec<u8> {
     match memchr::memmem::find(&output, OUTPUT_MARK) {
         Some(mark) => output.split_off(mark + OUTPUT_MARK.len()),
@@ -58,12 +59,16 @@ fn portable_words(text: &str) -> String {
     let mut word_start = 0;
     for byte in text.bytes() {
         if words.len() - word_start >= WORD_BYTES {
+            // Close this word and open the next one. `printf` joins them again.
             word_start = words.len();
             words.push_str("' '");
         }
-        match byte {
-            b' '..=b'~' if !b"'\\!".contains(&byte) => words.push(char::from(byte)),
-            _ => words.push_str(&format!("\\0{byte:03o}")),
+
+        let is_portable = matches!(byte, b' '..=b'~') && !matches!(byte, b'\'' | b'\\' | b'!');
+        if is_portable {
+            words.push(char::from(byte));
+        } else {
+            words.push_str(&format!("\\0{byte:03o}"));
         }
     }
     words + "'"

@@ -8,7 +8,7 @@ use toml::Value;
 use crate::definition::{DEFAULT_DATA, FleetDefinition, HostDefinition};
 use crate::files;
 
-/// Settings of brokers that have their own key in the definition.
+/// Broker settings that `config` must not contain, each with the key of the definition to use instead.
 const DEDICATED_SETTINGS: &[(&str, &str)] = &[
     ("data", "`data` of the fleet"),
     ("cluster.url", "`cluster` of the fleet"),
@@ -79,7 +79,7 @@ fn check_ports(definition: &FleetDefinition, problems: &mut Vec<String>) {
     for (index, (name, port)) in ports.iter().enumerate() {
         if *port == 0 {
             problems.push(format!("{name}: 0 is not a valid port"));
-        } else if let Some((other, _)) = ports[..index].iter().find(|(_, other)| other == port) {
+        } else if let Some((other, _)) = ports[..index].iter().find(|(_, earlier_port)| earlier_port == port) {
             problems.push(format!("{name}: {port} is also the value of {other}"));
         }
     }
@@ -108,12 +108,14 @@ fn check_config(definition: &FleetDefinition, problems: &mut Vec<String>) {
     }
 }
 
+fn is_valid_name(name: &str) -> bool {
+    let has_valid_characters = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    has_valid_characters && !name.is_empty() && !name.starts_with(['-', '.'])
+}
+
 fn host_problems(name: &str, host: &HostDefinition) -> Vec<String> {
     let mut problems = Vec::new();
-    let is_plain = |text: &str| {
-        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) && !text.starts_with(['-', '.'])
-    };
-    if name.is_empty() || !is_plain(name) {
+    if !is_valid_name(name) {
         problems.push("the name must consist of letters, digits, '-', '_' and '.'".to_owned());
     }
     if let Err(problem) = host.ssh_address(name) {
@@ -124,7 +126,8 @@ fn host_problems(name: &str, host: &HostDefinition) -> Vec<String> {
     let advertised = host.advertised_host(name);
     let ip = advertised.parse::<IpAddr>().ok();
     let is_local = ip.is_some_and(|ip| ip.is_loopback() || ip.is_unspecified());
-    if advertised.is_empty() || (ip.is_none() && !is_plain(&advertised)) {
+    let is_address_or_name = ip.is_some() || is_valid_name(&advertised);
+    if !is_address_or_name {
         problems.push(format!("advertised: {advertised:?} is not a host name or address; a port is added to it"));
     } else if is_local || advertised == "localhost" {
         problems.push(format!(
@@ -146,19 +149,20 @@ fn check_keytabs(definition: &FleetDefinition, problems: &mut Vec<String>) {
     }
 }
 
-/// Two names for one machine would install two brokers over each other.
+/// Reports hosts that share an address. Two names for one machine would install two brokers over each other.
 fn check_duplicates(definition: &FleetDefinition, problems: &mut Vec<String>) {
-    let mut seen = BTreeMap::new();
+    let mut host_by_setting = BTreeMap::new();
     for (name, host) in &definition.hosts {
         let Ok(address) = host.ssh_address(name) else { continue };
-        let ssh = ("address", format!("{}:{}", address.host, address.port.unwrap_or(22)));
-        for key in [ssh, ("advertised", host.advertised_host(name))] {
-            if let Some(other) = seen.get(&key) {
-                let (setting, value) = &key;
+        let ssh_address = format!("{}:{}", address.host, address.port.unwrap_or(22));
+
+        for setting_and_value in [("address", ssh_address), ("advertised", host.advertised_host(name))] {
+            if let Some(other) = host_by_setting.get(&setting_and_value) {
+                let (setting, value) = &setting_and_value;
                 let shown = value.trim_end_matches(":22");
                 problems.push(format!("hosts.{name}: {setting}: {shown} is also used by {other}"));
             } else {
-                seen.insert(key, name);
+                host_by_setting.insert(setting_and_value, name);
             }
         }
     }

@@ -1,5 +1,11 @@
 //! Tests whether each host of a cluster can connect to the port of each other broker. The hosts' own tools do that, so it works with
 //! brokers of any release, and before a broker is installed.
+//!
+//! A *peer* is a broker's port for the other brokers, and a *probe* is one attempt to connect to it. A test has three steps:
+//!
+//! 1. Start a temporary listener on each host where no broker uses that port yet.
+//! 2. Probe each peer from each other host, and retry the failed probes until a deadline.
+//! 3. Stop the temporary listeners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +20,7 @@ use crate::host::{ProbeResult, ProbeTarget};
 use crate::inspection::Inspection;
 use crate::planning::Scope;
 use crate::progress::Step;
-use crate::run::Run;
+use crate::run::{HostResults, Run};
 
 /// How long a failed connection is retried: firewall rules and names that were created a moment ago take effect late.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,8 +28,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where the other brokers reach a host's broker.
 struct Peer {
+    /// The host and the port in the setting `cluster.advertised`.
     host: String,
     port: u16,
+    /// The setting `cluster.bind`.
     bind: String,
     listener: Listener,
 }
@@ -38,6 +46,7 @@ enum Listener {
     Missing,
 }
 
+/// The peers by the names of their hosts.
 type Peers<'a> = BTreeMap<&'a str, Peer>;
 /// The names of the host that connects and of the host that it connects to.
 type Pair<'a> = (&'a str, &'a str);
@@ -96,10 +105,10 @@ fn running_bind(inspection: &Inspection) -> Option<String> {
 
 fn running_peers<'a>(inspections: &BTreeMap<&'a str, Inspection>) -> Peers<'a> {
     let mut peers = Peers::new();
-    for (name, found) in inspections {
-        if found.service.has_process
-            && let Some(config) = found.parsed_config()
-            && let Some(peer) = Peer::new(&config, found)
+    for (name, inspection) in inspections {
+        if inspection.service.has_process
+            && let Some(config) = inspection.parsed_config()
+            && let Some(peer) = Peer::new(&config, inspection)
         {
             peers.insert(name, peer);
         }
@@ -108,7 +117,8 @@ fn running_peers<'a>(inspections: &BTreeMap<&'a str, Inspection>) -> Peers<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Tests the addresses that the brokers have after an operation, and returns warnings. The hosts have to be locked.
+    /// Tests the addresses that the brokers will have after the operation, and fails if one is unreachable. Returns
+    /// warnings. The caller must hold the locks of the hosts.
     pub(crate) async fn require_connections(
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
@@ -123,37 +133,46 @@ impl<'a> Run<'a> {
             return Ok(Vec::new());
         }
 
-        // Where no broker has the port yet, a temporary listener answers the probes.
-        let mut hosts_with_free_port = Vec::new();
-        for (name, peer) in &peers {
-            if peer.is_free(&inspections[name]) {
-                hosts_with_free_port.push(&self.members[*name]);
-            }
-        }
-        let shared_peers = &peers;
-        let listening = self
-            .call_each(hosts_with_free_port, |member| {
-                member.host.listen(&shared_peers[member.name.as_str()].bind, &member.name)
-            })
-            .await;
+        let listener_starts = self.start_temporary_listeners(&peers, inspections).await;
         for (name, peer) in &mut peers {
-            let has_listener = listening.results.get(name) == Some(&true);
+            let has_listener = listener_starts.results.get(name) == Some(&true);
             if has_listener {
                 peer.listener = Listener::Temporary;
             }
         }
 
-        let tested = self.test_peers(&peers, self.ready_limit.min(CONNECTION_TIMEOUT)).await;
-        self.stop_listeners(listening.results.into_keys().collect()).await?;
+        let outcome = self.test_peers(&peers, self.ready_limit.min(CONNECTION_TIMEOUT)).await;
+        self.stop_listeners(listener_starts.results.into_keys().collect()).await?;
 
-        let problems = [listening.problems, tested.problems].concat();
-        if problems.is_empty() { Ok(tested.warnings) } else { Err(FleetError::Refused(problems)) }
+        let problems = [listener_starts.problems, outcome.problems].concat();
+        if problems.is_empty() { Ok(outcome.warnings) } else { Err(FleetError::Refused(problems)) }
     }
 
+    /// Starts a listener on each host where no broker uses the peer's port. A host's result says whether it has started.
+    async fn start_temporary_listeners(
+        &self,
+        peers: &Peers<'a>,
+        inspections: &BTreeMap<&'a str, Inspection>,
+    ) -> HostResults<'a, bool> {
+        let mut hosts_with_free_port = Vec::new();
+        for (name, peer) in peers {
+            if peer.is_free(&inspections[name]) {
+                hosts_with_free_port.push(&self.members[*name]);
+            }
+        }
+
+        self.call_each(hosts_with_free_port, |member| {
+            let peer = &peers[member.name.as_str()];
+            member.host.listen(&peer.bind, &member.name)
+        })
+        .await
+    }
+
+    /// The peers according to the new configs.
     fn planned_peers(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Peers<'a> {
         let mut peers = Peers::new();
-        for (name, found) in inspections {
-            if let Some(peer) = Peer::new(&self.members[*name].files.config, found) {
+        for (name, inspection) in inspections {
+            if let Some(peer) = Peer::new(&self.members[*name].files.config, inspection) {
                 peers.insert(name, peer);
             }
         }
@@ -170,8 +189,8 @@ impl<'a> Run<'a> {
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> Result<(), FleetError> {
-        let left = inspections.iter().filter(|(_, found)| found.probe_port.is_some());
-        self.stop_listeners(left.map(|(name, _)| *name).collect()).await
+        let hosts_with_listener = inspections.iter().filter(|(_, inspection)| inspection.probe_port.is_some());
+        self.stop_listeners(hosts_with_listener.map(|(name, _)| *name).collect()).await
     }
 
     async fn stop_listeners(&self, names: Vec<&'a str>) -> Result<(), FleetError> {
@@ -184,32 +203,32 @@ impl<'a> Run<'a> {
     async fn test_peers(&self, peers: &Peers<'a>, limit: Duration) -> Connections {
         let deadline = Instant::now() + limit;
         let pairs = peers.keys().flat_map(|from| peers.keys().map(move |to| (*from, *to)));
-        let mut pending: BTreeSet<Pair<'a>> = pairs.filter(|(from, to)| from != to).collect();
+        let mut pending_pairs: BTreeSet<Pair<'a>> = pairs.filter(|(from, to)| from != to).collect();
 
-        let mut tested = Connections::default();
+        let mut outcome = Connections::default();
         loop {
-            let failures = self.probe(peers, &pending, &mut tested).await;
+            let failures = self.probe(peers, &pending_pairs, &mut outcome).await;
             let problems = self.connection_problems(peers, &failures);
             if problems.is_empty() || Instant::now() + RETRY_INTERVAL >= deadline {
-                tested.problems.extend(problems);
-                return tested;
+                outcome.problems.extend(problems);
+                return outcome;
             }
 
             for HostProblem { host, message, .. } in problems {
                 self.report(&self.members[&host], Step::WaitingUntilConnected { reason: message });
             }
-            pending = failures.into_keys().collect();
+            pending_pairs = failures.into_keys().collect();
             sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Probes each pair once, and returns the failed pairs with their reasons. A host that cannot probe at all gets a
-    /// problem or a warning in `tested`.
+    /// problem or a warning in `outcome`.
     async fn probe(
         &self,
         peers: &Peers<'a>,
         pairs: &BTreeSet<Pair<'a>>,
-        tested: &mut Connections,
+        outcome: &mut Connections,
     ) -> BTreeMap<Pair<'a>, String> {
         let mut targets: BTreeMap<&'a str, Vec<ProbeTarget>> = BTreeMap::new();
         for (from, to) in pairs {
@@ -221,13 +240,13 @@ impl<'a> Run<'a> {
 
         let targets = &targets;
         let sources = targets.keys().map(|name| &self.members[*name]);
-        let probed = self.call_each(sources, |member| member.host.probe(&targets[member.name.as_str()])).await;
-        tested.problems.extend(probed.problems);
+        let probes = self.call_each(sources, |member| member.host.probe(&targets[member.name.as_str()])).await;
+        outcome.problems.extend(probes.problems);
 
         let mut failures = BTreeMap::new();
-        for (from, mut results) in probed.results {
+        for (from, mut results) in probes.results {
             if results.is_empty() {
-                tested
+                outcome
                     .warnings
                     .push(format!("{from}: connections to the other hosts were not tested, which needs bash"));
             }

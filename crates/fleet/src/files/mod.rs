@@ -1,4 +1,7 @@
-//! The files of a host: the same bytes as the Ansible role `broker` writes for the same settings.
+//! Generates the files of a host, with the same bytes that the Ansible role `broker` writes for the same settings.
+//!
+//! The main one is `lockgate.toml`. It starts with the settings that follow from the fleet's definition, including a
+//! listener named `clients`. The user's own settings, in the definition's `config`, then replace or extend those.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,11 +21,12 @@ pub(crate) const ENVIRONMENT: &str = "/etc/lockgate/environment";
 pub(crate) const METRICS_TOKEN: &str = "/etc/lockgate/secrets/metrics.token";
 /// The path of the keytab. The broker reads it for each login, so a new one needs no restart.
 pub(crate) const KEYTAB: &str = "/etc/lockgate/secrets/broker.keytab";
-/// The folder that has the `files` of the definition, and nothing else. The broker reads certificates and passwords again
-/// by itself.
+/// The folder for the `files` of the definition, such as certificates and passwords. Changes in it need no restart,
+/// because the broker reloads such files.
 pub(crate) const FILES: &str = "/etc/lockgate/files/";
 pub(crate) const DATA_DROP_IN: &str = "/etc/systemd/system/lockgate.service.d/data.conf";
-/// A marker file that is written when a file that the broker had read is removed.
+/// A marker that is written when a file that the broker had read is removed. Its modification time stands in for that
+/// of the removed file, and shows that the broker needs a restart.
 pub(crate) const REMOVED: &str = "/run/lockgate-removed";
 /// Files that a broker reads when it starts.
 pub(crate) const READ_AT_START: [&str; 4] = [CONFIG, ENVIRONMENT, DATA_DROP_IN, REMOVED];
@@ -30,11 +34,13 @@ pub(crate) const READ_AT_START: [&str; 4] = [CONFIG, ENVIRONMENT, DATA_DROP_IN, 
 const HEADER: &str = "# Written by `lockgate fleet` or Ansible. The next run replaces changes that are made here.
 # docs/configuration.md in the sources describes all settings.
 ";
+/// The name of the listener that every broker has.
 const CLIENTS: &str = "clients";
 /// Mechanisms that stay enabled beside GSSAPI and OAUTHBEARER, since administrators log in with passwords.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 
-/// Files that a package has and an uploaded program needs, too.
+/// The path and content of the files that set up the service. Packages contain them; with an uploaded program they are
+/// written separately.
 pub(crate) const SERVICE_FILES: [(&str, &str); 3] = [
     ("/usr/lib/systemd/system/lockgate.service", include_str!("../../../../packaging/lockgate.service")),
     ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../../packaging/sysusers.conf")),
@@ -44,7 +50,7 @@ pub(crate) const SERVICE_FILES: [(&str, &str); 3] = [
 pub(crate) const NEEDRESTART: (&str, &str) =
     ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../../packaging/deb/needrestart.conf"));
 
-/// A file as it has to be. Its content may be secret.
+/// The desired state of a file on a host. Its content may be secret.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HostFile {
     pub path: Cow<'static, str>,
@@ -70,18 +76,19 @@ impl HostFile {
 
     fn bytes(&self) -> Option<Vec<u8>> {
         let content = self.content.as_ref()?.expose();
-        Some(if self.path == KEYTAB || self.path.starts_with(FILES) {
-            STANDARD.decode(content).expect("checked when the fleet is opened")
+        let is_base64 = self.path == KEYTAB || self.path.starts_with(FILES);
+        if is_base64 {
+            Some(STANDARD.decode(content).expect("checked when the fleet is opened"))
         } else {
-            content.into()
-        })
+            Some(content.into())
+        }
     }
 
     pub(crate) fn sha256(&self) -> Option<String> {
         self.bytes().map(|content| sha256(&content))
     }
 
-    /// The line with which the shell function `write_files` writes or removes it.
+    /// The input line that tells the shell function `write_files` to write this file, or to remove it.
     pub(crate) fn line(&self) -> String {
         let mut permissions = self.permissions.split(' ');
         let mode = permissions.next().unwrap_or_default();
@@ -93,7 +100,7 @@ impl HostFile {
         }
     }
 
-    /// The line that writes it to another folder, which only root may read. `None` if there is nothing to write.
+    /// Like [`Self::line`], but writes a copy to `folder` that only root may read. `None` if the file must not exist.
     pub(crate) fn line_in(&self, folder: &str) -> Option<String> {
         let name = self.path.rsplit('/').next().unwrap_or_default();
         let subfolder = if self.path.starts_with(FILES) { "files/" } else { "" };
@@ -186,8 +193,8 @@ fn config_text(definition: &FleetDefinition, host_name: &str, has_metrics_token:
     let mut listeners = Vec::new();
     for (name, value) in flatten(&definition.config) {
         match value {
-            Value::Array(own) if name == "listeners" => {
-                for listener in own.iter().filter_map(Value::as_table) {
+            Value::Array(user_listeners) if name == "listeners" => {
+                for listener in user_listeners.iter().filter_map(Value::as_table) {
                     add_listener(listener, &mut clients, &mut listeners);
                 }
             }
@@ -206,7 +213,7 @@ fn config_text(definition: &FleetDefinition, host_name: &str, has_metrics_token:
     text
 }
 
-/// Merges a listener of `config` into the one that every broker has, or adds it to the others.
+/// Adds a listener of the user's `config`. One named `clients` is merged into `clients`; any other is added to `others`.
 fn add_listener(listener: &Table, clients: &mut Settings, others: &mut Vec<Settings>) {
     let keys = listener.iter().map(|(key, value)| (quote_key(key), value.clone()));
     if is_clients(listener) {
@@ -270,7 +277,8 @@ fn clients_listener(definition: &FleetDefinition, name: &str, has_keytab: bool) 
         ("protocol".to_owned(), "SASL_SSL".into()),
     ];
 
-    // If `config` names OAUTHBEARER itself, its issuers may be meant for another listener, or for the registry.
+    // Token issuers enable OAUTHBEARER on this listener, unless the user's `config` mentions that mechanism: the issuers
+    // may then be meant only for another listener, or for the schema registry.
     let enables_oauth =
         definition.config.contains_key("issuers") && !definition.config.to_string().contains("OAUTHBEARER");
     if has_keytab || enables_oauth {
@@ -301,7 +309,7 @@ pub(crate) fn is_clients(listener: &Table) -> bool {
     listener.get("name").and_then(Value::as_str) == Some(CLIENTS)
 }
 
-/// The host that the listener of every broker advertises.
+/// The host that the listener `clients` advertises.
 pub(crate) fn advertised_host(config: &Table) -> Option<&str> {
     let mut listeners = config.get("listeners")?.as_array()?.iter().filter_map(Value::as_table);
     let advertised = listeners.find(|listener| is_clients(listener))?.get("advertised")?.as_str()?;
@@ -313,9 +321,10 @@ pub(crate) fn setting<'a>(config: &'a Table, section: &str, name: &str) -> Optio
     config.get(section)?.get(name)?.as_str()
 }
 
-fn replace(settings: &mut Vec<(String, Value)>, name: String, value: Value) {
-    match settings.iter_mut().find(|(known, _)| *known == name) {
-        Some((_, present)) => *present = value,
+/// Replaces the value of a setting in place, or appends the setting if it is new.
+fn replace(settings: &mut Settings, name: String, value: Value) {
+    match settings.iter_mut().find(|(existing_name, _)| *existing_name == name) {
+        Some((_, existing_value)) => *existing_value = value,
         None => settings.push((name, value)),
     }
 }

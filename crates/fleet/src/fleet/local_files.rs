@@ -32,13 +32,13 @@ fn read_text(path: &Path, setting: &str) -> Result<String, Vec<String>> {
     text.map_err(|error| vec![format!("{setting}: {} cannot be read: {error}", path.display())])
 }
 
-/// Checks and returns the given environment variables, or else those in the file.
+/// Returns the environment variables from the caller, or else those in `file`. Errors call that file `setting`.
 fn variables(
-    given: Option<&BTreeMap<String, Secret>>,
+    from_caller: Option<&BTreeMap<String, Secret>>,
     file: Option<&PathBuf>,
     setting: &str,
 ) -> Result<BTreeMap<String, Secret>, Vec<String>> {
-    let environment = match (given, file) {
+    let environment = match (from_caller, file) {
         (Some(environment), _) => environment.clone(),
         (None, Some(file)) => environment::parse(&read_text(file, setting)?).map_err(|problems| {
             problems.iter().map(|problem| format!("{} {problem}", file.display())).collect::<Vec<_>>()
@@ -97,7 +97,7 @@ fn file_problem(name: &str, problem: &str) -> Vec<String> {
     vec![format!("files: {name:?}: {problem}")]
 }
 
-/// The keytabs in base64, by host. The hosts check what is in them.
+/// The keytabs in base64, by host. Their content is not checked here, but later on the hosts.
 fn keytabs(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let mut keytabs = BTreeMap::new();
     let mut problems = Vec::new();

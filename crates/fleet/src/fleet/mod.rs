@@ -34,8 +34,11 @@ pub struct Fleet {
     definition: FleetDefinition,
     /// The `lockgate` to upload if no package is named.
     program: PathBuf,
+    /// The program or package to install, which is read on first use.
     payload: OnceCell<Arc<Payload>>,
+    /// The hosts, by name.
     members: BTreeMap<String, Member>,
+    /// The local user and machine. Other runs see this text when they find a host locked.
     holder: String,
 }
 
@@ -69,6 +72,7 @@ pub struct DefaultJumpHost {
 }
 
 impl DefaultJumpHost {
+    /// Returns `settings` with this jump host added, or `None` if they name their own jump hosts.
     fn apply_to(&self, settings: &SshSettings) -> Option<SshSettings> {
         if settings.jump_hosts.is_some() {
             return None;
@@ -100,15 +104,16 @@ impl Fleet {
         let common = common_files(&definition, &secrets).map_err(FleetError::Definition)?;
 
         let mut members = BTreeMap::new();
-        for (name, host) in &definition.hosts {
-            let settings =
-                ssh_settings(&definition, host, &secrets).map_err(|problem| FleetError::Definition(vec![problem]))?;
-            let address = host.ssh_address(name).map_err(|problem| FleetError::Definition(vec![problem]))?;
-            let data = definition.data().to_string_lossy().into_owned();
-            let preferred = secrets.jump_host.as_ref().and_then(|jump_host| jump_host.apply_to(&settings));
-            let mut host = SshHost::new(address, settings, definition.cluster_url(), data);
-            host.preferred_settings = preferred;
-            let host = Arc::new(host);
+        for (name, host_definition) in &definition.hosts {
+            let settings = ssh_settings(&definition, host_definition, &secrets)
+                .map_err(|problem| FleetError::Definition(vec![problem]))?;
+            let address = host_definition.ssh_address(name).map_err(|problem| FleetError::Definition(vec![problem]))?;
+            let data_folder = definition.data().to_string_lossy().into_owned();
+            let jump_host_settings = secrets.jump_host.as_ref().and_then(|jump_host| jump_host.apply_to(&settings));
+
+            let mut ssh_host = SshHost::new(address, settings, definition.cluster_url(), data_folder);
+            ssh_host.preferred_settings = jump_host_settings;
+            let host = Arc::new(ssh_host);
 
             let member = Member { name: name.clone(), host, files: HostFiles::new(&definition, name, &common) };
             members.insert(name.clone(), member);
@@ -131,8 +136,8 @@ impl Fleet {
     /// The definition with the cluster, ports, zones and settings that the hosts have now, for imports and for finding differences.
     pub fn read_definition(&self) -> Operation<'_, FleetDefinition> {
         Box::pin(async move {
-            let found = self.run(&()).inspect(self.members.values()).await.or_refused()?;
-            import::read_definition(&self.definition, &found)
+            let inspections = self.run_silently().inspect(self.members.values()).await.or_refused()?;
+            import::read_definition(&self.definition, &inspections)
         })
     }
 
@@ -144,7 +149,7 @@ impl Fleet {
         })
     }
 
-    /// Makes the hosts what the definition says. Returns what has changed.
+    /// Changes the hosts to match the definition. Returns what has changed.
     pub fn apply<'a>(&'a self, progress: &'a dyn Progress) -> Operation<'a, FleetPlan> {
         Box::pin(async move {
             let payload = self.payload().await?;
@@ -177,16 +182,16 @@ impl Fleet {
 
     /// Backs up or restores a single broker with the archive at `path` on its host. Returns sentences about the result.
     pub fn archive<'a>(&'a self, host: &'a str, action: ArchiveAction, path: &'a str) -> Operation<'a, String> {
-        Box::pin(async move { self.run(&()).archive(self.member(host)?, action, path).await })
+        Box::pin(async move { self.run_silently().archive(self.member(host)?, action, path).await })
     }
 
     pub fn status(&self) -> Operation<'_, BTreeMap<String, HostStatus>> {
-        Box::pin(async move { Ok(self.run(&()).status().await) })
+        Box::pin(async move { Ok(self.run_silently().status().await) })
     }
 
     /// Whether all brokers run, reach each other and are ready, and their cluster is balanced. Changes nothing.
     pub fn check(&self) -> Operation<'_, FleetCheck> {
-        Box::pin(async move { Ok(self.run(&()).check().await) })
+        Box::pin(async move { Ok(self.run_silently().check().await) })
     }
 
     /// Writes `HOST: line` for each line of the brokers' logs.
@@ -201,7 +206,7 @@ impl Fleet {
             } else {
                 options.hosts.iter().map(|name| self.member(name)).collect::<Result<Vec<_>, _>>()?
             };
-            logs::write(&self.run(&()), members, options, output).await
+            logs::write(&self.run_silently(), members, options, output).await
         })
     }
 
@@ -215,6 +220,12 @@ impl Fleet {
         self.members.values().filter_map(|member| Some((member.name.clone(), member.host.host_key()?))).collect()
     }
 
+    /// Creates the context for an operation that reports no progress.
+    fn run_silently(&self) -> Run<'_> {
+        self.run(&())
+    }
+
+    /// Creates the context for one operation.
     fn run<'a>(&'a self, progress: &'a dyn Progress) -> Run<'a> {
         Run {
             members: &self.members,
@@ -232,7 +243,8 @@ impl Fleet {
         })
     }
 
-    /// Reads the program or package once. Other operations work without it, also on systems where brokers do not run.
+    /// Returns the program or package. It is read only when needed, so that operations that install nothing also work on
+    /// systems where brokers do not run.
     async fn payload(&self) -> Result<Arc<Payload>, FleetError> {
         self.payload.get_or_try_init(|| self.load_payload()).await.cloned().map_err(FleetError::Definition)
     }
@@ -240,6 +252,7 @@ impl Fleet {
     async fn load_payload(&self) -> Result<Arc<Payload>, Vec<String>> {
         let definition = self.definition.clone();
         let program = self.program.clone();
+        // The hosts share the user's settings, so the local check uses only the first host's config.
         let config = self.members.values().next().map(|member| member.files.config.to_string()).unwrap_or_default();
 
         let read = tokio::task::spawn_blocking(move || read_payload(&definition, &program, &config));
@@ -294,8 +307,8 @@ fn ssh_settings(
 
 /// Names the user and the machine of this run, for other runs that find a host locked.
 fn holder() -> String {
-    let named = ["USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
-    let user = named.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));
+    let user_name = ["USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
+    let user = user_name.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{user} on {machine}").replace(char::is_control, " ")
 }

@@ -20,11 +20,11 @@ type Inspections<'a> = BTreeMap<&'a str, Inspection>;
 /// The result of one check.
 enum Health {
     Good,
-    /// The shards are not balanced, although the host has already waited for that.
+    /// All brokers are ready, but the shards did not become balanced while the check waited.
     Unbalanced(HostProblem),
     /// Brokers are not ready or not in the cluster, or the cluster's status is unknown.
     Bad(Vec<HostProblem>),
-    /// Hosts cannot be asked. A lost connection has ended the lock, so there is no point in waiting.
+    /// Some hosts did not answer. Retrying is pointless, because a lost connection also releases the host's lock.
     Unknown(Vec<HostProblem>),
 }
 
@@ -40,21 +40,21 @@ pub struct FleetCheck {
 impl<'a> Run<'a> {
     /// Checks all hosts once, and changes nothing.
     pub(crate) async fn check(&self) -> FleetCheck {
-        let found = self.inspect(self.members.values()).await;
-        let mut problems = found.problems;
-        let mut running = Vec::new();
-        for (name, inspection) in &found.results {
+        let inspections = self.inspect(self.members.values()).await;
+        let mut problems = inspections.problems;
+        let mut running_members = Vec::new();
+        for (name, inspection) in &inspections.results {
             let member = &self.members[*name];
             if inspection.service.has_process {
-                running.push(member);
+                running_members.push(member);
             } else {
                 problems.push(member.problem("no broker is running; `apply` starts it"));
             }
         }
 
-        let connections = self.test_running_peers(&found.results).await;
+        let connections = self.test_running_peers(&inspections.results).await;
         problems.extend(connections.problems);
-        match self.health(&running, &found.results, Duration::ZERO).await {
+        match self.health(&running_members, &inspections.results, Duration::ZERO).await {
             Health::Good => {}
             Health::Unbalanced(problem) => problems.push(problem),
             Health::Bad(more) | Health::Unknown(more) => problems.extend(more),
@@ -68,14 +68,14 @@ impl<'a> Run<'a> {
     /// outside of its cluster.
     pub(crate) async fn wait_until_healthy(
         &self,
-        running: &[&'a Member],
+        running_members: &[&'a Member],
         inspections: &Inspections<'a>,
     ) -> Result<(), FleetError> {
         let deadline = Instant::now() + self.ready_limit;
         let mut reported_as_waiting = BTreeMap::new();
         loop {
             let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
-            let (problems, pause) = match self.health(running, inspections, wait_time).await {
+            let (problems, pause) = match self.health(running_members, inspections, wait_time).await {
                 Health::Good => break,
                 Health::Unknown(problems) => return Err(FleetError::Failed(problems)),
                 // The check itself has waited, so no pause is needed.
@@ -115,27 +115,30 @@ impl<'a> Run<'a> {
     }
 
     /// Checks the running brokers. If nothing else is wrong, it waits up to `at_most` for the shards to be balanced.
-    async fn health(&self, running: &[&'a Member], inspections: &Inspections<'a>, at_most: Duration) -> Health {
-        let readiness = self.call_each(running.iter().copied(), |member| member.host.readiness(Duration::ZERO)).await;
+    async fn health(&self, running_members: &[&'a Member], inspections: &Inspections<'a>, at_most: Duration) -> Health {
+        let readiness =
+            self.call_each(running_members.iter().copied(), |member| member.host.readiness(Duration::ZERO)).await;
         if !readiness.problems.is_empty() {
             return Health::Unknown(readiness.problems);
         }
 
         // Ready brokers are asked first, because one that is cut off from its cluster may not get the status.
-        let (ready, others): (Vec<&'a Member>, Vec<_>) = running
+        let (ready_members, other_members): (Vec<&'a Member>, Vec<_>) = running_members
             .iter()
             .copied()
             .partition(|member| readiness.results.get(member.name.as_str()) == Some(&Readiness::Ready));
         let mut problems = Vec::new();
-        let mut cluster = None;
-        if self.is_cluster && !running.is_empty() {
-            match self.first_status([ready, others].concat()).await {
-                Ok(answer) => cluster = Some(answer),
-                Err(error) => problems.push(running[0].problem(format!("the cluster's status is unknown: {error}"))),
+        let mut member_and_status = None;
+        if self.is_cluster
+            && let Some(first_member) = running_members.first()
+        {
+            match self.first_status([ready_members, other_members].concat()).await {
+                Ok(answer) => member_and_status = Some(answer),
+                Err(error) => problems.push(first_member.problem(format!("the cluster's status is unknown: {error}"))),
             }
         }
 
-        let status = cluster.as_ref().map(|(_, status)| status);
+        let status = member_and_status.as_ref().map(|(_, status)| status);
         for (name, state) in &readiness.results {
             let member = &self.members[*name];
             let addresses = member.peer_addresses(inspections.get(name));
@@ -147,16 +150,25 @@ impl<'a> Run<'a> {
             return Health::Bad(problems);
         }
 
-        let Some((member, status)) = cluster else { return Health::Good };
-        if status.balanced {
-            return Health::Good;
+        match member_and_status {
+            Some((member, status)) => shard_health(member, &status, at_most).await,
+            // Without a running cluster, there are no shards to balance.
+            None => Health::Good,
         }
-        let brokers_taking_shards = status.brokers.iter().filter(|broker| !broker.draining).count();
-        match member.host.balanced(brokers_taking_shards, at_most).await {
-            Ok(None) => Health::Good,
-            Ok(Some(reason)) => Health::Unbalanced(member.problem(format!("the shards are not balanced: {reason}"))),
-            Err(error) => Health::Unknown(vec![member.problem(error)]),
-        }
+    }
+}
+
+/// Waits up to `at_most` on the member's host for the shards to be balanced, unless `status` shows that they already are.
+async fn shard_health(member: &Member, status: &ClusterStatus, at_most: Duration) -> Health {
+    if status.balanced {
+        return Health::Good;
+    }
+
+    let brokers_taking_shards = status.brokers.iter().filter(|broker| !broker.draining).count();
+    match member.host.balanced(brokers_taking_shards, at_most).await {
+        Ok(None) => Health::Good,
+        Ok(Some(reason)) => Health::Unbalanced(member.problem(format!("the shards are not balanced: {reason}"))),
+        Err(error) => Health::Unknown(vec![member.problem(error)]),
     }
 }
 

@@ -21,26 +21,27 @@ struct DoubtfulName<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Returns problems and warnings. A name that a broker advertises already gets only a warning: its clients may know it.
+    /// Resolves the advertised names on some hosts, and returns problems and warnings. An unusable name is only a warning
+    /// if the broker already advertises it, because its clients may have their own way to resolve it.
     pub(crate) async fn check_names(
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> (Vec<HostProblem>, Vec<String>) {
-        let doubtful = self.doubtful_names(inspections).await;
-        if doubtful.is_empty() {
+        let doubtful_names = self.doubtful_names(inspections).await;
+        if doubtful_names.is_empty() {
             return (Vec::new(), Vec::new());
         }
 
-        let names: Vec<&str> = doubtful.iter().map(|name| name.member.files.advertised.as_str()).collect();
-        let asked = inspections.keys().take(RESOLVING_HOSTS).map(|name| &self.members[*name]);
-        let resolved = self.call_each(asked, |member| member.host.resolve(&names)).await;
+        let names: Vec<&str> = doubtful_names.iter().map(|name| name.member.files.advertised.as_str()).collect();
+        let resolving_hosts = inspections.keys().take(RESOLVING_HOSTS).map(|name| &self.members[*name]);
+        let lookups = self.call_each(resolving_hosts, |member| member.host.resolve(&names)).await;
 
-        let mut problems = resolved.problems;
+        let mut problems = lookups.problems;
         let mut warnings = Vec::new();
-        for DoubtfulName { member, is_new, is_alias } in doubtful {
+        for DoubtfulName { member, is_new, is_alias } in doubtful_names {
             let name = &member.files.advertised;
-            let found = resolved.results.values().filter_map(|addresses| addresses.get(name)).flatten();
-            let addresses: Vec<IpAddr> = found.copied().filter(|address| !address.is_loopback()).collect();
+            let answers = lookups.results.values().filter_map(|addresses| addresses.get(name)).flatten();
+            let addresses: Vec<IpAddr> = answers.copied().filter(|address| !address.is_loopback()).collect();
             match name_problem(name, is_alias, &addresses) {
                 Some(problem) if is_new => problems.push(member.problem(problem)),
                 Some(problem) => warnings.push(format!("{}: {problem}", member.name)),
@@ -50,17 +51,19 @@ impl<'a> Run<'a> {
         (problems, warnings)
     }
 
+    /// Selects the advertised names that are new or are SSH aliases. IP addresses need no check.
     async fn doubtful_names(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Vec<DoubtfulName<'a>> {
         let mut doubtful = Vec::new();
-        for (name, found) in inspections {
+        for (name, inspection) in inspections {
             let member = &self.members[*name];
             let advertised = &member.files.advertised;
             if advertised.parse::<IpAddr>().is_ok() {
                 continue;
             }
 
-            let is_new =
-                found.parsed_config().is_none_or(|config| files::advertised_host(&config) != Some(advertised.as_str()));
+            let is_new = inspection
+                .parsed_config()
+                .is_none_or(|config| files::advertised_host(&config) != Some(advertised.as_str()));
             let is_alias = member.files.advertises_ssh_host && member.host.is_ssh_alias().await;
             if is_new || is_alias {
                 doubtful.push(DoubtfulName { member, is_new, is_alias });

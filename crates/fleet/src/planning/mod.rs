@@ -1,5 +1,11 @@
-//! Plans the work on one host: compares what its inspection has `found` with the `wanted` files, and with the payload,
-//! which is the program or package to install.
+//! Plans the work on one host, without changing anything.
+//!
+//! [`plan_host`] compares the host's *inspection*, which is its current state, with the wanted files and with the
+//! *payload*, which is the program or package to install. It decides in this order:
+//!
+//! 1. whether the payload has to be installed, and whether the host can run it;
+//! 2. which files have to be written or removed;
+//! 3. whether the broker has to be started or restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +23,7 @@ pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
 const MIB: u64 = 1 << 20;
 /// How many digits of its checksum name a build in a plan.
 const BUILD_DIGITS: usize = 8;
-/// Brokers give up their shards when their clocks differ by more (seconds).
+/// The largest accepted difference between clocks (seconds). With a larger one, brokers give up their shards.
 const MAX_CLOCK_DIFFERENCE: u64 = 60;
 /// Free space that must remain (bytes): the system needs some for its own logs.
 const SPACE_MARGIN: u64 = 16 * MIB;
@@ -35,7 +41,9 @@ pub(crate) enum Scope {
 /// What has to be done on a host.
 #[derive(Clone, Debug)]
 pub(crate) struct HostWork {
+    /// The summary that the user sees.
     pub plan: HostPlan,
+    /// Whether the payload has to be installed.
     pub install: bool,
     /// Files that come with the program if there is no package.
     pub service_files: Vec<HostFile>,
@@ -46,16 +54,24 @@ pub(crate) struct HostWork {
 }
 
 impl HostWork {
-    /// Restarts the broker, or starts it if it is stopped.
-    pub(crate) fn restart(found: &Inspection) -> Self {
-        let mut work = Self::none(state(found));
-        if found.service.has_process {
+    /// The work of restarting the broker, or of starting it if it is stopped.
+    pub(crate) fn restart(inspection: &Inspection) -> Self {
+        let mut work = Self::none(state(inspection));
+        if inspection.service.has_process {
             work.plan.restart = true;
         } else {
             work.start = true;
             work.plan.changes.push(Change::Start);
         }
         work
+    }
+
+    /// Adds a file to write or remove, and lists its changes in the plan. The plan of a new host lists no such changes.
+    fn add_file(&mut self, file: HostFile, changes: Vec<Change>) {
+        self.files.push(file);
+        if self.plan.state != HostState::New {
+            self.plan.changes.extend(changes);
+        }
     }
 
     fn none(state: HostState) -> Self {
@@ -68,23 +84,23 @@ impl HostWork {
 pub(crate) fn plan_host(
     wanted: &HostFiles,
     payload: &Payload,
-    found: &Inspection,
+    inspection: &Inspection,
     scope: Scope,
 ) -> Result<HostWork, Vec<String>> {
-    let state = state(found);
+    let state = state(inspection);
     if scope == Scope::Version && state == HostState::New {
         return Ok(HostWork::none(state));
     }
 
-    let mut problems = system_problems(found);
+    let mut problems = system_problems(inspection);
     let mut work = HostWork::none(state);
-    match version_change(payload, found) {
+    match version_change(payload, inspection) {
         Ok(Some(change)) => {
             work.install = true;
             work.plan.changes.push(change);
-            problems.extend(payload_problems(payload, found));
+            problems.extend(payload_problems(payload, inspection));
             if !payload.is_package() {
-                work.service_files = service_files(found);
+                work.service_files = service_files(inspection);
             }
         }
         Ok(None) => {}
@@ -92,34 +108,35 @@ pub(crate) fn plan_host(
     }
 
     if scope == Scope::Everything {
-        add_files(&mut work, wanted, payload, found);
-        let runs_and_is_enabled = found.service.has_process && found.service.is_enabled;
+        add_files(&mut work, wanted, payload, inspection);
+        let runs_and_is_enabled = inspection.service.has_process && inspection.service.is_enabled;
         if !runs_and_is_enabled {
-            work.start = !found.service.has_process;
+            work.start = !inspection.service.has_process;
             work.plan.changes.push(Change::Start);
         }
-        problems.extend(port_problems(&wanted.config, found));
-        problems.extend(sandbox::problems(&wanted.config, found));
+        problems.extend(port_problems(&wanted.config, inspection));
+        problems.extend(sandbox::problems(&wanted.config, inspection));
     }
 
     let changes_startup_files =
         work.files.iter().any(|file| READ_AT_START.contains(&&*file.path) || is_unit(&file.path));
     // An earlier run may have replaced the program or files without restarting the broker.
-    let is_outdated = found.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(found));
-    work.plan.restart = found.service.has_process && (work.install || changes_startup_files || is_outdated);
+    let is_outdated =
+        inspection.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(inspection));
+    work.plan.restart = inspection.service.has_process && (work.install || changes_startup_files || is_outdated);
 
     if problems.is_empty() { Ok(work) } else { Err(problems) }
 }
 
 /// Whether files have changed after the broker has read them.
-pub(crate) fn has_unread_files(found: &Inspection) -> bool {
-    READ_AT_START.iter().any(|path| found.is_unread(path))
+pub(crate) fn has_unread_files(inspection: &Inspection) -> bool {
+    READ_AT_START.iter().any(|path| inspection.is_unread(path))
 }
 
-pub(crate) fn state(found: &Inspection) -> HostState {
-    if found.service.has_process {
+pub(crate) fn state(inspection: &Inspection) -> HostState {
+    if inspection.service.has_process {
         HostState::Running
-    } else if found.version.is_some() {
+    } else if inspection.version.is_some() {
         HostState::Stopped
     } else {
         HostState::New
@@ -130,18 +147,18 @@ fn is_unit(path: &str) -> bool {
     path.ends_with("/lockgate.service")
 }
 
-fn system_problems(found: &Inspection) -> Vec<String> {
+fn system_problems(inspection: &Inspection) -> Vec<String> {
     let mut problems = Vec::new();
-    if !["x86_64", "aarch64"].contains(&found.architecture.as_str()) {
-        problems.push(format!("the machine is {}; brokers run on x86_64 and aarch64", found.architecture));
+    if !["x86_64", "aarch64"].contains(&inspection.architecture.as_str()) {
+        problems.push(format!("the machine is {}; brokers run on x86_64 and aarch64", inspection.architecture));
     }
-    if !found.has_systemd {
+    if !inspection.has_systemd {
         problems.push("the machine does not run systemd, which starts and supervises the broker".to_owned());
     }
 
-    let difference = found.clock_ahead.unsigned_abs();
+    let difference = inspection.clock_ahead.unsigned_abs();
     if difference > MAX_CLOCK_DIFFERENCE {
-        let direction = if found.clock_ahead > 0 { "ahead of" } else { "behind" };
+        let direction = if inspection.clock_ahead > 0 { "ahead of" } else { "behind" };
         problems.push(format!(
             "the clock is {difference} s {direction} this machine's; enable time synchronisation: timedatectl set-ntp true"
         ));
@@ -149,28 +166,28 @@ fn system_problems(found: &Inspection) -> Vec<String> {
     problems
 }
 
-fn payload_problems(payload: &Payload, found: &Inspection) -> Vec<String> {
+fn payload_problems(payload: &Payload, inspection: &Inspection) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(built) = payload.architecture
-        && built != found.architecture
+        && built != inspection.architecture
     {
         let remedy = "set `package` to one for its architecture";
-        problems.push(format!("the machine is {}, but the program is for {built}; {remedy}", found.architecture));
+        problems.push(format!("the machine is {}, but the program is for {built}; {remedy}", inspection.architecture));
     }
 
     let needed_space = match &payload.kind {
         PayloadKind::Program { glibc } => {
             if let Some((major, minor)) = *glibc
-                && found.glibc.is_none_or(|present| present < (major, minor))
+                && inspection.glibc.is_none_or(|present| present < (major, minor))
             {
-                let present = found.glibc.map_or("none".to_owned(), |(major, minor)| format!("{major}.{minor}"));
+                let present = inspection.glibc.map_or("none".to_owned(), |(major, minor)| format!("{major}.{minor}"));
                 problems.push(format!("the program needs glibc {major}.{minor}, but the machine has {present}"));
             }
             vec![("/usr/bin", payload.size)]
         }
         PayloadKind::Package { format, name } => {
-            if found.package_format != Some(*format) {
-                let wanted = if found.package_format == Some(PackageFormat::Deb) { "a .deb" } else { "an .rpm" };
+            if inspection.package_format != Some(*format) {
+                let wanted = if inspection.package_format == Some(PackageFormat::Deb) { "a .deb" } else { "an .rpm" };
                 problems.push(format!("{name} does not match the machine's distribution, which needs {wanted}"));
             }
             vec![("/var/cache", payload.size), ("/usr/bin", payload.size * UNPACKED_FACTOR)]
@@ -178,7 +195,7 @@ fn payload_problems(payload: &Payload, found: &Inspection) -> Vec<String> {
     };
 
     for (folder, size) in needed_space {
-        let free = found.free.get(folder).copied().unwrap_or_default();
+        let free = inspection.free.get(folder).copied().unwrap_or_default();
         let needed = size + SPACE_MARGIN;
         if free < needed {
             problems.push(format!(
@@ -191,10 +208,11 @@ fn payload_problems(payload: &Payload, found: &Inspection) -> Vec<String> {
     problems
 }
 
-/// Returns the change if the program or package has to be installed, and an error if it must not be.
-fn version_change(payload: &Payload, found: &Inspection) -> Result<Option<Change>, String> {
+/// Returns the change if the payload has to be installed, `None` if the host is up to date, and an error if the payload
+/// must not replace the installed version.
+fn version_change(payload: &Payload, inspection: &Inspection) -> Result<Option<Change>, String> {
     let wanted = &payload.version;
-    let installed = found.package.as_ref().or(found.version.as_ref());
+    let installed = inspection.package.as_ref().or(inspection.version.as_ref());
     if let Some(installed) = installed
         && is_older(wanted, installed)
     {
@@ -204,38 +222,60 @@ fn version_change(payload: &Payload, found: &Inspection) -> Result<Option<Change
         ));
     }
 
-    let with_build = || format!("{wanted} (build {})", &payload.sha256[..BUILD_DIGITS]);
-    let to = if payload.is_package() {
-        match &found.package {
-            None => format!("{wanted} (package)"),
-            Some(package) if package != wanted => wanted.clone(),
-            Some(_) if is_other_build(payload, found) => with_build(),
-            Some(_) => return Ok(None),
-        }
+    let new_version = if payload.is_package() {
+        package_to_install(payload, inspection)
     } else {
-        match &found.package {
-            Some(package) if package == wanted => return Ok(None),
-            Some(package) => {
-                return Err(format!(
-                    "a package installed version {package}; to change it to {wanted}, set `package` to the .deb or .rpm of that version"
-                ));
-            }
-            None if !is_other_build(payload, found) => return Ok(None),
-            None if found.version.as_ref() == Some(wanted) => with_build(),
-            None => wanted.clone(),
-        }
+        program_to_install(payload, inspection)?
     };
-    Ok(Some(Change::Version { from: installed.cloned(), to }))
+    Ok(new_version.map(|to| Change::Version { from: installed.cloned(), to }))
 }
 
-fn is_other_build(payload: &Payload, found: &Inspection) -> bool {
-    let installed = found.files.get(PROGRAM).map(|file| file.sha256.as_str());
+/// Returns the package's version as the plan shows it, or `None` if the host already has this package.
+fn package_to_install(payload: &Payload, inspection: &Inspection) -> Option<String> {
+    let version = &payload.version;
+    match &inspection.package {
+        None => Some(format!("{version} (package)")),
+        Some(installed_version) if installed_version != version => Some(version.clone()),
+        Some(_) if is_other_build(payload, inspection) => Some(version_with_build(payload)),
+        Some(_) => None,
+    }
+}
+
+/// Returns the program's version as the plan shows it, or `None` if there is nothing to install. A program never
+/// replaces a package.
+fn program_to_install(payload: &Payload, inspection: &Inspection) -> Result<Option<String>, String> {
+    let wanted = &payload.version;
+    if let Some(package) = &inspection.package {
+        if package == wanted {
+            return Ok(None);
+        }
+        return Err(format!(
+            "a package installed version {package}; to change it to {wanted}, set `package` to the .deb or .rpm of that version"
+        ));
+    }
+
+    if !is_other_build(payload, inspection) {
+        return Ok(None);
+    }
+    let has_same_version = inspection.version.as_ref() == Some(wanted);
+    let label = if has_same_version { version_with_build(payload) } else { wanted.clone() };
+    Ok(Some(label))
+}
+
+/// The version with the start of the checksum, which tells two builds of one version apart.
+fn version_with_build(payload: &Payload) -> String {
+    format!("{} (build {})", payload.version, &payload.sha256[..BUILD_DIGITS])
+}
+
+/// Whether the host's program is missing or differs from the payload's. `false` if the payload's checksum is unknown.
+fn is_other_build(payload: &Payload, inspection: &Inspection) -> bool {
+    let installed = inspection.files.get(PROGRAM).map(|file| file.sha256.as_str());
     payload.program_sha256().is_some_and(|wanted| installed != Some(wanted))
 }
 
 /// Whether the host keeps another program than the payload, because only a package can replace a package.
-pub(crate) fn keeps_other_build(payload: &Payload, found: &Inspection) -> bool {
-    !payload.is_package() && found.package.is_some() && is_other_build(payload, found)
+pub(crate) fn keeps_other_build(payload: &Payload, inspection: &Inspection) -> bool {
+    !payload.is_package() && inspection.package.is_some() && is_other_build(payload, inspection)
 }
 
 /// Whether `wanted` is an older version. Forms other than Semantic Versioning are left to the package manager.
@@ -246,36 +286,29 @@ pub fn is_older(wanted: &str, installed: &str) -> bool {
     }
 }
 
-fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, found: &Inspection) {
-    let is_new = work.plan.state == HostState::New;
-    let mut add = |file: &HostFile, changes: Vec<Change>| {
-        work.files.push(file.clone());
-        // For a new host, the plan shows only the version.
-        if !is_new {
-            work.plan.changes.extend(changes);
-        }
-    };
-
+/// Adds the files that have to be written or removed to `work`.
+fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, inspection: &Inspection) {
     for file in &wanted.files {
-        let changes = file_changes(file, &wanted.config, found);
+        let changes = file_changes(file, &wanted.config, inspection);
         if !changes.is_empty() {
-            add(file, changes);
+            work.add_file(file.clone(), changes);
         }
     }
 
     // Files in the fleet's own folder that the definition no longer names are removed.
-    for path in found.files.keys().filter(|path| path.starts_with(FILES)) {
+    for path in inspection.files.keys().filter(|path| path.starts_with(FILES)) {
         if !wanted.files.iter().any(|file| file.path == *path) {
-            add(&HostFile::secret(path.clone(), None), vec![Change::File { path: path.clone() }]);
+            let no_content = None;
+            work.add_file(HostFile::secret(path.clone(), no_content), vec![Change::File { path: path.clone() }]);
         }
     }
 
-    // Service files come with an installation or a package. Otherwise, those that differ are written here.
-    if work.install || payload.is_package() || found.package.is_some() {
+    // An installation writes the service files itself, and a package owns them. In all other cases they are repaired here.
+    if work.install || payload.is_package() || inspection.package.is_some() {
         return;
     }
-    for file in service_files(found) {
-        if !has_content(&file, found) {
+    for file in service_files(inspection) {
+        if !has_content(&file, inspection) {
             work.plan.changes.push(Change::File { path: file.path.to_string() });
             work.files.push(file);
         }
@@ -283,33 +316,40 @@ fn add_files(work: &mut HostWork, wanted: &HostFiles, payload: &Payload, found: 
 }
 
 /// The changes that writing or removing a file makes. There are none if it is already as it has to be.
-fn file_changes(file: &HostFile, config: &Table, found: &Inspection) -> Vec<Change> {
-    let is_current = if file.path == CONFIG {
-        match setting_changes(config, found.config.as_deref()) {
-            Some(changes) if changes.is_empty() => true,
-            // The plan lists the changed settings instead of the file.
-            Some(changes) => return changes,
-            None => false,
-        }
-    } else {
-        // Writing the timer also starts it.
-        let is_stopped = file.path == schedule::TIMER && found.has_stopped_timer;
-        has_content(file, found) && !is_stopped
-    };
+fn file_changes(file: &HostFile, config: &Table, inspection: &Inspection) -> Vec<Change> {
+    if file.path == CONFIG {
+        return config_changes(file, config, inspection);
+    }
 
-    let present = found.files.get(&*file.path);
-    let has_permissions = present.is_none_or(|present| present.permissions == file.permissions);
-    if is_current && has_permissions { Vec::new() } else { vec![Change::File { path: file.path.to_string() }] }
+    // A stopped timer counts as changed, because writing its file is what starts it.
+    let is_stopped_timer = file.path == schedule::TIMER && inspection.has_stopped_timer;
+    let is_current = has_content(file, inspection) && has_permissions(file, inspection) && !is_stopped_timer;
+    if is_current { Vec::new() } else { vec![Change::File { path: file.path.to_string() }] }
+}
+
+/// The changes to `lockgate.toml`: the settings that differ, or the file as a whole if it is missing, is invalid, or
+/// differs only in its permissions.
+fn config_changes(file: &HostFile, config: &Table, inspection: &Inspection) -> Vec<Change> {
+    match setting_changes(config, inspection.config.as_deref()) {
+        Some(changes) if !changes.is_empty() => changes,
+        Some(_) if has_permissions(file, inspection) => Vec::new(),
+        Some(_) | None => vec![Change::File { path: file.path.to_string() }],
+    }
+}
+
+/// Whether the file on the host has the wanted mode, owner and group. Also `true` if the host lacks the file.
+fn has_permissions(file: &HostFile, inspection: &Inspection) -> bool {
+    inspection.files.get(&*file.path).is_none_or(|state| state.permissions == file.permissions)
 }
 
 /// Whether the host has the file with this content, or lacks a file that must not exist.
-fn has_content(file: &HostFile, found: &Inspection) -> bool {
-    found.files.get(&*file.path).map(|present| &present.sha256) == file.sha256().as_ref()
+fn has_content(file: &HostFile, inspection: &Inspection) -> bool {
+    inspection.files.get(&*file.path).map(|present| &present.sha256) == file.sha256().as_ref()
 }
 
-fn service_files(found: &Inspection) -> Vec<HostFile> {
+fn service_files(inspection: &Inspection) -> Vec<HostFile> {
     let mut wanted = files::SERVICE_FILES.to_vec();
-    if found.package_format == Some(PackageFormat::Deb) {
+    if inspection.package_format == Some(PackageFormat::Deb) {
         wanted.push(files::NEEDRESTART);
     }
     wanted.into_iter().map(|(path, content)| HostFile::public(path, content)).collect()
@@ -337,7 +377,7 @@ fn setting_changes(wanted: &Table, present: Option<&str>) -> Option<Vec<Change>>
     Some(changes)
 }
 
-/// Settings by name, with those of each listener on their own: `listeners.0.bind`.
+/// Flattens a config to dotted names. Lists of sections are flattened too, by index: `listeners.0.bind`.
 pub(crate) fn single_settings(config: &Table) -> BTreeMap<String, &Value> {
     let mut settings = BTreeMap::new();
     for (name, value) in files::flatten(config) {
@@ -367,7 +407,8 @@ fn list_of_sections(value: &Value) -> Option<Vec<&Table>> {
 pub(crate) fn ports(config: &Table) -> Vec<(String, u16)> {
     let mut ports = Vec::new();
     let http = config.get("http");
-    if http.and_then(|http| http.get("enabled")) != Some(&Value::Boolean(false)) {
+    let is_http_disabled = http.and_then(|http| http.get("enabled")) == Some(&Value::Boolean(false));
+    if !is_http_disabled {
         ports.push(("http.bind".to_owned(), http.and_then(bound_port).unwrap_or(DEFAULT_HTTP_PORT)));
     }
     if let Some(cluster) = config.get("cluster")
@@ -401,18 +442,19 @@ fn bound_port(section: &Value) -> Option<u16> {
     Some(port)
 }
 
-/// Reports the wanted ports that another program uses. A running broker uses those of its present configuration.
-fn port_problems(wanted: &Table, found: &Inspection) -> Vec<String> {
+/// Reports the wanted ports that another program uses. The ports in a running broker's current config are its own, and
+/// are not reported.
+fn port_problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
     let mut broker_ports = BTreeSet::new();
-    if found.service.has_process
-        && let Some(config) = found.parsed_config()
+    if inspection.service.has_process
+        && let Some(config) = inspection.parsed_config()
     {
         broker_ports.extend(ports(&config).into_iter().map(|(_, port)| port));
     }
 
     let mut problems = Vec::new();
     for (setting, port) in ports(wanted) {
-        if found.listening.contains(&port) && !broker_ports.contains(&port) {
+        if inspection.listening.contains(&port) && !broker_ports.contains(&port) {
             problems.push(format!(
                 "port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}"
             ));
@@ -428,8 +470,8 @@ pub(crate) fn inspected_files() -> Vec<&'static str> {
 }
 
 /// Whether an interrupted run has drained the broker, and this run will not restart it. The broker then has to be resumed.
-pub(crate) fn is_left_drained(work: &HostWork, found: &Inspection) -> bool {
-    found.marks.contains(&Mark::Drain) && found.service.has_process && !work.plan.restart
+pub(crate) fn is_left_drained(work: &HostWork, inspection: &Inspection) -> bool {
+    inspection.marks.contains(&Mark::Drain) && inspection.service.has_process && !work.plan.restart
 }
 
 #[cfg(test)]

@@ -18,19 +18,22 @@ use crate::run::{Member, Run};
 const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
 
 impl<'a> Run<'a> {
+    /// Moves the shards of the member's broker to the other brokers, and then stops and disables it.
     pub(crate) async fn remove(&self, member: &'a Member) -> Result<(), FleetError> {
         let _locks = self.lock_for_removal(member).await?;
-        let found = member.host.inspect().await.map_err(|error| member.refusal(error))?;
+        let inspection = member.host.inspect().await.map_err(|error| member.refusal(error))?;
 
-        if found.service.has_process && self.is_cluster {
+        if inspection.service.has_process {
+            if !self.is_cluster {
+                let reason = "is a single broker, so its topics would become unavailable. To stop it anyway, run on the \
+                 host: systemctl disable --now lockgate";
+                return Err(member.refusal(reason));
+            }
+
             let status = self.status_of_any(member).await.map_err(|error| {
                 member.refusal(format!("the status of the cluster is unknown, so the broker keeps running. {error}"))
             })?;
-            self.hand_over(member, &found, &status).await?;
-        } else if found.service.has_process {
-            let reason = "is a single broker, so its topics would become unavailable. To stop it anyway, run on the \
-                 host: systemctl disable --now lockgate";
-            return Err(member.refusal(reason));
+            self.hand_over(member, &inspection, &status).await?;
         }
 
         self.report(member, Step::Stopping);
@@ -67,12 +70,18 @@ impl<'a> Run<'a> {
         Err(own_error)
     }
 
-    /// Moves the shards of the member's broker to the others, unless the cluster cannot do without it.
-    async fn hand_over(&self, member: &Member, found: &Inspection, status: &ClusterStatus) -> Result<(), FleetError> {
-        let addresses = member.peer_addresses(Some(found));
-        // This is checked first, because a broker whose journal is awaited is often not registered.
-        let mut awaited = status.shards.iter().flat_map(|shard| &shard.waits_for);
-        if awaited.any(|awaited| addresses.contains(&awaited.address)) {
+    /// Moves the shards of the member's broker to the others. Refuses if it is the last broker, or if a shard is waiting
+    /// for its journal records.
+    async fn hand_over(
+        &self,
+        member: &Member,
+        inspection: &Inspection,
+        status: &ClusterStatus,
+    ) -> Result<(), FleetError> {
+        let addresses = member.peer_addresses(Some(inspection));
+        // A broker that a shard waits for is often not registered, so this comes before the return for unregistered brokers.
+        let mut awaited_brokers = status.shards.iter().flat_map(|shard| &shard.waits_for);
+        if awaited_brokers.any(|broker| addresses.contains(&broker.address)) {
             let reason = "keeps journal records that a shard waits for, so the broker keeps running. See lockgate cluster status";
             return Err(member.refusal(reason));
         }
@@ -103,17 +112,18 @@ impl<'a> Run<'a> {
     }
 
     pub(crate) async fn wait_until_reachable(&self, limit: Duration) -> Result<(), FleetError> {
-        let end = Instant::now() + limit;
-        self.call_each(self.members.values(), |member| self.connect_until(member, end)).await.or_refused()?;
+        let deadline = Instant::now() + limit;
+        self.call_each(self.members.values(), |member| self.connect_until(member, deadline)).await.or_refused()?;
         Ok(())
     }
 
-    async fn connect_until(&self, member: &Member, end: Instant) -> HostResult {
+    /// Connects to a host, and retries temporary errors until the deadline.
+    async fn connect_until(&self, member: &Member, deadline: Instant) -> HostResult {
         self.report(member, Step::Connecting);
         loop {
             match member.host.connect().await {
                 Ok(()) => return Ok(()),
-                Err(HostError::Unreachable { may_pass: true, .. }) if Instant::now() + CONNECT_INTERVAL < end => {
+                Err(HostError::Unreachable { may_pass: true, .. }) if Instant::now() + CONNECT_INTERVAL < deadline => {
                     sleep(CONNECT_INTERVAL).await;
                 }
                 Err(error) => return Err(error),
@@ -122,19 +132,23 @@ impl<'a> Run<'a> {
     }
 
     pub(crate) async fn status(&self) -> BTreeMap<String, HostStatus> {
-        let found = self.inspect(self.members.values()).await;
-        let status = self.cluster_status(&found.results).await.unwrap_or_default();
+        let inspections = self.inspect(self.members.values()).await;
+        let status = self.cluster_status(&inspections.results).await.unwrap_or_default();
 
-        let running =
-            found.results.iter().filter(|(_, found)| found.service.has_process).map(|(name, _)| &self.members[*name]);
-        let mut ready = self.call_each(running, |member| member.host.readiness(Duration::ZERO)).await.results;
+        let running_members = inspections
+            .results
+            .iter()
+            .filter(|(_, inspection)| inspection.service.has_process)
+            .map(|(name, _)| &self.members[*name]);
+        let mut readiness =
+            self.call_each(running_members, |member| member.host.readiness(Duration::ZERO)).await.results;
 
         let mut hosts = BTreeMap::new();
-        for (name, inspection) in found.results {
-            let host = self.host_status(&self.members[name], &inspection, &status, ready.remove(name));
+        for (name, inspection) in inspections.results {
+            let host = self.host_status(&self.members[name], &inspection, &status, readiness.remove(name));
             hosts.insert(name.to_owned(), host);
         }
-        for problem in found.problems {
+        for problem in inspections.problems {
             hosts.insert(problem.host.clone(), unknown(problem));
         }
         hosts
@@ -143,18 +157,18 @@ impl<'a> Run<'a> {
     fn host_status(
         &self,
         member: &Member,
-        found: &Inspection,
+        inspection: &Inspection,
         status: &ClusterStatus,
         ready: Option<Readiness>,
     ) -> HostStatus {
-        let broker = if self.is_cluster { status.find(&member.peer_addresses(Some(found))) } else { None };
+        let broker = if self.is_cluster { status.find(&member.peer_addresses(Some(inspection))) } else { None };
         HostStatus {
-            state: planning::state(found),
-            version: found.package.clone().or_else(|| found.version.clone()),
+            state: planning::state(inspection),
+            version: inspection.package.clone().or_else(|| inspection.version.clone()),
             ready: match ready {
                 Some(Readiness::Ready) => Ok(()),
                 Some(Readiness::Waiting(reason) | Readiness::Failed(reason)) => Err(reason),
-                None if found.version.is_none() => Err("no broker is installed".to_owned()),
+                None if inspection.version.is_none() => Err("no broker is installed".to_owned()),
                 None => Err("the broker is stopped".to_owned()),
             },
             broker: broker.map(|broker| broker.id),

@@ -1,5 +1,13 @@
 //! Applies a plan to the hosts. Brokers that serve clients are restarted one after the other; everything else happens on
 //! many hosts at once. A run leaves [`Mark`]s on the hosts, so that the next run can continue after an interruption.
+//!
+//! The steps of [`Run::apply`], in which the *payload* is the program or package to install:
+//!
+//! 1. Lock and inspect the hosts, plan the work (`examine`), and test the connections between them.
+//! 2. Upload the payload, and check the new configs (`prepare`). Up to here, no broker is affected.
+//! 3. Do all work that interrupts no client, in parallel (`bring_up`).
+//! 4. Change and restart the remaining brokers one by one (`replace`).
+//! 5. Wait until the fleet is healthy.
 
 mod rolling_restart;
 
@@ -21,6 +29,7 @@ use crate::run::{FleetState, Member, PARALLEL_INSTALLATIONS, Run};
 /// Interval at which a waiting run reports the present reason.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The work for each host, by its name.
 type Work<'a> = BTreeMap<&'a str, HostWork>;
 /// The work for some of the hosts, by their names.
 type SelectedWork<'a, 'w> = BTreeMap<&'a str, &'w HostWork>;
@@ -29,20 +38,21 @@ type MemberResult<T = ()> = Result<T, HostProblem>;
 impl<'a> Run<'a> {
     /// What [`Self::apply`] would do.
     pub(crate) async fn preview(&self, payload: &Payload) -> Result<FleetPlan, FleetError> {
-        let found = self.inspect(self.members.values()).await;
-        let (work, state) = self.examine(found.results, found.problems, payload, Scope::Everything).await?;
+        let inspections = self.inspect(self.members.values()).await;
+        let (work, state) = self.examine(inspections.results, inspections.problems, payload, Scope::Everything).await?;
         Ok(self.fleet_plan(&work, &state))
     }
 
     pub(crate) async fn apply(&self, payload: &Payload, scope: Scope) -> Result<FleetPlan, FleetError> {
         let locks = self.lock().await;
-        let found = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
-        let problems = [locks.problems, found.problems].concat();
-        let (work, mut state) = self.examine(found.results, problems, payload, scope).await?;
+        let inspections = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
+        let problems = [locks.problems, inspections.problems].concat();
+        let (work, mut state) = self.examine(inspections.results, problems, payload, scope).await?;
 
-        let warnings = self.require_connections(&state.inspections, scope).await?;
-        state.warnings.extend(warnings);
-        state.warnings.extend(self.prepare(payload, &work, scope).await?);
+        let connection_warnings = self.require_connections(&state.inspections, scope).await?;
+        state.warnings.extend(connection_warnings);
+        let config_warnings = self.prepare(payload, &work, scope).await?;
+        state.warnings.extend(config_warnings);
 
         self.carry_out(Some(payload), &work, &state).await?;
         Ok(self.fleet_plan(&work, &state))
@@ -51,9 +61,9 @@ impl<'a> Run<'a> {
     /// Restarts all brokers. After an interrupted run, it restarts only those that still need it.
     pub(crate) async fn restart(&self) -> Result<(), FleetError> {
         let locks = self.lock().await;
-        let found = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
-        let mut problems = [locks.problems, found.problems].concat();
-        for (name, inspection) in &found.results {
+        let inspections = self.inspect(locks.results.keys().map(|name| &self.members[*name])).await;
+        let mut problems = [locks.problems, inspections.problems].concat();
+        for (name, inspection) in &inspections.results {
             if inspection.version.is_none() {
                 problems.push(self.members[*name].problem("has no broker yet, so there is nothing to restart"));
             }
@@ -62,11 +72,15 @@ impl<'a> Run<'a> {
             return Err(FleetError::Refused(problems));
         }
 
-        self.stop_left_listeners(&found.results).await?;
-        let status = self.cluster_status(&found.results).await.ok();
-        let state = FleetState { status, inspections: found.results, warnings: Vec::new() };
+        self.stop_left_listeners(&inspections.results).await?;
+        let status = self.cluster_status(&inspections.results).await.ok();
+        let state = FleetState { status, inspections: inspections.results, warnings: Vec::new() };
 
-        let continues_earlier_run = self.mark_restarts(&state).await?;
+        let continues_earlier_run = state.any_host_has(Mark::Restart) && state.any_host_has(Mark::Roll);
+        if !continues_earlier_run {
+            self.mark_restarts().await?;
+        }
+
         let mut work = Work::new();
         for (name, inspection) in &state.inspections {
             let is_pending = inspection.marks.contains(&Mark::Restart) || planning::has_unread_files(inspection);
@@ -74,33 +88,29 @@ impl<'a> Run<'a> {
                 work.insert(name, HostWork::restart(inspection));
             }
         }
-        self.carry_out(None, &work, &state).await
+
+        let no_payload = None;
+        self.carry_out(no_payload, &work, &state).await
     }
 
-    /// Marks all brokers for a restart. Returns `true`, and marks nothing, if an interrupted run has already done that.
-    async fn mark_restarts(&self, state: &FleetState<'a>) -> Result<bool, FleetError> {
-        let is_set = |mark| state.inspections.values().any(|found| found.marks.contains(&mark));
-        if is_set(Mark::Restart) && is_set(Mark::Roll) {
-            return Ok(true);
-        }
-
+    /// Marks all brokers for a restart.
+    async fn mark_restarts(&self) -> Result<(), FleetError> {
         // Each step ends on all hosts before the next one starts, so `Roll` on any host shows that all are marked. The
         // playbook `rolling_restart` does the same.
         self.clear_mark_on_all(Mark::Roll).await?;
         self.set_mark_on_all(Mark::Restart).await?;
-        self.set_mark_on_all(Mark::Roll).await?;
-        Ok(false)
+        self.set_mark_on_all(Mark::Roll).await
     }
 
     async fn set_mark_on_all(&self, mark: Mark) -> Result<(), FleetError> {
-        self.call_each(self.members.values(), |member| member.host.set_mark(mark, true)).await.or_failed()
+        self.call_each(self.members.values(), |member| member.set_mark(mark)).await.or_failed()
     }
 
     async fn clear_mark_on_all(&self, mark: Mark) -> Result<(), FleetError> {
-        self.call_each(self.members.values(), |member| member.host.set_mark(mark, false)).await.or_failed()
+        self.call_each(self.members.values(), |member| member.clear_mark(mark)).await.or_failed()
     }
 
-    /// Plans the work. Reports all problems of all hosts at once, with those that were found before.
+    /// Plans the work of all hosts. If any host has a problem, it fails with all of them, including the caller's `problems`.
     async fn examine(
         &self,
         inspections: BTreeMap<&'a str, Inspection>,
@@ -108,27 +118,22 @@ impl<'a> Run<'a> {
         payload: &Payload,
         scope: Scope,
     ) -> Result<(Work<'a>, FleetState<'a>), FleetError> {
-        let planned = self.plan(&inspections, payload, scope);
-        problems.extend(planned.problems);
+        let plans = self.plan(&inspections, payload, scope);
+        problems.extend(plans.problems);
 
-        let mut warnings = Vec::new();
-        if scope == Scope::Everything {
-            let (name_problems, name_warnings) = self.check_names(&inspections).await;
-            warnings.extend(name_warnings);
-            problems.extend(name_problems);
-            problems
-                .extend(inspections.iter().filter_map(|(name, found)| self.moved_home(&self.members[*name], found)));
-        } else {
-            for (name, found) in &inspections {
-                if planning::keeps_other_build(payload, found) {
-                    warnings.push(format!(
-                        "{name}: a package has installed another build of {}, which stays. To replace it, set `package` to \
-                         the file that `lockgate init package` writes",
-                        payload.version
-                    ));
+        let warnings = match scope {
+            Scope::Everything => {
+                let (name_problems, name_warnings) = self.check_names(&inspections).await;
+                problems.extend(name_problems);
+                for (name, inspection) in &inspections {
+                    if let Some(problem) = self.moved_home(&self.members[*name], inspection) {
+                        problems.push(problem);
+                    }
                 }
+                name_warnings
             }
-        }
+            Scope::Version => kept_build_warnings(payload, &inspections),
+        };
 
         if !problems.is_empty() {
             problems.sort_by(|one, other| one.host.cmp(&other.host));
@@ -136,14 +141,14 @@ impl<'a> Run<'a> {
         }
 
         let status = self.cluster_status(&inspections).await.ok();
-        Ok((planned.results, FleetState { inspections, status, warnings }))
+        Ok((plans.results, FleetState { inspections, status, warnings }))
     }
 
-    /// The problem if the new configuration would move a broker away from its records. It is checked here, because a plan
-    /// uploads no program that could check it on the host.
-    fn moved_home(&self, member: &Member, found: &Inspection) -> Option<HostProblem> {
-        let present = BrokerHome::of(&found.parsed_config()?);
-        let service = ServiceUse { is_active: found.service.is_active, is_enabled: found.service.is_enabled };
+    /// Returns a problem if the new config would move a broker away from its records. This is checked locally so that a
+    /// preview finds it too: a preview runs no config check on the host.
+    fn moved_home(&self, member: &Member, inspection: &Inspection) -> Option<HostProblem> {
+        let present = BrokerHome::of(&inspection.parsed_config()?);
+        let service = ServiceUse { is_active: inspection.service.is_active, is_enabled: inspection.service.is_enabled };
         let refusal = present.check_move(&BrokerHome::of(&member.files.config), service).err()?;
         Some(member.problem(refusal))
     }
@@ -151,24 +156,24 @@ impl<'a> Run<'a> {
     /// Uploads what is to be installed, and tries the new configurations. Nothing that a broker uses changes. Returns warnings.
     async fn prepare(&self, payload: &Payload, work: &Work<'a>, scope: Scope) -> Result<Vec<String>, FleetError> {
         let to_install = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
-        let uploaded = self.on_each(to_install, PARALLEL_INSTALLATIONS, |member| self.upload(member, payload)).await;
+        let uploads = self.on_each(to_install, PARALLEL_INSTALLATIONS, |member| self.upload(member, payload)).await;
 
         let mut to_check = Vec::new();
         for (name, host_work) in work {
-            // A new program checks the config itself, which it cannot do after a failed upload.
+            // On a host that gets a new program, that program runs the check, so its upload must have succeeded.
             let needs_check =
-                if host_work.install { uploaded.results.contains_key(name) } else { !host_work.files.is_empty() };
+                if host_work.install { uploads.results.contains_key(name) } else { !host_work.files.is_empty() };
             if needs_check {
                 to_check.push(&self.members[*name]);
             }
         }
-        let checked = self
+        let checks = self
             .call_each(to_check, |member| self.check_config(member, payload, &work[member.name.as_str()], scope))
             .await;
 
-        let mut problems = [uploaded.problems, checked.problems].concat();
+        let mut problems = [uploads.problems, checks.problems].concat();
         let mut warnings = Vec::new();
-        for (name, report) in checked.results {
+        for (name, report) in checks.results {
             problems.extend(report.problems.iter().map(|reason| self.members[name].problem(reason)));
             warnings.extend(report.warnings.iter().map(|warning| format!("{name}: {warning}")));
         }
@@ -176,8 +181,8 @@ impl<'a> Run<'a> {
     }
 
     async fn upload(&self, member: &Member, payload: &Payload) -> MemberResult {
-        let sent = |bytes, total| self.report(member, Step::Uploading { bytes, total });
-        member.host.upload(payload, &sent).await.map_err(|error| member.problem(error))
+        let report_progress = |bytes, total| self.report(member, Step::Uploading { bytes, total });
+        member.host.upload(payload, &report_progress).await.map_err(|error| member.problem(error))
     }
 
     async fn check_config(
@@ -188,7 +193,11 @@ impl<'a> Run<'a> {
         scope: Scope,
     ) -> HostResult<CheckReport> {
         let payload = if work.install { Some(payload) } else { None };
-        let files = if scope == Scope::Everything { &member.files.files[..] } else { &[] };
+        let files = match scope {
+            Scope::Everything => member.files.files.as_slice(),
+            // No files are sent, so the host checks those that it has.
+            Scope::Version => &[],
+        };
         self.report(member, Step::Checking);
         member.host.check(ConfigCheck { payload, files }).await
     }
@@ -215,26 +224,27 @@ impl<'a> Run<'a> {
         work: &Work<'a>,
         state: &FleetState<'a>,
     ) -> Result<(), FleetError> {
-        let mut one_by_one = SelectedWork::new();
-        let mut at_once = SelectedWork::new();
-        for (name, work) in work {
-            if work.plan.restart && self.is_serving(name, state) {
-                one_by_one.insert(name, work);
+        let mut rolling_work = SelectedWork::new();
+        let mut parallel_work = SelectedWork::new();
+        for (name, host_work) in work {
+            if host_work.plan.restart && self.is_serving(name, state) {
+                rolling_work.insert(name, host_work);
             } else {
-                at_once.insert(name, work);
+                parallel_work.insert(name, host_work);
             }
         }
 
-        let mut running = Vec::new();
-        for (name, found) in &state.inspections {
-            if found.service.has_process || work.get(name).is_some_and(|work| work.start) {
-                running.push(&self.members[*name]);
+        // These hosts will have a running broker at the end.
+        let mut running_members = Vec::new();
+        for (name, inspection) in &state.inspections {
+            if inspection.service.has_process || work.get(name).is_some_and(|work| work.start) {
+                running_members.push(&self.members[*name]);
             }
         }
 
-        self.bring_up(payload, &at_once, state).await?;
-        self.replace(payload, &one_by_one, state, running.len()).await?;
-        self.wait_until_healthy(&running, &state.inspections).await
+        self.bring_up(payload, &parallel_work, state).await?;
+        self.replace(payload, &rolling_work, state, running_members.len()).await?;
+        self.wait_until_healthy(&running_members, &state.inspections).await
     }
 
     /// Does the work that interrupts no client. Also waits for brokers that an interrupted run has started.
@@ -244,31 +254,31 @@ impl<'a> Run<'a> {
         work: &SelectedWork<'a, '_>,
         state: &FleetState<'a>,
     ) -> Result<(), FleetError> {
-        let is_restarted = &|name: &str| work.get(name).is_some_and(|work| work.start || work.plan.restart);
-        let is_awaited = &|name: &str| {
-            let service = &state.inspections[name].service;
-            let is_still_starting = service.has_process && !service.is_active;
-            is_restarted(name) || is_still_starting
-        };
-
         let members = work.keys().map(|name| &self.members[*name]);
-        let started = self.on_each(members, PARALLEL_INSTALLATIONS, |member| async move {
+        let starts = self.on_each(members, PARALLEL_INSTALLATIONS, |member| async move {
             let name = member.name.as_str();
             self.begin(member, payload, work[name], state).await?;
-            if !is_awaited(name) {
+            if !must_wait_for(name, work, state) {
                 self.report(member, Step::Done);
             }
             Ok(())
         });
-        started.await.or_failed()?;
+        starts.await.or_failed()?;
 
         // All brokers are awaited at once, because a broker may need the others to become ready.
-        let awaited: Vec<_> =
-            state.inspections.keys().filter(|name| is_awaited(name)).map(|name| &self.members[*name]).collect();
-        let at_once = awaited.len().max(1);
-        self.on_each(awaited, at_once, |member| self.finish_start(member, is_restarted(&member.name), state))
-            .await
-            .or_failed()
+        let starting_members: Vec<_> = state
+            .inspections
+            .keys()
+            .filter(|name| must_wait_for(name, work, state))
+            .map(|name| &self.members[*name])
+            .collect();
+        let concurrency = starting_members.len().max(1);
+        self.on_each(starting_members, concurrency, |member| {
+            let is_restarted = gets_new_process(&member.name, work);
+            self.finish_start(member, is_restarted, state)
+        })
+        .await
+        .or_failed()
     }
 
     /// Waits until a broker is ready, and removes the marks that no longer apply.
@@ -288,7 +298,7 @@ impl<'a> Run<'a> {
         work: &HostWork,
         state: &FleetState<'a>,
     ) -> MemberResult {
-        let found = &state.inspections[member.name.as_str()];
+        let inspection = &state.inspections[member.name.as_str()];
         self.put_in_place(member, payload, work).await?;
 
         if work.plan.restart {
@@ -297,15 +307,16 @@ impl<'a> Run<'a> {
         } else if work.plan.changes.contains(&Change::Start) {
             self.report(member, Step::Starting);
             member.host.start().await.map_err(|error| member.problem(error))?;
-        } else if planning::is_left_drained(work, found)
+        } else if planning::is_left_drained(work, inspection)
             && let Some(broker) = self.broker_of(&member.name, state)
         {
             member.host.resume(broker).await.map_err(|error| member.problem(error))?;
-            self.clear_marks(member, found, &[Mark::Drain]).await?;
+            self.clear_marks(member, inspection, &[Mark::Drain]).await?;
         }
         Ok(())
     }
 
+    /// Installs the payload and writes the files, as far as `work` asks for that.
     async fn put_in_place(&self, member: &Member, payload: Option<&Payload>, work: &HostWork) -> MemberResult {
         if work.install
             && let Some(payload) = payload
@@ -320,9 +331,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn clear_marks(&self, member: &Member, found: &Inspection, marks: &[Mark]) -> MemberResult {
-        for mark in marks.iter().filter(|mark| found.marks.contains(mark)) {
-            member.host.set_mark(*mark, false).await.map_err(|error| member.problem(error))?;
+    async fn clear_marks(&self, member: &Member, inspection: &Inspection, marks: &[Mark]) -> MemberResult {
+        for mark in marks.iter().filter(|mark| inspection.marks.contains(mark)) {
+            member.clear_mark(*mark).await.map_err(|error| member.problem(error))?;
         }
         Ok(())
     }
@@ -346,6 +357,33 @@ impl<'a> Run<'a> {
             self.report(member, Step::WaitingUntilReady { reason });
         }
     }
+}
+
+/// Whether the work starts or restarts the broker on this host.
+fn gets_new_process(host: &str, work: &SelectedWork<'_, '_>) -> bool {
+    work.get(host).is_some_and(|host_work| host_work.start || host_work.plan.restart)
+}
+
+/// Whether the run has to wait for this host's broker to become ready: the work starts it, or it was already starting.
+fn must_wait_for(host: &str, work: &SelectedWork<'_, '_>, state: &FleetState<'_>) -> bool {
+    let service = &state.inspections[host].service;
+    let is_still_starting = service.has_process && !service.is_active;
+    gets_new_process(host, work) || is_still_starting
+}
+
+/// Returns a warning for each host on which an upgrade leaves another build of the same version in place.
+fn kept_build_warnings(payload: &Payload, inspections: &BTreeMap<&str, Inspection>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, inspection) in inspections {
+        if planning::keeps_other_build(payload, inspection) {
+            warnings.push(format!(
+                "{name}: a package has installed another build of {}, which stays. To replace it, set `package` to \
+                 the file that `lockgate init package` writes",
+                payload.version
+            ));
+        }
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! Restarts the brokers that serve clients one after the other, and waits for balanced shards in between.
 //!
 //! A broker is *away* if it takes no shards: it is draining, or its cluster does not know it.
+//!
+//! Shards also look balanced while a restarted broker has not rejoined yet. So each wait names the number of brokers
+//! that have to take shards, `expected_brokers`.
 
 use tokio::time::Instant;
 
@@ -87,10 +90,10 @@ impl<'a> Run<'a> {
                 self.wait_until_balanced(restart.member, expected_brokers).await.map_err(failed)?;
             }
 
-            self.renew(payload, restart, has_other_brokers, expected_brokers).await.map_err(|problem| {
+            if let Err(problem) = self.renew(payload, restart, has_other_brokers, expected_brokers).await {
                 self.report(restart.member, Step::Failed { message: problem.message.clone() });
-                failed(problem)
-            })?;
+                return Err(failed(problem));
+            }
             is_balanced = true;
         }
         Ok(())
@@ -108,18 +111,22 @@ impl<'a> Run<'a> {
         let mut serving_outside_fleet = 0;
         let mut staying_drained = 0;
         for broker in &status.brokers {
-            let is_listed = broker.address.as_ref().is_some_and(|address| addresses.contains(address));
-            let is_restarted =
-                restarts.iter().any(|restart| restart.broker.as_ref().is_some_and(|own| own.id == broker.id));
-            if !is_listed && !broker.draining {
+            let is_in_fleet = broker.address.as_ref().is_some_and(|address| addresses.contains(address));
+            let will_restart = restarts
+                .iter()
+                .filter_map(|restart| restart.broker.as_ref())
+                .any(|candidate| candidate.id == broker.id);
+            if !is_in_fleet && !broker.draining {
                 serving_outside_fleet += 1;
-            } else if is_listed && broker.draining && !is_restarted {
+            } else if is_in_fleet && broker.draining && !will_restart {
                 staying_drained += 1;
             }
         }
 
         let away_until_restart = restarts.iter().filter(|restart| restart.is_away()).count();
-        (running_count + serving_outside_fleet).saturating_sub(staying_drained + away_until_restart)
+        let broker_count = running_count + serving_outside_fleet;
+        let away_count = staying_drained + away_until_restart;
+        broker_count.saturating_sub(away_count)
     }
 
     /// Changes one host, drains its broker if other brokers can take its shards, restarts it, and waits until the shards
@@ -132,24 +139,24 @@ impl<'a> Run<'a> {
         expected_brokers: usize,
     ) -> MemberResult {
         let Restart { member, work, broker } = restart;
-        let failed = |error: HostError| member.problem(error);
+        let to_problem = |error: HostError| member.problem(error);
         self.put_in_place(member, payload, work).await?;
 
         if has_other_brokers && let Some(broker) = broker {
             self.report(member, Step::Draining);
-            member.host.set_mark(Mark::Drain, true).await.map_err(failed)?;
-            member.host.drain(broker.id, self.ready_limit).await.map_err(failed)?;
+            member.set_mark(Mark::Drain).await.map_err(to_problem)?;
+            member.host.drain(broker.id, self.ready_limit).await.map_err(to_problem)?;
         }
 
         self.report(member, Step::Restarting);
-        member.host.restart().await.map_err(failed)?;
+        member.host.restart().await.map_err(to_problem)?;
         self.wait_until_ready(member).await?;
 
-        member.host.set_mark(Mark::Drain, false).await.map_err(failed)?;
+        member.clear_mark(Mark::Drain).await.map_err(to_problem)?;
         if self.is_cluster {
             self.wait_until_balanced(member, expected_brokers).await?;
         }
-        member.host.set_mark(Mark::Restart, false).await.map_err(failed)?;
+        member.clear_mark(Mark::Restart).await.map_err(to_problem)?;
         self.report(member, Step::Done);
         Ok(())
     }

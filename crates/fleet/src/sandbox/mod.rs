@@ -1,5 +1,5 @@
-//! Settings that a broker cannot use under the restrictions of `lockgate.service`. The check of the configuration runs as root, and
-//! does not notice them.
+//! Finds paths and ports in a config that the sandbox of `lockgate.service` forbids. The config check on the host does
+//! not notice them, because it runs as root.
 
 use std::path::Path;
 
@@ -22,12 +22,14 @@ const HIDDEN: [(&str, &str); 6] = [
 
 /// Reports the settings that the service cannot use. A setting that the running broker already uses is no problem, nor
 /// is one that a drop-in of the unit may allow.
-pub(crate) fn problems(wanted: &Table, found: &Inspection) -> Vec<String> {
-    if found.sandbox.has_own_unit {
+pub(crate) fn problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
+    // The restrictions of a custom unit are unknown.
+    if inspection.sandbox.has_own_unit {
         return Vec::new();
     }
 
-    let running_config = if found.service.is_active { found.parsed_config().unwrap_or_default() } else { Table::new() };
+    let running_config =
+        if inspection.service.is_active { inspection.parsed_config().unwrap_or_default() } else { Table::new() };
     let running_settings = single_settings(&running_config);
     let mut changed_settings = single_settings(wanted);
     changed_settings.retain(|name, value| running_settings.get(name) != Some(&*value));
@@ -35,15 +37,16 @@ pub(crate) fn problems(wanted: &Table, found: &Inspection) -> Vec<String> {
     let mut problems = Vec::new();
     for (name, value) in &changed_settings {
         if let Some(text) = value.as_str()
-            && let Some(problem) = path_problem(name, text, found)
+            && let Some(problem) = path_problem(name, text, inspection)
         {
             problems.push(problem);
         }
     }
 
-    let first = found.sandbox.first_unprivileged_port;
+    let first = inspection.sandbox.first_unprivileged_port;
     for (name, port) in ports(wanted) {
-        let is_allowed = port == 0 || port >= first || found.sandbox.overrides_any(&["AmbientCapabilities", "User"]);
+        let is_unprivileged = port == 0 || port >= first;
+        let is_allowed = is_unprivileged || inspection.sandbox.overrides_any(&["AmbientCapabilities", "User"]);
         if is_allowed || !changed_settings.contains_key(&name) {
             continue;
         }
@@ -55,43 +58,48 @@ pub(crate) fn problems(wanted: &Table, found: &Inspection) -> Vec<String> {
     problems
 }
 
-fn path_problem(name: &str, text: &str, found: &Inspection) -> Option<String> {
+fn path_problem(name: &str, text: &str, inspection: &Inspection) -> Option<String> {
     match name {
-        "data" => data_problem(text, found),
-        "cluster.url" => cluster_folder_problem(text, found),
+        "data" => data_problem(text, inspection),
+        "cluster.url" => cluster_folder_problem(text, inspection),
         _ if name.ends_with("_file") => {
-            hidden_problem(name, text, found).map(|problem| format!("{problem}; move it to /etc/lockgate/secrets"))
+            hidden_problem(name, text, inspection).map(|problem| format!("{problem}; move it to /etc/lockgate/secrets"))
         }
         _ => None,
     }
 }
 
-fn hidden_problem(setting: &str, path: &str, found: &Inspection) -> Option<String> {
+/// Returns a problem if `path` is in a folder that systemd hides from the service.
+fn hidden_problem(setting: &str, path: &str, inspection: &Inspection) -> Option<String> {
     let (folder, cause) = HIDDEN.iter().find(|(folder, _)| Path::new(path).starts_with(folder))?;
-    if found.sandbox.overrides_any(&[cause, "BindPaths", "BindReadOnlyPaths"]) {
+    if inspection.sandbox.overrides_any(&[cause, "BindPaths", "BindReadOnlyPaths"]) {
         return None;
     }
     Some(format!("{setting}: {path} is below {folder}, which systemd hides from the broker ({cause})"))
 }
 
-fn data_problem(data: &str, found: &Inspection) -> Option<String> {
-    let real_data = found.sandbox.real_data.as_deref().unwrap_or(data);
-    if let Some(problem) = hidden_problem("data", data, found).or_else(|| hidden_problem("data", real_data, found)) {
+fn data_problem(data: &str, inspection: &Inspection) -> Option<String> {
+    let real_data = inspection.sandbox.real_data.as_deref().unwrap_or(data);
+    if let Some(problem) =
+        hidden_problem("data", data, inspection).or_else(|| hidden_problem("data", real_data, inspection))
+    {
         return Some(format!("{problem}; use a folder such as {DEFAULT_DATA} or /srv/lockgate"));
     }
 
-    // Where a broker has been installed, an access control list may admit its user.
-    if found.version.is_some() || found.sandbox.overrides_any(&["User", "Group", "SupplementaryGroups"]) {
+    // A folder's mode proves nothing if the broker is installed, since an ACL may admit its user, or if a drop-in changes
+    // the user or the groups.
+    let is_installed = inspection.version.is_some();
+    if is_installed || inspection.sandbox.overrides_any(&["User", "Group", "SupplementaryGroups"]) {
         return None;
     }
-    let closed = found.sandbox.closed_folder.as_ref()?;
+    let closed = inspection.sandbox.closed_folder.as_ref()?;
     Some(format!("data: the broker's user may not enter {closed}; use another folder, or run: chmod o+x {closed}"))
 }
 
-fn cluster_folder_problem(url: &str, found: &Inspection) -> Option<String> {
+fn cluster_folder_problem(url: &str, inspection: &Inspection) -> Option<String> {
     let folder = url.strip_prefix("file://")?;
     let is_writable = Path::new(folder).starts_with(DEFAULT_DATA)
-        || found.sandbox.overrides_any(&["ReadWritePaths", "ProtectSystem", "StateDirectory", "BindPaths"]);
+        || inspection.sandbox.overrides_any(&["ReadWritePaths", "ProtectSystem", "StateDirectory", "BindPaths"]);
     if is_writable {
         return None;
     }

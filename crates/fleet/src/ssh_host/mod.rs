@@ -1,4 +1,10 @@
-//! A host over SSH. Its steps are scripts that need coreutils, util-linux and systemd.
+//! Implements [`Host`] over SSH. Each step is a shell script that runs as root, and needs coreutils, util-linux and systemd.
+//!
+//! All scripts of a host share one connection, which is opened on first use. A script gets its arguments as shell
+//! variables, and the content of files on its standard input.
+//!
+//! The host's lock is a script too, which keeps running while it receives heartbeats. So the lock is released when the
+//! run ends or loses its connection.
 
 mod output;
 
@@ -49,7 +55,7 @@ const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE: Duration = Duration::from_secs(5);
 /// Time after which a temporary listener ends by itself.
 const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
-/// Where a program is stored before it is installed: in the same folder, so that it replaces the old one at once.
+/// Where a program is uploaded before it is installed. It is next to the old program, so that it replaces that atomically.
 const STAGED_PROGRAM: &str = "/usr/bin/.lockgate-new";
 /// The exit status of `lock.sh` if another run has the lock.
 const LOCKED_BY_OTHER: u32 = 75;
@@ -69,6 +75,7 @@ pub(crate) struct SshHost {
     pub setup: String,
     connection: Mutex<Option<Arc<Connection>>>,
     host_key: OnceLock<String>,
+    /// Whether this run has taken the host's lock. Dropping the [`SshLock`] resets it.
     is_locked: Arc<AtomicBool>,
 }
 
@@ -132,9 +139,9 @@ impl SshHost {
     /// connection, so the run must not continue.
     async fn connection(&self) -> HostResult<Arc<Connection>> {
         let mut connection = self.connection.lock().await;
-        if let Some(present) = connection.as_ref() {
-            if !present.is_closed() {
-                return Ok(present.clone());
+        if let Some(existing_connection) = connection.as_ref() {
+            if !existing_connection.is_closed() {
+                return Ok(existing_connection.clone());
             }
             if self.is_locked.load(Ordering::Relaxed) {
                 let message =
@@ -144,8 +151,11 @@ impl SshHost {
         }
 
         let session = self.open_session().await?;
+        // After a reconnection, the key of the first session is kept.
         let _ = self.host_key.set(session.host_key().to_owned());
-        Ok(connection.insert(Arc::new(Connection::Ssh(Box::new(session)))).clone())
+        let new_connection = Arc::new(Connection::Ssh(Box::new(session)));
+        *connection = Some(new_connection.clone());
+        Ok(new_connection)
     }
 
     async fn open_session(&self) -> HostResult<SshSession> {
@@ -153,16 +163,17 @@ impl SshHost {
             return SshSession::connect(&self.address, &self.settings).await.map_err(unreachable);
         };
 
-        let first = match SshSession::connect(&self.address, preferred).await {
+        let jump_error = match SshSession::connect(&self.address, preferred).await {
             Ok(session) => return Ok(session),
             Err(error) => error,
         };
-        SshSession::connect(&self.address, &self.settings).await.map_err(|second| HostError::Unreachable {
-            message: format!("through the jump host in LOCKGATE_SSH: {first}; without it: {second}"),
-            may_pass: first.may_pass() || second.may_pass(),
+        SshSession::connect(&self.address, &self.settings).await.map_err(|direct_error| HostError::Unreachable {
+            message: format!("through the jump host in LOCKGATE_SSH: {jump_error}; without it: {direct_error}"),
+            may_pass: jump_error.may_pass() || direct_error.may_pass(),
         })
     }
 
+    /// Runs a script, and returns its output whatever its exit status is.
     async fn output(
         &self,
         script: Script,
@@ -188,6 +199,13 @@ impl SshHost {
         }
     }
 
+    /// Runs a script that has to succeed, and discards what it prints.
+    async fn execute(&self, script: Script, input: impl AsyncRead + Send + Unpin, at_most: Duration) -> HostResult {
+        self.run(script, input, at_most).await?;
+        Ok(())
+    }
+
+    /// Turns the output of a failed script into an error, with advice if sudo has refused to run it.
     fn failure(&self, output: &CommandOutput) -> HostError {
         let text = failure_text(output);
         if text.starts_with("sudo: ") || text.contains("sudo: not found") {
@@ -219,13 +237,14 @@ impl SshHost {
     /// Stops and removes the systemd units of the scheduled backup copy.
     async fn remove_copy(&self) -> HostResult {
         let script = Script::new(include_str!("../../../../ansible/roles/broker/files/remove_copy.sh"));
-        self.run(script, empty(), STOP).await.map(drop)
+        self.execute(script, empty(), STOP).await
     }
 
-    /// Runs a command of the installed `lockgate`.
-    async fn lockgate(&self, arguments: &str, at_most: Duration) -> HostResult<String> {
+    /// Runs a command of the installed `lockgate`. The time limit is [`SHORT`] plus `wait_time`, for which the command
+    /// itself may wait.
+    async fn lockgate(&self, arguments: &str, wait_time: Duration) -> HostResult<String> {
         let script = Script::new(include_str!("../scripts/lockgate.sh"));
-        self.run(script.set("url", &self.cluster_url).set("arguments", arguments), empty(), at_most + SHORT).await
+        self.run(script.set("url", &self.cluster_url).set("arguments", arguments), empty(), wait_time + SHORT).await
     }
 }
 
@@ -271,7 +290,8 @@ fn upload_target(payload: &Payload) -> String {
 #[async_trait]
 impl Host for SshHost {
     async fn connect(&self) -> HostResult {
-        self.connection().await.map(drop)
+        self.connection().await?;
+        Ok(())
     }
 
     async fn inspect(&self) -> HostResult<Inspection> {
@@ -279,11 +299,11 @@ impl Host for SshHost {
         let script = script.set("files", &planning::inspected_files().join(" "));
 
         // Connecting first keeps the time of the login out of the comparison of the clocks.
-        self.connection().await?;
-        let asked = now();
+        self.connect().await?;
+        let asked_at = now();
         let report = self.run(script, empty(), SHORT).await?;
-        let found = Inspection::parse(&report);
-        Ok(Inspection { clock_ahead: clock_ahead(found.time, asked, now()), ..found })
+        let inspection = Inspection::parse(&report);
+        Ok(Inspection { clock_ahead: clock_ahead(inspection.time, asked_at, now()), ..inspection })
     }
 
     /// Starts `lock.sh`, which holds the lock as long as heartbeats arrive on its input. Since that script does not return
@@ -296,22 +316,23 @@ impl Host for SshHost {
         let (heartbeats, input) = tokio::io::duplex(1);
         let mut lock_script = tokio::spawn(async move { connection.run(&script, &setup, input).await });
 
-        let (started_sender, started) = oneshot::channel();
+        let (started_sender, started_receiver) = oneshot::channel();
         let heartbeat = LockHeartbeat(tokio::spawn(send_heartbeats(heartbeats, started_sender)));
 
         let confirm = Script::new(include_str!("../scripts/locked.sh")).set("token", &token);
         let confirmation = async {
-            // With `MaxSessions 1`, the first script gets the connection's only session. That has to be `lock.sh`.
-            let _ = started.await;
+            // Wait until `lock.sh` has its session. With `MaxSessions 1`, `locked.sh` could otherwise take the only one.
+            let _ = started_receiver.await;
             self.run(confirm, empty(), SHORT).await
         };
         tokio::select! {
-            ended = &mut lock_script => {
-                let output = ended.map_err(|error| HostError::Failed(error.to_string()))?.map_err(unreachable)?;
+            task_result = &mut lock_script => {
+                let script_result = task_result.map_err(|error| HostError::Failed(error.to_string()))?;
+                let output = script_result.map_err(unreachable)?;
                 Err(self.lock_failure(&output))
             }
-            confirmed = confirmation => {
-                confirmed?;
+            result = confirmation => {
+                result?;
                 self.is_locked.store(true, Ordering::Relaxed);
                 Ok(Box::new(SshLock { _heartbeat: heartbeat, is_locked: self.is_locked.clone() }))
             }
@@ -325,8 +346,9 @@ impl Host for SshHost {
             return false;
         }
 
-        let Ok(mut found) = lookup_host((name, 0)).await else { return true };
-        found.all(|address| address.ip().is_loopback())
+        // SSH has not looked up this name itself. It is an alias unless it resolves to another machine.
+        let Ok(mut addresses) = lookup_host((name, 0)).await else { return true };
+        addresses.all(|address| address.ip().is_loopback())
     }
 
     async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>> {
@@ -342,7 +364,9 @@ impl Host for SshHost {
     }
 
     async fn stop_listening(&self) -> HostResult {
-        self.run(Script::new(include_str!("../scripts/listen.sh")).set("bind", ""), empty(), SHORT).await.map(drop)
+        // Without an address to bind, the script only stops the listener.
+        let script = Script::new(include_str!("../scripts/listen.sh")).set("bind", "");
+        self.execute(script, empty(), SHORT).await
     }
 
     async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>> {
@@ -359,20 +383,23 @@ impl Host for SshHost {
 
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
         let target = upload_target(payload);
-        let present = Script::new(include_str!("../scripts/uploaded.sh")).set("target", &target);
-        if self.run(present, empty(), SHORT).await?.starts_with(&payload.sha256) {
+        let checksum_script = Script::new(include_str!("../scripts/uploaded.sh")).set("target", &target);
+        let checksum_on_host = self.run(checksum_script, empty(), SHORT).await?;
+        if checksum_on_host.starts_with(&payload.sha256) {
+            // An earlier run has uploaded the same file.
             return Ok(());
         }
 
         let (packed, mode) = if payload.is_package() { ("no", "644") } else { ("yes", "755") };
         let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
         let input = CountedBytes { content: payload.upload().await, position: 0, sent };
-        self.run(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG).await.map(drop)
+        self.execute(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG).await
     }
 
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport> {
         let target = check.payload.map_or(planning::PROGRAM.to_owned(), upload_target);
         let is_package = check.payload.is_some_and(Payload::is_package);
+        // The script takes the path in one of two variables, and expects the other one to be empty.
         let (program, package) = if is_package { ("", target.as_str()) } else { (target.as_str(), "") };
 
         let script = Script::new(concat!(
@@ -398,39 +425,39 @@ impl Host for SshHost {
         let target = upload_target(payload);
         if payload.is_package() {
             let script = Script::new(include_str!("../../../../ansible/roles/broker/files/install_package.sh"));
-            return self.run(script.set("package", &target), empty(), LONG).await.map(drop);
+            return self.execute(script.set("package", &target), empty(), LONG).await;
         }
 
         let script = Script::new(include_str!("../scripts/install_program.sh")).set("staged", &target);
         let lines: String = service_files.iter().map(HostFile::line).collect();
-        self.run(script, lines.as_bytes(), SHORT).await.map(drop)
+        self.execute(script, lines.as_bytes(), SHORT).await
     }
 
     async fn write_files(&self, files: &[HostFile]) -> HostResult {
-        let data = if self.data == DEFAULT_DATA { "" } else { &self.data };
         // The units of the scheduled copy are removed separately: they have to be stopped first, and their removal must not
         // cause a restart of the broker.
-        let ends_copy = |file: &HostFile| file.content.is_none() && schedule::PATHS.contains(&&*file.path);
-        if files.iter().any(ends_copy) {
+        let is_removed_copy_file = |file: &HostFile| file.content.is_none() && schedule::PATHS.contains(&&*file.path);
+        if files.iter().any(is_removed_copy_file) {
             self.remove_copy().await?;
         }
 
-        let script = Script::new(include_str!("../scripts/write_files.sh")).set("data", data);
-        let lines: String = files.iter().filter(|file| !ends_copy(file)).map(HostFile::line).collect();
-        self.run(script, lines.as_bytes(), SHORT).await.map(drop)
+        let custom_data_folder = if self.data == DEFAULT_DATA { "" } else { &self.data };
+        let script = Script::new(include_str!("../scripts/write_files.sh")).set("data", custom_data_folder);
+        let lines: String = files.iter().filter(|file| !is_removed_copy_file(file)).map(HostFile::line).collect();
+        self.execute(script, lines.as_bytes(), SHORT).await
     }
 
     async fn start(&self) -> HostResult {
-        self.run(Script::new(include_str!("../scripts/start.sh")), empty(), SHORT).await.map(drop)
+        self.execute(Script::new(include_str!("../scripts/start.sh")), empty(), SHORT).await
     }
 
     async fn restart(&self) -> HostResult {
-        self.run(Script::new(include_str!("../scripts/restart.sh")), empty(), STOP).await.map(drop)
+        self.execute(Script::new(include_str!("../scripts/restart.sh")), empty(), STOP).await
     }
 
     async fn stop(&self) -> HostResult {
         self.remove_copy().await?;
-        self.run(Script::new(include_str!("../scripts/stop.sh")), empty(), STOP).await.map(drop)
+        self.execute(Script::new(include_str!("../scripts/stop.sh")), empty(), STOP).await
     }
 
     async fn archive(&self, action: ArchiveAction, path: &str, ready_limit: Duration) -> HostResult<String> {
@@ -458,11 +485,13 @@ impl Host for SshHost {
 
     async fn drain(&self, broker: i32, at_most: Duration) -> HostResult {
         let arguments = format!("broker drain {broker} --wait --timeout {}", at_most.as_secs().max(1));
-        self.lockgate(&arguments, at_most).await.map(drop)
+        self.lockgate(&arguments, at_most).await?;
+        Ok(())
     }
 
     async fn resume(&self, broker: i32) -> HostResult {
-        self.lockgate(&format!("broker resume {broker}"), Duration::ZERO).await.map(drop)
+        self.lockgate(&format!("broker resume {broker}"), Duration::ZERO).await?;
+        Ok(())
     }
 
     async fn balanced(&self, brokers: usize, at_most: Duration) -> HostResult<Option<String>> {
@@ -470,6 +499,7 @@ impl Host for SshHost {
         let arguments = format!("--json cluster status --wait-balanced --brokers {brokers} --timeout {seconds}");
         match self.lockgate(&arguments, at_most).await {
             Ok(_) => Ok(None),
+            // The command fails when its timeout expires, and says why the shards are not balanced.
             Err(HostError::Failed(reason)) => Ok(Some(timeout_cause(&reason).to_owned())),
             Err(error) => Err(error),
         }
@@ -477,7 +507,7 @@ impl Host for SshHost {
 
     async fn set_mark(&self, mark: Mark, is_set: bool) -> HostResult {
         let script = Script::new(include_str!("../scripts/mark.sh")).set("mark", mark.name());
-        self.run(script.set("set", if is_set { "yes" } else { "no" }), empty(), SHORT).await.map(drop)
+        self.execute(script.set("set", if is_set { "yes" } else { "no" }), empty(), SHORT).await
     }
 
     async fn log(&self, lines: u32, after: Option<&str>) -> HostResult<Vec<LogLine>> {
@@ -508,7 +538,7 @@ async fn send_heartbeats(mut pipe: DuplexStream, started: oneshot::Sender<()>) {
     }
 }
 
-/// Tells the host that this run continues, until it is dropped.
+/// The task that sends a lock's heartbeats. Dropping this aborts the task, so that the host releases the lock.
 struct LockHeartbeat(tokio::task::JoinHandle<()>);
 
 impl Drop for LockHeartbeat {
@@ -528,7 +558,7 @@ impl Drop for SshLock {
     }
 }
 
-/// Content that reports how much of it was taken.
+/// A reader of an upload's content that reports its progress to the callback `sent`.
 struct CountedBytes<'a> {
     content: Arc<[u8]>,
     position: usize,
@@ -540,7 +570,7 @@ impl AsyncRead for CountedBytes<'_> {
         let end = self.content.len().min(self.position + buffer.remaining());
         buffer.put_slice(&self.content[self.position..end]);
 
-        // Once for each percent is enough for any display.
+        // Progress is reported only when it reaches the next percent.
         let total = self.content.len();
         let percent = |position: usize| position * 100 / total.max(1);
         if percent(end) > percent(self.position) {

@@ -11,14 +11,15 @@ use super::PROBE;
 use crate::host::{LogLine, ProbeResult, Readiness};
 use crate::shell::own_output;
 
-/// A broker that has ended so often at its start will not get ready by itself.
+/// The number of automatic restarts after which a starting broker counts as failed.
 const MAX_STARTS: u32 = 5;
 /// The exit status of a broker with an invalid configuration.
 const INVALID_CONFIG: &str = "64";
 /// The exit status with which the tool `timeout` reports that the time is up.
 const TIMED_OUT: &str = "124";
 
-/// The output without what the user's shell and sudo have printed. If the script has started, sudo's messages were only warnings.
+/// Removes what the user's shell has printed, and the warnings of sudo. If the script has started, sudo has succeeded, so
+/// all of its messages are warnings.
 pub(super) fn script_output(output: CommandOutput) -> CommandOutput {
     let total_bytes = output.stdout.len();
     let stdout = own_output(output.stdout);
@@ -64,7 +65,8 @@ pub(super) fn timeout_cause(error: &str) -> &str {
 pub(super) fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
     let (name, rest) = line.split_once(' ')?;
     let (status, text) = rest.split_once(' ')?;
-    let result = match (status, text.rsplit(": ").next()?) {
+    let last_error_part = text.rsplit(": ").next()?;
+    let result = match (status, last_error_part) {
         ("0", _) => ProbeResult::Connected { greeting: text.to_owned() },
         (TIMED_OUT, _) => ProbeResult::Failed(format!("timed out after {} s", PROBE.as_secs())),
         (_, "Connection refused") => ProbeResult::Refused,
@@ -73,24 +75,26 @@ pub(super) fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
     Some((name.to_owned(), result))
 }
 
-/// Reads what `readiness.sh` prints: state and status text, exit status, number of restarts.
+/// Reads the three lines of `readiness.sh`: the unit's `state:status text`, the last exit status, and the number of restarts.
 pub(super) fn parse_readiness(text: &str) -> Readiness {
     let mut lines = text.lines();
-    let (state, status) = lines.next().unwrap_or_default().split_once(':').unwrap_or_default();
+    let (unit_state, status_text) = lines.next().unwrap_or_default().split_once(':').unwrap_or_default();
     let exit_status = lines.next().unwrap_or_default();
-    let starts = lines.next().and_then(|starts| starts.parse::<u32>().ok()).unwrap_or_default();
+    let restarts = lines.next().and_then(|line| line.parse::<u32>().ok()).unwrap_or_default();
 
-    match state {
-        "active" if ["", "ready"].contains(&status) => Readiness::Ready,
+    match unit_state {
+        "active" if status_text.is_empty() || status_text == "ready" => Readiness::Ready,
         "failed" if exit_status == INVALID_CONFIG => {
             Readiness::Failed("the broker refuses its configuration".to_owned())
         }
         "failed" => Readiness::Failed(format!("the broker exited with status {exit_status}")),
-        _ if starts >= MAX_STARTS => {
+        _ if restarts >= MAX_STARTS => {
             Readiness::Failed(format!("the broker keeps exiting, last with status {exit_status}"))
         }
-        _ if !status.is_empty() => Readiness::Waiting(status.to_owned()),
-        _ if starts > 0 => Readiness::Waiting(format!("the broker exited with status {exit_status} and is restarting")),
+        _ if !status_text.is_empty() => Readiness::Waiting(status_text.to_owned()),
+        _ if restarts > 0 => {
+            Readiness::Waiting(format!("the broker exited with status {exit_status} and is restarting"))
+        }
         _ => Readiness::Waiting("the broker is starting".to_owned()),
     }
 }
@@ -105,7 +109,7 @@ struct JournalEntry {
     message: JournalText,
 }
 
-/// Text that is not UTF-8 comes as numbers.
+/// A message in the JSON of `journalctl`: a string, or an array of bytes if it is not UTF-8.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum JournalText {
