@@ -13,17 +13,20 @@ struct Candidate {
 }
 
 impl CatalogImage {
-    /// Chooses shards for `count` new partitions of a topic, whose existing ones are in `existing`. It prefers shards
-    /// with the fewest partitions of the topic, then those with the fewest of all topics. Empty with a single broker.
-    pub fn assign_shards(&self, existing: &[u32], count: i32) -> Vec<u32> {
-        let mut own: BTreeMap<u32, usize> = BTreeMap::new();
-        for shard in existing {
-            *own.entry(*shard).or_default() += 1;
+    /// Chooses a shard for each of `count` new partitions of a topic. It prefers the shards with the fewest partitions of this
+    /// topic, and among those the one with the fewest partitions of all topics.
+    ///
+    /// `existing_shards` has the shard of each partition that the topic has already. A single broker has no shards, so its
+    /// result is empty.
+    pub fn assign_shards(&self, existing_shards: &[u32], count: i32) -> Vec<u32> {
+        let mut topic_partitions_by_shard: BTreeMap<u32, usize> = BTreeMap::new();
+        for shard in existing_shards {
+            *topic_partitions_by_shard.entry(*shard).or_default() += 1;
         }
 
         let mut candidates: BTreeSet<_> = (1..=self.data_shards)
             .map(|shard| Candidate {
-                partitions_of_topic: own.get(&shard).copied().unwrap_or(0),
+                partitions_of_topic: topic_partitions_by_shard.get(&shard).copied().unwrap_or(0),
                 all_partitions: self.shard_loads.get(&shard).copied().unwrap_or(0),
                 shard,
             })

@@ -1,6 +1,13 @@
 //! The cluster-wide settings that each broker has reported, and the features that they hold back.
 //!
-//! Both are stored as hidden broker configs, which earlier releases keep and ignore.
+//! Some settings should be equal in the config files of all brokers. Each broker stores its values in the catalog as a *report*,
+//! so that the cluster can show differences and choose the safest value.
+//!
+//! One of these settings is `hold_features`. It *holds back* the features that are new in this release: they are not activated,
+//! so a downgrade stays possible. *Finalizing* a feature ends that hold for good.
+//!
+//! The reports and the number of finalized features are stored as *hidden* broker configs, whose names start with `lockgate.`.
+//! Earlier releases keep and ignore them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +19,9 @@ use uuid::Uuid;
 use crate::CatalogRecord;
 use crate::topic_config::remembered::DefaultsSection;
 
+/// The hidden config with a broker's report is named by this prefix and the broker's address.
 const REPORT_PREFIX: &str = "lockgate.settings.";
+/// The name of the hidden config with the number of finalized features.
 const FINALIZED: &str = "lockgate.features.finalized";
 
 /// A reported value with this prefix is a checksum, because the value may be a secret.
@@ -21,6 +30,7 @@ pub const CHECKSUM_PREFIX: &str = "checksum:";
 /// The settings of one process of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsReport {
+    /// The id of the process. A restarted broker has another one.
     pub incarnation: Uuid,
     /// The number of features that its release has.
     pub features: usize,
@@ -45,7 +55,7 @@ impl SettingsReport {
     }
 }
 
-/// A time for which the brokers' settings keep data. The longest one of all brokers applies.
+/// A setting that says how long some kind of data is kept. If the brokers disagree, the longest time applies.
 #[derive(Clone, Copy, Debug)]
 pub enum Retention {
     DeletedTopics,
@@ -68,6 +78,7 @@ impl Retention {
     }
 }
 
+/// The part of the catalog's image that has the reports and the finalized features.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BrokerSettings {
     /// The last report from each address. It outlasts a short absence of its broker.
@@ -90,24 +101,34 @@ impl CatalogRecord {
 }
 
 impl BrokerSettings {
+    /// Whether the broker config with this name is one of the hidden configs that [`Self::apply`] reads.
     pub(crate) fn is_stored_in(config: &str) -> bool {
         config == FINALIZED || config.starts_with(REPORT_PREFIX)
     }
 
     /// Applies a change of a hidden broker config, which is either a broker's report or the number of finalized features.
     pub(crate) fn apply(&mut self, config: &str, value: Option<&str>) {
-        let Some(address) = config.strip_prefix(REPORT_PREFIX) else {
-            let count = value.and_then(|count| count.parse().ok()).unwrap_or(0);
-            self.finalized = self.finalized.max(count);
-            return;
-        };
+        match config.strip_prefix(REPORT_PREFIX) {
+            Some(address) => self.apply_report(address, value),
+            None => self.apply_finalized_count(value),
+        }
+    }
 
+    /// Raises the number of finalized features. It never decreases.
+    fn apply_finalized_count(&mut self, value: Option<&str>) {
+        let count = value.and_then(|count| count.parse().ok()).unwrap_or(0);
+        self.finalized = self.finalized.max(count);
+    }
+
+    /// Stores a broker's report. A missing or unreadable value removes the report.
+    fn apply_report(&mut self, address: &str, value: Option<&str>) {
         match value.and_then(|value| serde_json::from_str(value).ok()) {
             Some(report) => self.reports.insert(address.to_owned(), report),
             None => self.reports.remove(address),
         };
     }
 
+    /// The records that rebuild this part of the image.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let reports = self.reports.iter().map(|(address, report)| CatalogRecord::settings_of(address, Some(report)));
         let finalized = (self.finalized > 0).then(|| CatalogRecord::finalized(self.finalized));
@@ -131,23 +152,27 @@ impl BrokerSettings {
     }
 
     /// The longest of this broker's own value and the reported ones, in the unit of the setting.
-    pub fn longest(&self, retention: Retention, own: u64) -> u64 {
-        let reported = self.reports.values().filter_map(|report| report.values.get(retention.setting())?.parse().ok());
-        reported.fold(own, u64::max)
+    pub fn longest(&self, retention: Retention, own_value: u64) -> u64 {
+        let reported_values =
+            self.reports.values().filter_map(|report| report.values.get(retention.setting())?.parse().ok());
+        reported_values.fold(own_value, u64::max)
     }
 
     /// Whether the setting `hold_features` can hold this feature back.
     pub fn awaits_finalization(&self, feature: Feature) -> bool {
-        feature as usize >= self.finalized && feature.is_new()
+        // A feature's number is its position in `Feature::ALL`, and features are finalized in that order.
+        let is_finalized = (feature as usize) < self.finalized;
+        !is_finalized && feature.is_new()
     }
 
-    /// Whether the setting of any broker holds this feature back, unless it is active already.
+    /// Whether any broker holds this feature back with `hold_features`. That has no effect on a feature that is active already.
     pub fn holds(&self, feature: Feature) -> bool {
         self.awaits_finalization(feature)
             && self.reports.values().any(|report| report.values.contains_key("hold_features"))
     }
 
-    /// All values of the settings that differ. `is_present` tells whether a process is still registered.
+    /// Lists each value of the settings on which the brokers disagree, with the brokers that have the value.
+    /// `is_present` tells whether the broker process with an incarnation id is still registered.
     pub fn differences(&self, is_present: impl Fn(Uuid) -> bool) -> Vec<SettingValue> {
         let settings: BTreeSet<_> = self.reports.values().flat_map(|report| report.values.keys()).collect();
         let mut differences = Vec::new();
@@ -157,7 +182,8 @@ impl BrokerSettings {
                 let absence = if is_present(report.incarnation) { "" } else { " (absent)" };
                 brokers_by_value.entry(report.values.get(setting)).or_default().push(format!("{address}{absence}"));
             }
-            if brokers_by_value.len() == 1 {
+            let all_brokers_agree = brokers_by_value.len() == 1;
+            if all_brokers_agree {
                 continue;
             }
 

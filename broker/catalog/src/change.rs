@@ -1,7 +1,12 @@
 //! Changes the catalog from any broker, whichever one leads it.
 //!
-//! The broker decides on the change by its own image. If that was not the newest one, the leader refuses the change,
-//! and the broker decides again.
+//! The caller supplies a function that *decides* on the change: it reads an image of the catalog, and returns either the records
+//! to write or a refusal. There are three cases:
+//!
+//! - A single broker commits the records itself.
+//! - So does the controller of a cluster, which is the catalog's *leader*.
+//! - Any other broker is a *follower*. It decides with its own image, and *proposes* the records to the leader. If that image was
+//!   not the newest one, the leader rejects the proposal, and the follower decides again with a newer image.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -24,7 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// interrupted.
 const NEWER_IMAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the records of a change, unless it is refused.
+/// Decides on a change. It returns the records to write, or `Err(())` for a refusal, whose reason [`Catalog::change`] keeps.
 type Decide<'a> = &'a mut (dyn FnMut(&CatalogImage) -> Result<Vec<CatalogRecord>, ()> + Send);
 
 impl Catalog {
@@ -58,22 +63,29 @@ impl Catalog {
     /// Runs the attempts of a change. It is boxed and not generic, so that it is compiled once for all changes.
     fn store_change<'a>(&'a self, decide: Decide<'a>) -> BoxFuture<'a, Result<(), ChangeError<()>>> {
         Box::pin(async move {
-            // A single broker has no controller to ask: it leads its own catalog until that is closed.
             let Some(controller) = &self.controller else {
-                let no_controller = || CatalogError::NoController("the catalog is closed".to_owned());
-                let leader = self.leader().ok_or_else(|| ChangeError::Catalog(no_controller()))?;
-                return self.change_as_leader(&leader, decide).await.map_err(|failed| match failed {
-                    CommitError::Refused(reason) => ChangeError::Refused(reason),
-                    CommitError::NotLeader => ChangeError::Catalog(no_controller()),
-                    CommitError::Catalog(error) => ChangeError::Catalog(error),
-                });
+                return self.change_as_single_broker(decide).await;
             };
 
-            let changed = timeout(CHANGE_TIMEOUT, self.change_in_cluster(&**controller, decide)).await;
-            changed.unwrap_or_else(|_| Err(ChangeError::Catalog(CatalogError::Unknown("timed out".to_owned()))))
+            match timeout(CHANGE_TIMEOUT, self.change_in_cluster(controller.as_ref(), decide)).await {
+                Ok(outcome) => outcome,
+                Err(_elapsed) => Err(ChangeError::Catalog(CatalogError::Unknown("timed out".to_owned()))),
+            }
         })
     }
 
+    /// Makes the change on a single broker, which leads its own catalog until the catalog is closed.
+    async fn change_as_single_broker(&self, decide: Decide<'_>) -> Result<(), ChangeError<()>> {
+        let closed_error = || ChangeError::Catalog(CatalogError::NoController("the catalog is closed".to_owned()));
+        let leader = self.leader().ok_or_else(closed_error)?;
+        self.change_as_leader(&leader, decide).await.map_err(|error| match error {
+            CommitError::Refused(reason) => ChangeError::Refused(reason),
+            CommitError::NotLeader => closed_error(),
+            CommitError::Catalog(error) => ChangeError::Catalog(error),
+        })
+    }
+
+    /// Makes the change as leader or follower, and retries for up to [`CONTROLLER_TIMEOUT`] while there is no controller.
     async fn change_in_cluster(
         &self,
         controller: &dyn ControllerClient,
@@ -100,11 +112,12 @@ impl Catalog {
 
     /// Makes the change as the catalog's leader.
     async fn change_as_leader(&self, leader: &CatalogLeader, decide: Decide<'_>) -> Result<(), CommitError<()>> {
-        let decide = |image: &CatalogImage| {
+        let decide_batch = |image: &CatalogImage| {
             let records = decide(image).map_err(CommitError::Refused)?;
             CatalogBatch::encode(records).map_err(CommitError::Catalog)
         };
-        self.commit(leader, decide).await.map(drop)
+        self.commit(leader, decide_batch).await?;
+        Ok(())
     }
 
     /// Proposes the change to the leader.
@@ -116,7 +129,7 @@ impl Catalog {
         controller: &dyn ControllerClient,
         decide: Decide<'_>,
     ) -> Result<(), AttemptError> {
-        let mut turn = Some(self.proposal_turn.lock().await);
+        let mut turn_guard = Some(self.proposal_turn.lock().await);
         while !self.leads() {
             if !self.is_usable() {
                 return Err(AttemptError::NoController("this broker has not read the catalog yet".to_owned()));
@@ -130,14 +143,14 @@ impl Catalog {
             }
 
             let proposal = CatalogProposal { version: image.version, records: batch.into_encoded() };
-            let mut proposing = pin!(controller.propose(proposal));
+            let mut pending_answer = pin!(controller.propose(proposal));
             let answer = tokio::select! {
                 biased;
-                answer = &mut proposing => answer,
-                // A newer image has arrived, so the next change can be decided.
+                answer = &mut pending_answer => answer,
                 () = self.wait_until_version(image.version + 1) => {
-                    turn = None;
-                    proposing.await
+                    // A newer image has arrived. Release the lock, so that the next change is decided with that image.
+                    turn_guard = None;
+                    pending_answer.await
                 }
             };
 
@@ -148,8 +161,8 @@ impl Catalog {
                 }
                 Err(ProposeError::Outdated(_)) => {
                     // Another change came first. Take the turn again, and wait for the image that has that change.
-                    if turn.is_none() {
-                        turn = Some(self.proposal_turn.lock().await);
+                    if turn_guard.is_none() {
+                        turn_guard = Some(self.proposal_turn.lock().await);
                     }
                     let deadline = Instant::now() + NEWER_IMAGE_TIMEOUT;
                     let _ = timeout_at(deadline, self.wait_until_version(image.version + 1)).await;
@@ -159,20 +172,20 @@ impl Catalog {
             }
         }
 
-        drop(turn);
+        drop(turn_guard);
         Err(AttemptError::NoController("this broker has just become controller".to_owned()))
     }
 
     /// Waits until this broker's image has this version or a later one.
     async fn wait_until_version(&self, version: u64) {
-        // The sender lives as long as the catalog.
+        // The wait cannot fail, because the channel's sender lives as long as the catalog.
         let _ = self.watch().wait_for(|newest| *newest >= version).await;
     }
 }
 
 /// Why an attempt to make a change failed.
 enum AttemptError {
-    /// The error of the whole change.
+    /// The change fails with this error, and is not retried.
     Final(ChangeError<()>),
     /// Nothing was changed. The change is retried.
     NoController(String),
@@ -185,8 +198,8 @@ impl AttemptError {
 }
 
 impl From<CommitError<()>> for AttemptError {
-    fn from(failed: CommitError<()>) -> Self {
-        match failed {
+    fn from(error: CommitError<()>) -> Self {
+        match error {
             CommitError::Refused(reason) => Self::Final(ChangeError::Refused(reason)),
             CommitError::NotLeader => Self::NoController("this broker has just stopped leading the catalog".to_owned()),
             CommitError::Catalog(error) => Self::catalog(error),

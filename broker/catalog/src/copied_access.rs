@@ -1,4 +1,7 @@
-//! The ACLs, quotas and users that mirrors have created. Any other change of one makes it this cluster's own.
+//! Tracks which ACLs, quotas and users a mirror has copied from another cluster.
+//!
+//! The image lists these *copies* in `copied_access`, and mirrors keep them equal to their source. If anyone but a mirror changes
+//! a copy, it is removed from that list: it is then this cluster's own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +12,7 @@ use crate::acl::AclBinding;
 use crate::quota::QuotaEntity;
 use crate::{CatalogImage, CatalogRecord};
 
+/// Something that a mirror can copy: one ACL, all quotas of an entity, or all credentials of a user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessItem {
@@ -58,6 +62,7 @@ impl AccessItem {
                 CatalogRecord::UserCredential { user, mechanism, .. } => {
                     Some(CatalogRecord::UserCredentialDeleted { user, mechanism })
                 }
+                // `records` returns no other kinds.
                 _ => None,
             })
             .collect()
@@ -90,11 +95,13 @@ impl CatalogImage {
             }
             _ => return,
         };
+        // Look first, because `make_mut` clones a map that other images share.
         if self.copied_access.contains_key(&item) {
             Arc::make_mut(&mut self.copied_access).remove(&item);
         }
     }
 
+    /// The records that rebuild the list of copies.
     pub(crate) fn copied_access_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let copies = self.copied_access.iter();
         copies.map(|(item, id)| CatalogRecord::AccessCopied { item: item.clone(), source_cluster_id: id.clone() })

@@ -1,7 +1,11 @@
 //! The feed of catalog changes from the leader to the other brokers.
 //!
-//! The leader has no queue per follower, only the newest changes for all of them. A follower that is too far behind
-//! gets the whole catalog.
+//! The leader is the broker that writes the catalog's log, and the others are its followers. A follower subscribes with the
+//! version that it has ([`Catalog::feed`]), and applies each update that it receives ([`Catalog::apply`]). An update leads from one
+//! version, its *base*, to a later one.
+//!
+//! The leader has no queue per follower, only one history of the newest changes. A follower that is further behind than the
+//! history gets a *snapshot*: an update without a base that has the whole catalog.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,6 +29,7 @@ const KEPT_BYTES: usize = 4 << 20;
 pub(super) struct UpdateHistory {
     /// Each change with its base: the version of the image that it applies to.
     updates: VecDeque<(u64, CatalogUpdate)>,
+    /// The size of the records of all `updates`.
     bytes: usize,
 }
 
@@ -41,15 +46,15 @@ impl UpdateHistory {
         }
     }
 
-    /// Removes all changes, because those that led to the current image are not known.
+    /// Removes all changes. The leader does so after it has reread its log, because the history may then have a gap.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
 
     /// The change that begins at this version.
     fn update_after(&self, version: u64) -> Option<&CatalogUpdate> {
-        let at = self.updates.binary_search_by_key(&version, |(base, _)| *base).ok()?;
-        self.updates.get(at).map(|(_, update)| update)
+        let index = self.updates.binary_search_by_key(&version, |(base, _)| *base).ok()?;
+        self.updates.get(index).map(|(_, update)| update)
     }
 }
 
@@ -69,12 +74,14 @@ enum NextUpdate {
 struct FeedFollower {
     catalog: Arc<Catalog>,
     leader: Arc<CatalogLeader>,
+    /// Signals each version that the leader publishes.
     versions: watch::Receiver<u64>,
     /// The follower's version; `None` if it has no catalog.
     version: Option<u64>,
 }
 
 impl FeedFollower {
+    /// Waits for the follower's next update. `None` ends the feed: this broker has stopped leading, or cannot encode a snapshot.
     async fn next(&mut self) -> Option<CatalogUpdate> {
         loop {
             if self.leader.stop.is_cancelled() {
@@ -102,7 +109,7 @@ impl FeedFollower {
     }
 
     fn next_update(&self) -> NextUpdate {
-        // The history is locked while an image is published, so that both match.
+        // The leader holds this lock while it publishes an image. So the image that is read here matches the history.
         let history = self.leader.history.lock();
         let image = self.catalog.image();
         match self.version {
@@ -116,6 +123,7 @@ impl FeedFollower {
     }
 }
 
+/// Encodes the whole image as an update. If that fails, it logs the error and returns `None`.
 fn snapshot_update(image: &CatalogImage) -> Option<CatalogUpdate> {
     match CatalogBatch::encode(image.snapshot()) {
         Ok(batch) => Some(CatalogUpdate { base: None, version: image.version, records: batch.into_encoded() }),
@@ -127,11 +135,11 @@ fn snapshot_update(image: &CatalogImage) -> Option<CatalogUpdate> {
 }
 
 impl Catalog {
-    /// The changes after the follower's version `from`. They begin with the whole catalog if that is 0 or too old. The
-    /// stream ends when this broker stops leading.
-    pub fn feed(self: &Arc<Self>, from: u64) -> BoxStream<'static, CatalogUpdate> {
+    /// Streams the changes after `follower_version`. If that version is 0 or older than the history, the stream begins with a
+    /// snapshot. It ends when this broker stops leading.
+    pub fn feed(self: &Arc<Self>, follower_version: u64) -> BoxStream<'static, CatalogUpdate> {
         let Some(leader) = self.leader() else { return stream::empty().boxed() };
-        let version = (from > 0).then_some(from);
+        let version = (follower_version > 0).then_some(follower_version);
         let follower = FeedFollower { catalog: Arc::clone(self), leader, versions: self.watch(), version };
         stream::unfold(follower, |mut follower| async move {
             let update = follower.next().await?;

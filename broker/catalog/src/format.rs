@@ -1,11 +1,15 @@
 //! The catalog's part in the activation of [`Feature`]s: the stored format, and the requests for features at their first use.
+//!
+//! A *format* is a numbered version of the stored data, and includes all earlier ones. A *request* is a hidden broker config
+//! that asks all brokers to activate a feature, because a client wants to use it.
 
 use lockgate_common::features::{Activation, Feature};
 
 use super::{CatalogImage, CatalogRecord};
 
 impl CatalogRecord {
-    /// The record that switches to a feature's format, for good. Earlier releases stop at it.
+    /// The record that switches to a feature's format, for good. Earlier releases cannot read past this record.
+    /// Returns `None` for a feature without a format.
     pub fn format_of(feature: Feature) -> Option<Self> {
         match feature.format()? {
             5 => Some(Self::Format5),
@@ -19,7 +23,7 @@ impl CatalogRecord {
         }
     }
 
-    /// The record that asks all brokers for a feature, or withdraws that.
+    /// The record that stores or withdraws the request for a feature. Returns `None` unless first use activates the feature.
     pub fn request_for(feature: Feature, is_requested: bool) -> Option<Self> {
         let Activation::FirstUse(name) = feature.activation() else { return None };
         Some(Self::BrokerConfig { name: name.to_owned(), value: is_requested.then(|| "true".to_owned()) })
@@ -28,7 +32,10 @@ impl CatalogRecord {
 
 /// The feature that a hidden broker config with this name asks for.
 pub(crate) fn requested_by(config: &str) -> Option<Feature> {
-    Feature::ALL.iter().copied().find(|one| matches!(one.activation(), Activation::FirstUse(name) if name == config))
+    Feature::ALL
+        .iter()
+        .copied()
+        .find(|feature| matches!(feature.activation(), Activation::FirstUse(name) if name == config))
 }
 
 impl CatalogImage {
@@ -37,12 +44,18 @@ impl CatalogImage {
         feature.format().is_some_and(|format| format <= self.format)
     }
 
+    /// The features that stored data may use.
     pub fn stored_features(&self) -> impl Iterator<Item = Feature> {
         Feature::ALL.iter().copied().filter(|feature| self.has_format(*feature))
     }
 
+    /// The records that rebuild the format and the requests.
     pub(crate) fn format_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
-        let requests = self.requested_features.iter().filter_map(|one| CatalogRecord::request_for(*one, true));
+        let is_requested = true;
+        let requests = self
+            .requested_features
+            .iter()
+            .filter_map(move |feature| CatalogRecord::request_for(*feature, is_requested));
         self.stored_features().filter_map(CatalogRecord::format_of).chain(requests)
     }
 }

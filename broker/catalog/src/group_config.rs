@@ -1,5 +1,7 @@
-//! Configs of groups, under Kafka's names: of groups with the consumer protocol (KIP-848), in which the broker sets the members'
-//! timeouts, of [share groups](super::share_config) and of [streams groups](super::streams_config).
+//! The configs that can be set for a group, under Kafka's names, and the checks that involve several of them.
+//!
+//! They apply to three kinds of groups: consumer groups with the protocol of KIP-848, in which the broker sets the members'
+//! timeouts, [share groups](super::share_config), and [streams groups](super::streams_config).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,7 +16,7 @@ const MAX_LAG: &str = "alert.max.lag.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const ASSIGNOR_OFFLOAD: &str = "share.assignor.offload.enable";
-/// The configs that are described only if a group sets them, because Kafka hides them or does not have them.
+/// The configs that DescribeConfigs lists only if a group sets them, because Kafka hides them or does not have them.
 pub const DESCRIBED_IF_SET: [&str; 8] = [
     MAX_LAG,
     ASSIGNOR_OFFLOAD,
@@ -26,9 +28,10 @@ pub const DESCRIBED_IF_SET: [&str; 8] = [
     streams_config::WARMUP_REPLICAS,
 ];
 
+/// The largest value of a config of type `Int`.
 const INT: i64 = i32::MAX as i64;
 
-/// Every group config, by name.
+/// Every group config, sorted by name. `broker_name` is the broker config with the default, or empty if there is none.
 pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
     ConfigDefinition {
         name: MAX_LAG,
@@ -261,21 +264,22 @@ pub fn find(name: &str) -> Option<&'static ConfigDefinition> {
     GROUP_CONFIGS.iter().find(|config| config.name == name)
 }
 
-/// The greatest lag that the group's owner accepts, if there is one.
+/// The lag above which an alert fires for the group. Returns `None` if the group has not set one, or has set it to 0.
 pub fn max_lag(group: &str, image: &CatalogImage) -> Option<Duration> {
-    match image.group_configs.get(group)?.get(MAX_LAG)?.trim().parse().ok()? {
+    let value = image.group_configs.get(group)?.get(MAX_LAG)?;
+    match value.trim().parse().ok()? {
         0 => None,
         milliseconds => Some(Duration::from_millis(milliseconds)),
     }
 }
 
-/// The values of the config file under the names of group configs, without those that are Kafka's defaults.
-pub fn from_file(settings: GroupTimes, share: &ShareGroupSettings) -> BTreeMap<String, String> {
+/// Converts the config file's group settings to group configs. It omits values that equal the defaults of [`GROUP_CONFIGS`].
+pub fn from_file(consumer_times: GroupTimes, share_settings: &ShareGroupSettings) -> BTreeMap<String, String> {
     let consumer_values = [
-        (HEARTBEAT_INTERVAL, settings.heartbeat_interval.as_millis()),
-        (SESSION_TIMEOUT, settings.session_timeout.as_millis()),
+        (HEARTBEAT_INTERVAL, consumer_times.heartbeat_interval.as_millis()),
+        (SESSION_TIMEOUT, consumer_times.session_timeout.as_millis()),
     ];
-    let share_values = share.bounded().map(|bounded| (bounded.name, u128::from(bounded.default)));
+    let share_values = share_settings.bounded().map(|config| (config.name, u128::from(config.default)));
 
     consumer_values
         .into_iter()
@@ -293,7 +297,7 @@ pub struct GroupTimes {
 }
 
 impl GroupTimes {
-    /// These defaults, replaced by the group's own configs.
+    /// The times that apply to a consumer group: those that its configs set, and otherwise the defaults in `self`.
     pub fn of(self, group: &str, image: &CatalogImage) -> Self {
         match image.group_configs.get(group) {
             Some(configs) => self.with(configs),
@@ -301,26 +305,35 @@ impl GroupTimes {
         }
     }
 
+    /// Overrides these times with those that a consumer group's configs set.
     fn with(self, configs: &BTreeMap<String, String>) -> Self {
-        let own = |name: &str| configs.get(name).and_then(|value| value.trim().parse().ok()).map(Duration::from_millis);
+        let configured_time =
+            |name: &str| configs.get(name).and_then(|value| value.trim().parse().ok()).map(Duration::from_millis);
         Self {
-            session_timeout: own(SESSION_TIMEOUT).unwrap_or(self.session_timeout),
-            heartbeat_interval: own(HEARTBEAT_INTERVAL).unwrap_or(self.heartbeat_interval),
+            session_timeout: configured_time(SESSION_TIMEOUT).unwrap_or(self.session_timeout),
+            heartbeat_interval: configured_time(HEARTBEAT_INTERVAL).unwrap_or(self.heartbeat_interval),
         }
     }
 
-    /// Checks that the session timeout is longer than the heartbeat interval, and within `allowed` (milliseconds) if that is
-    /// given. `prefix`, such as `consumer`, completes the names of the configs in messages.
-    fn validate(self, prefix: &str, allowed: Option<&RangeInclusive<u64>>) -> Result<(), String> {
-        let name = format!("{prefix}.session.timeout.ms");
-        let session = self.session_timeout.as_millis() as u64;
-        if let Some(allowed) = allowed
-            && !allowed.contains(&session)
-        {
-            return Err(format!("{name} must be from {} to {}, but it is {session}", allowed.start(), allowed.end()));
+    /// Checks that the session timeout is within `allowed_ms`. `prefix`, such as `consumer`, starts the config's name in the error.
+    fn validate_session_bounds(self, prefix: &str, allowed_ms: &RangeInclusive<u64>) -> Result<(), String> {
+        let session_ms = self.session_timeout.as_millis() as u64;
+        if !allowed_ms.contains(&session_ms) {
+            let name = format!("{prefix}.session.timeout.ms");
+            return Err(format!(
+                "{name} must be from {} to {}, but it is {session_ms}",
+                allowed_ms.start(),
+                allowed_ms.end()
+            ));
         }
+        Ok(())
+    }
 
+    /// Checks that the session timeout is longer than the heartbeat interval. `prefix` starts the configs' names in the error.
+    fn validate(self, prefix: &str) -> Result<(), String> {
         if self.heartbeat_interval >= self.session_timeout {
+            let name = format!("{prefix}.session.timeout.ms");
+            let session = self.session_timeout.as_millis() as u64;
             let interval = self.heartbeat_interval.as_millis();
             return Err(format!("{name} ({session}) must be greater than {prefix}.heartbeat.interval.ms ({interval})"));
         }
@@ -335,31 +348,42 @@ pub fn validate_together(
     image: &CatalogImage,
     session_timeouts: RangeInclusive<u64>,
 ) -> Result<(), String> {
+    let consumer_times = defaults.with(configs);
     // The bounds apply only to a timeout that the group sets itself.
-    let if_set = |name| configs.contains_key(name).then_some(&session_timeouts);
-    defaults.with(configs).validate("consumer", if_set(SESSION_TIMEOUT))?;
+    if configs.contains_key(SESSION_TIMEOUT) {
+        consumer_times.validate_session_bounds("consumer", &session_timeouts)?;
+    }
+    consumer_times.validate("consumer")?;
 
-    let streams = StreamsConfig::new(Some(configs), &image.broker_configs);
-    streams.times.validate("streams", if_set(streams_config::SESSION_TIMEOUT))
+    let streams_times = StreamsConfig::new(Some(configs), &image.broker_configs).times;
+    if configs.contains_key(streams_config::SESSION_TIMEOUT) {
+        streams_times.validate_session_bounds("streams", &session_timeouts)?;
+    }
+    streams_times.validate("streams")
 }
 
 /// Checks new broker configs as the defaults of streams groups. Each group is checked too, because it may set only one of
 /// session timeout and heartbeat interval, and take the other from the defaults.
 pub fn validate_streams_defaults(
-    broker: &BTreeMap<String, String>,
+    new_broker_configs: &BTreeMap<String, String>,
     image: &CatalogImage,
     session_timeouts: RangeInclusive<u64>,
 ) -> Result<(), String> {
-    let times = StreamsConfig::new(None, broker).times;
-    if times == StreamsConfig::new(None, &image.broker_configs).times {
+    let no_group_configs = None;
+    let new_defaults = StreamsConfig::new(no_group_configs, new_broker_configs).times;
+    let old_defaults = StreamsConfig::new(no_group_configs, &image.broker_configs).times;
+    if new_defaults == old_defaults {
         return Ok(());
     }
 
-    let allowed = broker.contains_key("group.streams.session.timeout.ms").then_some(&session_timeouts);
-    times.validate("group.streams", allowed)?;
+    if new_broker_configs.contains_key("group.streams.session.timeout.ms") {
+        new_defaults.validate_session_bounds("group.streams", &session_timeouts)?;
+    }
+    new_defaults.validate("group.streams")?;
+
     for (group, configs) in image.group_configs.iter() {
-        let times = StreamsConfig::new(Some(configs), broker).times;
-        times.validate("streams", None).map_err(|why| format!("in group '{group}', {why}"))?;
+        let times = StreamsConfig::new(Some(configs), new_broker_configs).times;
+        times.validate("streams").map_err(|why| format!("in group '{group}', {why}"))?;
     }
     Ok(())
 }

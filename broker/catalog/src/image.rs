@@ -1,4 +1,10 @@
 //! The catalog's content at one version, like Kafka's `MetadataImage`. A published image never changes.
+//!
+//! [`CatalogImage::apply`] builds an image from the records of the catalog's log, and [`CatalogImage::snapshot`] turns it back
+//! into records.
+//!
+//! A *shard* is a database that stores many partitions of a cluster. A *mirror* copies topics from another cluster. A *retained*
+//! topic is a deleted one that can still be restored, until it is *purged*.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -39,7 +45,7 @@ pub struct Topic {
     /// The topic's origin, if a mirror fills the topic or has filled it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Box<TopicMirror>>,
-    /// The principal whose usage includes this topic's partitions. Earlier releases ignore the field.
+    /// The principal against whose limit this topic's partitions count. Earlier releases ignore the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<Box<str>>,
 }
@@ -90,12 +96,12 @@ pub struct CatalogImage {
     /// Number of partitions in each shard. Shards without partitions are absent.
     pub shard_loads: Arc<BTreeMap<u32, i64>>,
     pub topic_names: Arc<HashMap<Uuid, TopicName>>,
-    /// The last deleted topics of a cluster, oldest first. Shards delete the records of these topics, but never those
-    /// of topics that are unknown: the catalog itself could be damaged.
+    /// The last deleted topics of a cluster, oldest first. A shard deletes a topic's records only if the topic is listed here.
+    /// It is not enough that a topic is missing from `topics`, because the catalog itself could be damaged.
     pub deleted_topics: Arc<VecDeque<Uuid>>,
     /// Deleted topics in their grace period. They become part of `deleted_topics` when they are purged.
     pub retained: Arc<BTreeMap<Uuid, RetainedTopic>>,
-    /// See [`Self::former_topics`].
+    /// For each name, the retained or restored topics that were deleted under it: their ids and deletion times (ms).
     pub former_names: Arc<BTreeMap<TopicName, BTreeMap<Uuid, i64>>>,
     pub acls: Arc<Acls>,
     pub users: Arc<BTreeMap<String, Arc<UserCredentials>>>,
@@ -109,17 +115,18 @@ pub struct CatalogImage {
     /// The first producer id that is not allocated yet.
     pub next_producer_id: i64,
     pub schema_ids: SchemaIds,
-    /// The highest format that a record has switched to; 0 before format 5.
+    /// The version of the cluster's stored data. It is 0 before format 5, which is the first that has a catalog record.
     pub format: u8,
-    /// The features that requests are waiting for, and that all brokers are asked to activate.
+    /// The features that all brokers are asked to activate, because a client's request needs them.
     pub requested_features: Vec<Feature>,
     pub moves: Moves,
     pub mirrors: Arc<BTreeMap<String, Arc<Mirror>>>,
     /// When each mirror last reached its source. This is not part of `mirrors`, because it changes regularly.
     pub mirror_contacts: Arc<BTreeMap<Uuid, i64>>,
-    /// The source cluster of each ACL, quota and user that mirrors follow. An entry outlives its mirror, so that the
-    /// next mirror keeps following the item.
+    /// The ACLs, quotas and users that mirrors have copied, each with the id of its source cluster. An entry outlives its
+    /// mirror, so that the next mirror keeps the item up to date.
     pub copied_access: Arc<BTreeMap<AccessItem, String>>,
+    /// The cluster's last restore from a restore point, if there was one.
     pub restored: Option<Restored>,
     pub namespaces: Arc<Namespaces>,
 }
@@ -140,7 +147,9 @@ impl CatalogImage {
 
     /// Applies a record. One that deletes an unknown object changes nothing.
     pub fn apply(&mut self, record: &CatalogRecord) {
+        // An ACL, quota or user that the record changes no longer counts as a mirror's copy.
         self.forget_copy(record);
+
         match record {
             CatalogRecord::SnapshotStart => *self = Self { version: self.version, ..Self::default() },
             CatalogRecord::SnapshotEnd => {}
@@ -195,31 +204,36 @@ impl CatalogImage {
     fn insert_topic(&mut self, topic: &Topic) {
         Arc::make_mut(&mut self.topic_names).insert(topic.id, topic.name.clone());
         let topic = Arc::new(self.moves.with_current_shards(topic));
-        let mut before = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), topic.clone());
-        if before.is_none() {
+        let mut previous_topic = Arc::make_mut(&mut self.topics).insert(topic.name.clone(), topic.clone());
+        if previous_topic.is_none() {
             // The record may restore a deleted topic, whose partitions are counted already.
-            before = self.take_retained(topic.id);
+            previous_topic = self.take_retained(topic.id);
         }
-        self.count_partitions(before.as_deref(), Some(&topic));
+        self.count_partitions(previous_topic.as_deref(), Some(&topic));
     }
 
-    /// Updates the partition counts of the cluster and its shards for a change of a topic. `None` means that it does not exist.
+    /// Updates the partition counts of the cluster and its shards for a change of a topic. `before` is `None` for a new topic,
+    /// and `after` is `None` for a deleted one.
     pub(crate) fn count_partitions(&mut self, before: Option<&Topic>, after: Option<&Topic>) {
-        self.count_shards(before.map_or(&[], |topic| &topic.shards), after.map_or(&[], |topic| &topic.shards));
-        let count = |topic: Option<&Topic>| topic.map_or(0, |topic| i64::from(topic.partitions));
-        self.partitions += count(after) - count(before);
+        let shards_before: &[u32] = before.map_or(&[], |topic| &topic.shards);
+        let shards_after: &[u32] = after.map_or(&[], |topic| &topic.shards);
+        self.count_shards(shards_before, shards_after);
+
+        let partitions_before = before.map_or(0, |topic| i64::from(topic.partitions));
+        let partitions_after = after.map_or(0, |topic| i64::from(topic.partitions));
+        self.partitions += partitions_after - partitions_before;
     }
 
     fn delete_topic(&mut self, id: Uuid) {
-        let deleted = self.take_topic(id);
-        self.count_partitions(deleted.as_deref(), None);
+        let deleted_topic = self.take_topic(id);
+        self.count_partitions(deleted_topic.as_deref(), None);
         self.moves.forget_topic(id);
         self.forget_former_names(id);
 
-        let shards_may_have_records = match deleted {
+        let shards_may_have_records = match deleted_topic {
             // A topic without shards is that of a single broker, which deletes the records together with the topic.
             Some(topic) => !topic.shards.is_empty(),
-            // Snapshots store `deleted_topics` as deletions of unknown topics.
+            // A snapshot stores each entry of `deleted_topics` as the deletion of an unknown topic, so list the id again.
             None => true,
         };
         if shards_may_have_records {
@@ -237,7 +251,10 @@ impl CatalogImage {
         }
     }
 
-    /// Some state is stored as hidden broker configs, which earlier releases keep and ignore. It has its own fields here.
+    /// Sets a broker config, or removes it if `value` is `None`.
+    ///
+    /// Some internal state is stored as hidden broker configs, because earlier releases keep and ignore those. Such a config
+    /// goes to its own field of the image instead of `broker_configs`.
     fn set_broker_config(&mut self, name: &str, value: Option<&str>) {
         if name == schema_ids::CONFIG_NAME {
             self.schema_ids.apply(value);
@@ -339,7 +356,7 @@ impl CatalogImage {
         }
 
         records.extend(self.copied_access_snapshot());
-        records.extend(self.namespaces.iter().map(|one| CatalogRecord::Namespace(Box::new(one.clone()))));
+        records.extend(self.namespaces.iter().map(|namespace| CatalogRecord::Namespace(Box::new(namespace.clone()))));
         records.push(CatalogRecord::SnapshotEnd);
         records
     }

@@ -1,6 +1,14 @@
 //! The catalog's leader: the broker that owns the log. It stores changes one after the other, its own and those that
 //! other brokers propose.
 //!
+//! A *commit* has these steps:
+//!
+//! 1. Lock the log's writer. If the outcome of an earlier append is unknown, read the log again.
+//! 2. *Decide*: the caller's function reads the newest image, and returns the records of the change or refuses it.
+//! 3. Append the records to the log.
+//! 4. *Publish* the new image, so that this broker's readers and the followers' feed see it.
+//! 5. Wait until the other brokers have applied the change. Meanwhile, replace the log by a snapshot if it has grown long.
+//!
 //! After [`Catalog::stop_leading`] nothing is published any more, even if a write is still in progress.
 
 use std::sync::Arc;
@@ -13,12 +21,13 @@ use tokio_util::sync::CancellationToken;
 use super::batch::CatalogBatch;
 use super::feed::UpdateHistory;
 use super::replication::{CatalogProposal, ProposeError, VersionBarrier};
-use super::writer::CatalogLogWriter;
+use super::writer::{CatalogLogWriter, WrittenSnapshot};
 use super::{Catalog, CatalogError, CatalogImage, CatalogLog};
 
 /// The state of this broker while it leads the catalog.
 pub(super) struct CatalogLeader {
     writer: tokio::sync::Mutex<CatalogLogWriter>,
+    /// Waits until the other brokers have applied a version.
     barrier: Arc<dyn VersionBarrier>,
     /// The newest changes, for followers. The lock is held while an image is published, so that both always match.
     pub(super) history: Mutex<UpdateHistory>,
@@ -46,7 +55,7 @@ impl CatalogLeader {
         })
     }
 
-    /// Returns `None` if this broker stops leading first.
+    /// Waits for the writer's lock. Returns `None` if this broker stops leading first.
     async fn lock_writer(&self) -> Option<MutexGuard<'_, CatalogLogWriter>> {
         tokio::select! {
             biased;
@@ -55,7 +64,7 @@ impl CatalogLeader {
         }
     }
 
-    /// Waits for `work` while this broker leads.
+    /// Waits for `work`. If this broker stops leading first, it drops `work` and returns an error.
     async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Result<T, CatalogError> {
         tokio::select! {
             biased;
@@ -77,11 +86,12 @@ impl Catalog {
     /// Returns the errors of the log, `Behind` if the log ends before this broker's version, and `Unknown` if
     /// [`Self::stop_leading`] was called meanwhile.
     pub async fn lead(&self, log: Box<dyn CatalogLog>, barrier: Arc<dyn VersionBarrier>) -> Result<u64, CatalogError> {
-        let term = self.role.lock().term;
+        // The term increases when leadership ends, so it reveals a call of `stop_leading` while the log is read.
+        let term_at_start = self.role.lock().term;
         let (writer, image) = CatalogLogWriter::open(log).await?;
 
         let mut role = self.role.lock();
-        if role.term != term {
+        if role.term != term_at_start {
             return Err(stopped_leading_error());
         }
         self.check_version(&image)?;
@@ -114,10 +124,14 @@ impl Catalog {
     /// Returns `NoController` if this broker does not lead, or cannot decode the records.
     pub async fn propose(self: &Arc<Self>, proposal: CatalogProposal) -> Result<u64, ProposeError> {
         let catalog = Arc::clone(self);
-        let accepted = tokio::spawn(async move { catalog.accept_proposal(proposal).await }).await;
-        accepted.unwrap_or_else(|error| Err(ProposeError::Unknown(CatalogError::Unknown(error.to_string()))))
+        let task = tokio::spawn(async move { catalog.accept_proposal(proposal).await });
+        match task.await {
+            Ok(outcome) => outcome,
+            Err(join_error) => Err(ProposeError::Unknown(CatalogError::Unknown(join_error.to_string()))),
+        }
     }
 
+    /// Commits a proposal if it is based on the newest image.
     async fn accept_proposal(&self, proposal: CatalogProposal) -> Result<u64, ProposeError> {
         let no_controller = |reason: &str| ProposeError::NoController(reason.to_owned());
         let leader = self.leader().ok_or_else(|| no_controller("this broker does not lead the catalog"))?;
@@ -126,9 +140,8 @@ impl Catalog {
         let decide = |image: &CatalogImage| {
             if image.version == proposal.version { Ok(batch) } else { Err(CommitError::Refused(image.version)) }
         };
-        let committed = self.commit(&leader, decide).await;
-        committed.map_err(|failed| match failed {
-            CommitError::Refused(newest) => ProposeError::Outdated(newest),
+        self.commit(&leader, decide).await.map_err(|error| match error {
+            CommitError::Refused(newest_version) => ProposeError::Outdated(newest_version),
             CommitError::NotLeader => no_controller("this broker has just stopped leading the catalog"),
             CommitError::Catalog(error) => ProposeError::Unknown(error),
         })
@@ -146,25 +159,29 @@ impl Catalog {
             self.reread(leader, &mut writer).await.map_err(CommitError::Catalog)?;
         }
 
-        let current = self.image();
-        let batch = decide(&current)?;
+        let current_image = self.image();
+        let batch = decide(&current_image)?;
         if batch.is_empty() {
-            return Ok(current.version);
+            return Ok(current_image.version);
         }
 
-        let mut next = CatalogImage::clone(&current);
-        batch.apply(&mut next);
-        let written = leader.while_leading(writer.append(batch.encoded().to_vec())).await;
-        next.version = written.flatten().map_err(CommitError::Catalog)?;
-        let version = next.version;
-        self.publish_as_leader(leader, current.version, next, batch.into_encoded()).map_err(CommitError::Catalog)?;
+        let mut next_image = CatalogImage::clone(&current_image);
+        batch.apply(&mut next_image);
+        let append = writer.append(batch.encoded().to_vec());
+        let version = leader.while_leading(append).await.flatten().map_err(CommitError::Catalog)?;
+        next_image.version = version;
+        self.publish_as_leader(leader, current_image.version, next_image, batch.into_encoded())
+            .map_err(CommitError::Catalog)?;
 
-        // `shorten_log` takes the writer's lock and releases it when it returns. So the next change can begin while this one
-        // still waits for the other brokers.
-        let applied =
-            async { tokio::join!(leader.barrier.wait_until_applied(version), self.shorten_log(leader, writer)) };
-        leader.while_leading(applied).await.map_err(CommitError::Catalog)?;
+        leader.while_leading(self.finish_commit(leader, writer, version)).await.map_err(CommitError::Catalog)?;
         Ok(version)
+    }
+
+    /// Waits until the other brokers have applied `version`, and meanwhile shortens the log if needed.
+    ///
+    /// `shorten_log` releases the writer's lock when it returns. So the next change can begin while this one still waits.
+    async fn finish_commit(&self, leader: &CatalogLeader, writer: MutexGuard<'_, CatalogLogWriter>, version: u64) {
+        tokio::join!(leader.barrier.wait_until_applied(version), self.shorten_log(leader, writer));
     }
 
     /// Reads the log again after an append with an unknown outcome.
@@ -176,10 +193,12 @@ impl Catalog {
             return Err(stopped_leading_error());
         }
         if let Err(error) = self.check_version(&image) {
+            // The image is not published, so the next change has to read the log again.
             writer.stale = true;
             return Err(error);
         }
 
+        // The log may have a change that the history lacks. Without a history, followers that are behind get a snapshot.
         let mut history = leader.history.lock();
         history.clear();
         self.publish(image);
@@ -197,30 +216,31 @@ impl Catalog {
         }
     }
 
+    /// Appends a snapshot of `image` to the log, and deletes the records before it.
     async fn snapshot(
         &self,
         leader: &CatalogLeader,
         writer: &mut CatalogLogWriter,
         image: &CatalogImage,
     ) -> Result<(), CatalogError> {
-        let written = leader.while_leading(writer.snapshot(image)).await?;
-        // A part of the snapshot may be in the log, so that the image's version is not the log's end any more.
-        if written.is_err() {
+        let append_result = leader.while_leading(writer.snapshot(image)).await?;
+        if append_result.is_err() {
+            // A part of the snapshot may be in the log, beyond the image's version. So the next change has to read the log again.
             writer.stale = true;
         }
-        let (version, start_offset) = written?;
+        let WrittenSnapshot { start_offset, version } = append_result?;
 
         // The snapshot advances the version without changing the content, so followers get an update without records.
-        let unchanged = CatalogImage { version, ..CatalogImage::clone(image) };
-        self.publish_as_leader(leader, image.version, unchanged, Vec::new())?;
+        let next_image = CatalogImage { version, ..CatalogImage::clone(image) };
+        self.publish_as_leader(leader, image.version, next_image, Vec::new())?;
         leader.while_leading(writer.forget_before(start_offset, version)).await?
     }
 
-    /// Publishes a stored change, unless this broker has stopped leading.
+    /// Publishes a stored change, unless this broker has stopped leading. `records` lead from `base_version` to `image`.
     fn publish_as_leader(
         &self,
         leader: &CatalogLeader,
-        base: u64,
+        base_version: u64,
         image: CatalogImage,
         records: Vec<Bytes>,
     ) -> Result<(), CatalogError> {
@@ -230,14 +250,17 @@ impl Catalog {
         }
 
         let mut history = leader.history.lock();
-        history.push(base, image.version, records);
+        history.push(base_version, image.version, records);
         self.publish(image);
         Ok(())
     }
 
     /// Refuses an image that is older than this broker's.
-    fn check_version(&self, read: &CatalogImage) -> Result<(), CatalogError> {
-        let applied = self.image().version;
-        if read.version < applied { Err(CatalogError::Behind { log: read.version, applied }) } else { Ok(()) }
+    fn check_version(&self, image_from_log: &CatalogImage) -> Result<(), CatalogError> {
+        let applied_version = self.image().version;
+        if image_from_log.version < applied_version {
+            return Err(CatalogError::Behind { log: image_from_log.version, applied: applied_version });
+        }
+        Ok(())
     }
 }

@@ -1,11 +1,13 @@
 //! The catalog: topics, configs, ACLs, users, quotas and producer-id blocks. One image in memory, changed by an ordered
 //! log of records, like Kafka's metadata log.
 //!
-//! A change is decided by the newest image, appended as one atomic batch, and published when it is durable.
+//! A change is checked against the newest image and appended as one atomic batch. When it is durable, the resulting image is
+//! *published*: it replaces the one that readers get.
 //! [`CatalogLog`] hides where the log is stored.
 //!
-//! In a cluster, one broker owns the log: the controller. The others follow its [feed](Catalog::feed) and propose their
-//! changes to it. A version of the image is an offset of the log, so it means the same on every broker.
+//! The broker that owns the log is the catalog's *leader*. In a cluster, that is the controller. The other brokers follow its
+//! [feed](Catalog::feed) and propose their changes to it. A version of the image is an offset of the log, so it means the same on
+//! every broker.
 
 pub mod acl;
 mod assign;
@@ -139,12 +141,14 @@ struct CatalogRole {
 }
 
 impl CatalogRole {
+    /// Begins a term as leader, after ending the previous one.
     fn begin(&mut self, leader: Arc<CatalogLeader>) {
         self.end();
         self.leader = Some(leader);
         self.usable = true;
     }
 
+    /// Ends the current term, and cancels the work of its leader.
     fn end(&mut self) {
         self.term += 1;
         if let Some(leader) = self.leader.take() {
@@ -152,6 +156,7 @@ impl CatalogRole {
         }
     }
 
+    /// Whether `leader` belongs to the current term, and not to one that has ended.
     fn is(&self, leader: &CatalogLeader) -> bool {
         self.leader.as_deref().is_some_and(|current| std::ptr::eq(current, leader))
     }
@@ -161,7 +166,8 @@ impl Catalog {
     /// The catalog of a single broker: reads the whole log and leads.
     pub async fn load(log: Box<dyn CatalogLog>) -> Result<Arc<Self>, CatalogError> {
         let (writer, image) = CatalogLogWriter::open(log).await?;
-        let catalog = Self::new(None);
+        let no_controller = None;
+        let catalog = Self::new(no_controller);
         catalog.role.lock().begin(CatalogLeader::new(writer, Arc::new(NoFollowers)));
         catalog.publish(image);
         Ok(Arc::new(catalog))

@@ -2,6 +2,10 @@
 //!
 //! A *mirror* copies topics from another cluster, its *source*. The copies refuse producers until a *promotion*, which first waits
 //! for all records of the source, or a *failover*, which does not. A *sealed* topic gets no records at all.
+//!
+//! A topic's *origin* is its [`TopicMirror`], which has its source and its state. A promotion leads through the states `Mirroring`,
+//! `Promoting`, `Sealed` and `Ended`. A mirror usually creates its topics, but it can also *adopt* an existing topic, and append
+//! to the records that the topic has.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +32,7 @@ pub struct Mirror {
     pub state: MirrorState,
     /// Topics that were promoted or failed over, by their names at the source. They are not mirrored again if their copy is deleted.
     pub released: BTreeSet<String>,
-    /// What the controller has last found at the source.
+    /// The problems and warnings of the controller's last check of the source.
     #[serde(default, skip_serializing_if = "is_default")]
     pub findings: Findings,
     /// Whether the mirror's promotion goes on although there are problems.
@@ -56,11 +60,14 @@ impl Findings {
 }
 
 impl Mirror {
-    /// The time at which the mirror stops. If it stops at offsets, partitions without one stop at the mirror's creation.
+    /// The time at which the mirror stops copying; `None` if it does not stop. If only stop offsets are given, the mirror's
+    /// creation time applies to the partitions that have no stop offset.
     pub fn stop_at_ms(&self) -> Option<i64> {
+        let has_stop_offsets = !self.spec.stop_at_offsets.is_empty();
         match self.spec.stop_at_ms {
-            None if !self.spec.stop_at_offsets.is_empty() => Some(self.created_ms),
-            time => time,
+            Some(stop_ms) => Some(stop_ms),
+            None if has_stop_offsets => Some(self.created_ms),
+            None => None,
         }
     }
 
@@ -73,19 +80,21 @@ impl Mirror {
         CatalogRecord::Mirror(Box::new(self))
     }
 
-    /// The records that cancel the mirror's promotions and set it to `state`, which has to be one that keeps the secrets.
+    /// The records that cancel the promotions of the mirror's topics, and set the mirror to `state`. That must not be a final
+    /// state, because this function does not clear the secrets.
     pub fn cancel_records(&self, image: &CatalogImage, state: MirrorState) -> Vec<CatalogRecord> {
-        let promoting = [TopicMirrorState::Promoting, TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted }];
+        let promotion_states =
+            [TopicMirrorState::Promoting, TopicMirrorState::Sealed { outcome: MirrorOutcome::Promoted }];
         let mut records = Vec::new();
         for (topic, origin) in image.topics_of_mirror(self.id) {
-            if promoting.contains(&origin.state) {
+            if promotion_states.contains(&origin.state) {
                 records.push(CatalogRecord::Topic(topic.with_mirror_state(TopicMirrorState::Mirroring)));
             }
         }
 
-        let changed = Self { state, ..self.clone() };
-        if changed != *self {
-            records.push(changed.into_record());
+        let updated_mirror = Self { state, ..self.clone() };
+        if updated_mirror != *self {
+            records.push(updated_mirror.into_record());
         }
         records
     }
@@ -101,21 +110,21 @@ pub struct TopicMirror {
     /// The topic's id at the source; `None` if the source has no topic ids.
     pub source_id: Option<Uuid>,
     pub state: TopicMirrorState,
-    /// Where each partition ended when the mirror continued in an existing topic. Records below that are the topic's own.
+    /// The end offset of each partition when the mirror adopted the topic. The mirror has not written the records below it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub adopted_ends: Vec<i64>,
-    /// The local topic that this one replaces, because it could not be continued in place.
+    /// The local topic that this one replaces, because the mirror could not adopt it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diverged: Option<DivergedTopic>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub history: CopyHistory,
 }
 
-/// What has happened to a mirrored topic. Each flaw is stored before mirroring continues past it.
+/// What has happened to a mirrored topic. If the copy misses something, that is stored here before mirroring continues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CopyHistory {
-    /// When the topic was created; 0 if it is continued in place, or an earlier release has created it.
+    /// When the mirror created the topic; 0 if the topic was adopted, or an earlier release has created it.
     pub began_ms: i64,
     /// Offsets that the source deleted before they were copied, and when that was last noticed.
     pub lost: Option<(OffsetRange, i64)>,
@@ -142,7 +151,7 @@ impl TopicMirror {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TopicMirrorState {
-    /// An existing topic is sealed while a mirror checks whether it can continue in it. If not, it gets `previous` back.
+    /// An existing topic is sealed while a mirror checks whether it can adopt it. If not, the topic gets its `previous` origin back.
     Adopting { previous: Option<Box<TopicMirror>> },
     #[default]
     Mirroring,
@@ -150,9 +159,9 @@ pub enum TopicMirrorState {
     Promoting,
     /// The topic cannot be mirrored any further, and is sealed until a failover.
     Stopped { reason: String },
-    /// Nothing is appended, so that the ends of the partitions can be recorded.
+    /// Nothing is appended, so that the end offsets of the partitions can be recorded.
     Sealed { outcome: MirrorOutcome },
-    /// The topic is writable. `ends` has one past the last mirrored offset of each partition that it had then.
+    /// Mirroring ended at `at_ms`, and the topic is writable. `ends` has the end offset of each partition at that time.
     Ended { outcome: MirrorOutcome, ends: Vec<i64>, at_ms: i64 },
 }
 
@@ -171,12 +180,12 @@ pub enum MirrorOutcome {
 }
 
 impl Topic {
-    /// The topic's origin, as long as it refuses producers.
+    /// The topic's origin, unless mirroring has ended. While there is one, the topic refuses producers.
     pub fn active_mirror(&self) -> Option<&TopicMirror> {
         self.mirror.as_deref().filter(|origin| !matches!(origin.state, TopicMirrorState::Ended { .. }))
     }
 
-    /// The log settings of the partitions of a topic that is not internal, without a journal.
+    /// The log settings of this topic's partitions. `internal` and `journaled` are false; a caller that needs them sets them.
     pub fn log_config(&self, defaults: &TopicDefaults) -> LogConfig {
         let mode = match self.active_mirror() {
             Some(origin) => {

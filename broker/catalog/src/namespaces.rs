@@ -1,4 +1,9 @@
 //! Namespaces as the catalog stores them, and which names and ACLs belong to one.
+//!
+//! A *namespace* is a name prefix with owners and limits. It contains the topics, groups, transactional ids and schema registry
+//! subjects whose names start with the prefix. It may have a second prefix for its dead letter topics.
+//!
+//! A subject named `TOPIC-key` or `TOPIC-value` is an exception: it belongs to the namespace of that topic.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -25,7 +30,8 @@ pub struct StoredNamespace {
     pub owners_may_purge: bool,
 }
 
-/// All namespaces of a cluster. No prefix of a namespace or of its dead letter topics begins with one of another namespace.
+/// All namespaces of a cluster. They do not overlap: no prefix of one namespace starts with a prefix of another, dead letter
+/// prefixes included.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Namespaces {
     by_prefix: BTreeMap<String, Arc<StoredNamespace>>,
@@ -41,19 +47,23 @@ pub fn topic_of_subject(subject: &str) -> Option<&str> {
 /// Finds the namespace whose prefix the name starts with. Prefixes do not overlap, so the only candidate is the greatest prefix
 /// that does not sort after the name.
 fn find<'a>(map: &'a BTreeMap<String, Arc<StoredNamespace>>, name: &str) -> Option<&'a StoredNamespace> {
-    let (prefix, found) = map.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
-    name.starts_with(prefix).then_some(found)
+    let (prefix, namespace) = map.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
+    name.starts_with(prefix).then_some(namespace)
 }
 
 /// Whether a prefix of subjects also matches a subject of a topic whose name is shorter than the namespace's prefix.
 /// For example, `orders-` matches `orders-value`, which belongs to the topic `orders`.
 fn matches_shorter_topic(subject_prefix: &str, namespace_prefix: &str) -> bool {
-    namespace_prefix.char_indices().any(|(length, _)| {
-        SUBJECT_SUFFIXES.iter().any(|suffix| {
-            let subject = format!("{}{suffix}", &namespace_prefix[..length]);
-            subject.starts_with(subject_prefix) && topic_of_subject(&subject).is_some()
-        })
-    })
+    for (length, _) in namespace_prefix.char_indices() {
+        let shorter_topic = &namespace_prefix[..length];
+        for suffix in SUBJECT_SUFFIXES {
+            let subject = format!("{shorter_topic}{suffix}");
+            if subject.starts_with(subject_prefix) && topic_of_subject(&subject).is_some() {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 impl Namespaces {
@@ -69,6 +79,7 @@ impl Namespaces {
         self.by_prefix.get(prefix).map(AsRef::as_ref)
     }
 
+    /// The namespace that contains a resource, if there is one.
     pub fn of(&self, resource: ResourceType, name: &str) -> Option<&StoredNamespace> {
         if self.is_empty() {
             return None;
@@ -86,15 +97,18 @@ impl Namespaces {
     pub fn of_acl(&self, acl: &AclBinding) -> Option<&StoredNamespace> {
         let name = acl.resource_name.as_str();
         let namespace = self.of(acl.resource_type, name)?;
-        if acl.resource_type != ResourceType::Subject || acl.pattern_type != PatternType::Prefixed {
+        let is_subject_prefix = acl.resource_type == ResourceType::Subject && acl.pattern_type == PatternType::Prefixed;
+        if !is_subject_prefix {
             return Some(namespace);
         }
 
+        // A prefix of subjects may also match subjects that belong to topics outside of the namespace.
         let prefix = &namespace.spec.prefix;
         let is_inside = name.starts_with(prefix) && !matches_shorter_topic(name, prefix);
         is_inside.then_some(namespace)
     }
 
+    /// Adds a namespace, or replaces the one with the same prefix.
     pub fn insert(&mut self, namespace: &StoredNamespace) {
         self.remove(&namespace.spec.prefix);
         let namespace = Arc::new(namespace.clone());
@@ -105,15 +119,15 @@ impl Namespaces {
     }
 
     pub(crate) fn remove(&mut self, prefix: &str) {
-        if let Some(removed) = self.by_prefix.remove(prefix)
-            && let Some(dead_letters) = &removed.dead_letter_prefix
-        {
-            self.by_dead_letter_prefix.remove(dead_letters);
+        let Some(namespace) = self.by_prefix.remove(prefix) else { return };
+        if let Some(dead_letter_prefix) = &namespace.dead_letter_prefix {
+            self.by_dead_letter_prefix.remove(dead_letter_prefix);
         }
     }
 }
 
 impl StoredNamespace {
+    /// The prefixes of the namespace's topics. No topic matches more than one of them.
     pub fn topic_prefixes(&self) -> impl Iterator<Item = &str> {
         // Leave out a dead letter prefix that the main prefix covers, such as `dlq.dlq` in the namespace `dlq`.
         let dead_letters = self.dead_letter_prefix.as_deref().filter(|prefix| !prefix.starts_with(&self.spec.prefix));
@@ -126,8 +140,9 @@ impl StoredNamespace {
 
     pub fn topics<'a>(&'a self, image: &'a CatalogImage) -> impl Iterator<Item = &'a Arc<Topic>> {
         self.topic_prefixes().flat_map(|prefix| {
-            let from = image.topics.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-            from.take_while(move |(name, _)| name.as_str().starts_with(prefix)).map(|(_, topic)| topic)
+            // Topics are sorted by name, so those with the prefix are adjacent.
+            let topics_from_prefix = image.topics.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+            topics_from_prefix.take_while(move |(name, _)| name.as_str().starts_with(prefix)).map(|(_, topic)| topic)
         })
     }
 

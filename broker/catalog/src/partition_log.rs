@@ -47,9 +47,9 @@ impl CatalogLog for PartitionCatalogLog {
                 records.into_iter().map(|value| NewRecord { key: None, value: Some(value), timestamp }).collect();
 
             let partition = self.logs.get(CATALOG_PARTITION).map_err(log_error)?;
-            let mut appended = partition.append_records(&records).map_err(log_error)?;
-            appended.wait_until_durable().await.map_err(log_error)?;
-            Ok(appended.base_offset)
+            let mut pending_append = partition.append_records(&records).map_err(log_error)?;
+            pending_append.wait_until_durable().await.map_err(log_error)?;
+            Ok(pending_append.base_offset)
         })
     }
 
@@ -59,40 +59,49 @@ impl CatalogLog for PartitionCatalogLog {
             let bounds = partition.bounds();
 
             // Waits until all records are durable: the image must not have any that a crash could lose.
-            let mut durable = partition.watch();
-            let is_durable =
-                durable.wait_for(|durable| durable.end >= bounds.log_end || durable.failed.is_some()).await;
-            if is_durable.is_ok_and(|durable| durable.failed.is_none()) {
-                return read_from(&partition, bounds).await;
+            let mut durability = partition.watch();
+            let wait_result = durability.wait_for(|state| state.end >= bounds.log_end || state.failed.is_some()).await;
+            let is_durable = wait_result.is_ok_and(|state| state.failed.is_none());
+            if !is_durable {
+                return Err(log_error(LogError::NotLeader));
             }
-            Err(log_error(LogError::NotLeader))
+
+            read_from(&partition, bounds).await
         })
     }
 
     fn forget_before(&self, offset: i64) -> BoxFuture<'_, Result<(), CatalogError>> {
         Box::pin(async move {
             let partition = self.logs.get(CATALOG_PARTITION).map_err(log_error)?;
-            partition.delete_records(offset).await.map(|_| ()).map_err(log_error)
+            partition.delete_records(offset).await.map_err(log_error)?;
+            Ok(())
         })
     }
 }
 
+/// Reads the partition from its log start offset to its end. Returns the offset and the value of each record.
 async fn read_from(partition: &Partition, bounds: LogBounds) -> Result<Vec<(i64, Bytes)>, CatalogError> {
-    let mut found = Vec::new();
-    let mut from = bounds.log_start;
-    while from < bounds.log_end {
-        let slice = partition.read_to_log_end(from, READ_BYTES).await.map_err(log_error)?;
+    let mut entries = Vec::new();
+    let mut next_offset = bounds.log_start;
+    while next_offset < bounds.log_end {
+        let slice = partition.read_to_log_end(next_offset, READ_BYTES).await.map_err(log_error)?;
         if slice.is_empty() {
             break;
         }
-        from = slice.next_offset;
+        next_offset = slice.next_offset;
 
         let batches = read_slice(slice).await.map_err(|error| log_error(error.into()))?;
         let records = read_records(batches).map_err(log_error)?;
-        let wanted = records.into_iter().filter(|record| record.offset >= bounds.log_start);
-        found.extend(wanted.filter_map(|record| Some((record.offset, record.value?))));
+        for record in records {
+            // The first batch may begin with deleted records, below the log start offset.
+            if record.offset >= bounds.log_start
+                && let Some(value) = record.value
+            {
+                entries.push((record.offset, value));
+            }
+        }
     }
-    Ok(found)
+    Ok(entries)
 }
 
 fn log_error(error: LogError) -> CatalogError {

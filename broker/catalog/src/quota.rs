@@ -30,7 +30,8 @@ impl EntityType {
     }
 }
 
-/// The clients that a quota applies to. Each type occurs at most once; `None` is its default entity.
+/// The clients that a quota applies to, such as `user=alice,client-id=app`. A name of `None` is Kafka's `<default>`: it stands
+/// for every user, client id or address that has no quota of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct QuotaEntity(pub BTreeMap<EntityType, Option<String>>);

@@ -1,4 +1,7 @@
 //! The records of the catalog's log. Each is a JSON object; several records form an atomic batch.
+//!
+//! A *format* is a numbered version of the cluster's stored data. A release that does not know a format cannot decode the record
+//! that switches to it, and so stops before it misreads any data.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -77,7 +80,7 @@ pub enum CatalogRecord {
     /// The cluster has switched to format 6, for good: partitions can move. It includes format 5.
     #[serde(rename = "format-6")]
     Format6,
-    /// The intent to move a partition, or a change of what follows that move.
+    /// Starts a move of a partition to another shard. For a running move, it replaces the move that is queued behind it.
     MoveStarted(PartitionMove),
     /// Where a partition is. It completes the move with the placement's number.
     PartitionPlaced {
@@ -126,9 +129,10 @@ pub enum CatalogRecord {
 /// The last restore in the history of this cluster. Since format 10.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
+    /// The restore point that the cluster was restored from.
     pub point: String,
     pub at_ms: i64,
-    /// Transactional producers with lower ids may have gone on after the point, and are fenced.
+    /// Transactional producers with lower ids are fenced, because they may have written more after the restore point was taken.
     pub producer_ids_below: i64,
 }
 

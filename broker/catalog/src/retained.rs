@@ -28,7 +28,8 @@ pub struct RetainedTopic {
     pub deletion: TopicDeletion,
 }
 
-/// An alias for a topic's id where formats and messages have only a name: in keys of offsets and in requests for markers.
+/// A topic's id in the form of a name, `#ID`. It identifies the topic where there is only a field for a name: in the keys of
+/// committed offsets, and in requests for transaction markers.
 pub fn id_alias(id: Uuid) -> Arc<str> {
     format!("{ALIAS_PREFIX}{id}").into()
 }
@@ -38,7 +39,7 @@ pub fn parse_id_alias(name: &str) -> Option<Uuid> {
 }
 
 impl CatalogImage {
-    /// A topic that has partitions: one that exists, or a retained one.
+    /// Finds a live or a retained topic.
     pub fn stored_topic(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.topic_by_id(id).or_else(|| Some(&self.retained.get(&id)?.topic))
     }
@@ -60,10 +61,11 @@ impl CatalogImage {
         Some(Arc::make_mut(topic))
     }
 
+    /// Turns a topic into a retained one, and remembers the name that it had.
     pub(crate) fn retain_topic(&mut self, topic: &Topic, deletion: &TopicDeletion) {
-        let before = self.take_topic(topic.id);
+        let previous_topic = self.take_topic(topic.id);
         let topic = Arc::new(self.moves.with_current_shards(topic));
-        self.count_partitions(before.as_deref(), Some(&topic));
+        self.count_partitions(previous_topic.as_deref(), Some(&topic));
         self.add_former_name(&topic.name, topic.id, deletion.deleted_ms);
         Arc::make_mut(&mut self.retained).insert(topic.id, RetainedTopic { topic, deletion: deletion.clone() });
     }
@@ -78,8 +80,9 @@ impl CatalogImage {
         Arc::make_mut(&mut self.topics).remove(&name)
     }
 
+    /// Removes and returns a retained topic. The caller has to update the partition counts.
     pub(crate) fn take_retained(&mut self, id: Uuid) -> Option<Arc<Topic>> {
-        // Readers compare the map's address, so it is copied only if it changes.
+        // Look first, because `make_mut` clones a shared map, and readers take a new address of the map for a change.
         if !self.retained.contains_key(&id) {
             return None;
         }

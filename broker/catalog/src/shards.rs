@@ -21,14 +21,14 @@ impl Topic {
 impl Catalog {
     /// Adds data shards until there are `count`. Shards are never removed.
     pub async fn add_data_shards(&self, count: u32) -> Result<(), CatalogError> {
-        let changed = self.change(|image| {
-            let is_added = image.data_shards < count;
-            let records = if is_added { vec![CatalogRecord::DataShards { count }] } else { Vec::new() };
-            Ok::<_, Infallible>((records, is_added))
+        let change = self.change(|image| {
+            let adds_shards = image.data_shards < count;
+            let records = if adds_shards { vec![CatalogRecord::DataShards { count }] } else { Vec::new() };
+            Ok::<_, Infallible>((records, adds_shards))
         });
 
-        let is_added = changed.await.map_err(|ChangeError::Catalog(error)| error)?;
-        if is_added {
+        let has_added_shards = change.await.map_err(|ChangeError::Catalog(error)| error)?;
+        if has_added_shards {
             tracing::info!(count, "data shards added");
         }
         Ok(())
@@ -58,7 +58,7 @@ impl CatalogImage {
         partitions
     }
 
-    /// Updates the number of partitions of each shard, with the shards of some partitions before and after a change.
+    /// Updates the number of partitions in each shard. `before` and `after` have the shard of each partition that a change affects.
     pub(super) fn count_shards(&mut self, before: &[u32], after: &[u32]) {
         if before == after {
             return;

@@ -41,11 +41,18 @@ impl<'a> StreamsConfig<'a> {
         Self::new(image.group_configs.get(group), &image.broker_configs)
     }
 
-    pub(crate) fn new(configs: Option<&'a BTreeMap<String, String>>, broker: &'a BTreeMap<String, String>) -> Self {
+    /// Takes each value from the group's configs, or else from the broker configs, or else from the built-in default.
+    pub(crate) fn new(
+        group_configs: Option<&'a BTreeMap<String, String>>,
+        broker_configs: &'a BTreeMap<String, String>,
+    ) -> Self {
         let text = |name: &str| {
             let Some(config) = group_config::find(name) else { return "" };
-            let own = configs.and_then(|configs| configs.get(name));
-            own.or_else(|| broker.get(config.broker_name)).map_or(config.default, |value| value.trim())
+            let group_value = group_configs.and_then(|configs| configs.get(name));
+            match group_value.or_else(|| broker_configs.get(config.broker_name)) {
+                Some(value) => value.trim(),
+                None => config.default,
+            }
         };
         let time = |name| Duration::from_millis(text(name).parse().unwrap_or_default());
 

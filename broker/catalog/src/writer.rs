@@ -1,4 +1,7 @@
 //! Writes the catalog's log, replays it, and replaces it by snapshots. Only the catalog's leader has a writer.
+//!
+//! A *snapshot* is a run of records that rebuilds the whole image. It is appended like any change, and the records before it can
+//! then be deleted. A *version* is one past the offset of the last record that an image includes.
 
 use bytes::Bytes;
 
@@ -9,6 +12,14 @@ use super::{CatalogError, CatalogImage, CatalogLog, CatalogRecord};
 const SNAPSHOT_SLACK: usize = 20_000;
 /// Records per atomic batch of a snapshot, to limit the size of batches.
 const SNAPSHOT_BATCH: usize = 1_000;
+
+/// Where a snapshot is in the log.
+pub(super) struct WrittenSnapshot {
+    /// The offset of the snapshot's first record.
+    pub(super) start_offset: i64,
+    /// One past the offset of its last record.
+    pub(super) version: u64,
+}
 
 /// The log, and what its writer knows of it.
 pub(super) struct CatalogLogWriter {
@@ -27,8 +38,8 @@ impl CatalogLogWriter {
 
     /// Reads the whole log again.
     pub(super) async fn reread(&mut self) -> Result<CatalogImage, CatalogError> {
-        let (image, records) = replay(self.log.as_ref()).await?;
-        self.records_in_log = records;
+        let (image, records_in_log) = replay(self.log.as_ref()).await?;
+        self.records_in_log = records_in_log;
         self.stale = false;
         Ok(image)
     }
@@ -46,7 +57,7 @@ impl CatalogLogWriter {
 
     /// Whether the log has many more records than the image needs.
     pub(super) fn is_long(&self, image: &CatalogImage) -> bool {
-        let needed = image.topics.len()
+        let needed_records = image.topics.len()
             + image.acls.len()
             + image.users.len()
             + image.broker_configs.len()
@@ -56,27 +67,28 @@ impl CatalogLogWriter {
             + image.former_names.values().map(|ids| ids.len()).sum::<usize>()
             + image.quotas.values().map(|values| values.len()).sum::<usize>()
             + image.moves.record_count();
-        self.records_in_log >= needed * 2 + SNAPSHOT_SLACK
+        self.records_in_log >= needed_records * 2 + SNAPSHOT_SLACK
     }
 
-    /// Appends a snapshot of the image. Returns its version, and its first offset, where the log may begin.
-    pub(super) async fn snapshot(&mut self, image: &CatalogImage) -> Result<(u64, i64), CatalogError> {
+    /// Appends a snapshot of the image, in several batches.
+    pub(super) async fn snapshot(&mut self, image: &CatalogImage) -> Result<WrittenSnapshot, CatalogError> {
         let records = image.snapshot();
-        let mut start = image.version;
+        let mut start_offset = image.version;
         let mut version = image.version;
-        for (number, batch) in records.chunks(SNAPSHOT_BATCH).enumerate() {
-            version = self.append(CatalogBatch::encode(batch.to_vec())?.into_encoded()).await?;
-            if number == 0 {
-                start = version - batch.len() as u64;
+        for (index, batch) in records.chunks(SNAPSHOT_BATCH).enumerate() {
+            let encoded_records = CatalogBatch::encode(batch.to_vec())?.into_encoded();
+            version = self.append(encoded_records).await?;
+            if index == 0 {
+                start_offset = version - batch.len() as u64;
             }
         }
-        Ok((version, start as i64))
+        Ok(WrittenSnapshot { start_offset: start_offset as i64, version })
     }
 
-    /// Deletes the records before a snapshot, with the results of [`Self::snapshot`].
-    pub(super) async fn forget_before(&mut self, start: i64, version: u64) -> Result<(), CatalogError> {
-        self.log.forget_before(start).await?;
-        self.records_in_log = version.saturating_sub(start as u64) as usize;
+    /// Deletes the records before the [`WrittenSnapshot`] with this start offset and version.
+    pub(super) async fn forget_before(&mut self, start_offset: i64, version: u64) -> Result<(), CatalogError> {
+        self.log.forget_before(start_offset).await?;
+        self.records_in_log = version.saturating_sub(start_offset as u64) as usize;
         Ok(())
     }
 }
@@ -86,21 +98,21 @@ impl CatalogLogWriter {
 /// The start of a snapshot normally resets the image. If the snapshot was interrupted, its start is skipped: the records before
 /// it still exist, and its own records only repeat them.
 async fn replay(log: &dyn CatalogLog) -> Result<(CatalogImage, usize), CatalogError> {
-    let stored = log.read().await?;
-    let count = stored.len();
+    let encoded_records = log.read().await?;
+    let count = encoded_records.len();
     let mut records = Vec::with_capacity(count);
-    for (offset, bytes) in stored {
+    for (offset, bytes) in encoded_records {
         let record: CatalogRecord = serde_json::from_slice(&bytes)
             .map_err(|error| CatalogError::Damaged { offset, reason: error.to_string() })?;
         records.push((offset, record));
     }
 
-    let last_end = records.iter().rposition(|(_, record)| *record == CatalogRecord::SnapshotEnd);
+    let last_snapshot_end = records.iter().rposition(|(_, record)| *record == CatalogRecord::SnapshotEnd);
     let mut image = CatalogImage::default();
     let mut version = 0;
     for (index, (offset, record)) in records.iter().enumerate() {
-        let starts_incomplete_snapshot =
-            *record == CatalogRecord::SnapshotStart && last_end.is_none_or(|end| index > end);
+        let snapshot_end_follows = last_snapshot_end.is_some_and(|end_index| index <= end_index);
+        let starts_incomplete_snapshot = *record == CatalogRecord::SnapshotStart && !snapshot_end_follows;
         if !starts_incomplete_snapshot {
             image.apply(record);
         }

@@ -50,8 +50,9 @@ pub struct MoveOutcome {
     pub to_broker: Option<i32>,
 }
 
-/// The records of one catalog change. Each step sees the earlier ones.
+/// Collects the records of one catalog change, which may start or finish several moves.
 pub struct MovePlan {
+    /// A private copy of the image with `records` applied, so that each step sees the effect of the earlier ones.
     image: CatalogImage,
     records: Vec<CatalogRecord>,
     now_ms: i64,
@@ -66,11 +67,12 @@ impl MovePlan {
         self.records
     }
 
-    /// Starts a move, unless the partition is in the target already. Only a person's request may follow a move in progress.
+    /// Starts a move, unless the partition is in the target already. If another move is running, a person's request is queued
+    /// behind it, and a request from balancing is refused.
     pub fn start(&mut self, request: &MoveRequest) -> Result<(), MoveRefusal> {
         let MoveRequest { partition: id, to, cause, .. } = *request;
         let placement = self.image.placement(id).ok_or(MoveRefusal::UnknownPartition)?;
-        let running = self.image.moves.running.get(&id).cloned();
+        let running_move = self.image.moves.running.get(&id).cloned();
         if !(1..=self.image.data_shards).contains(&to) {
             return Err(MoveRefusal::UnknownShard(to));
         }
@@ -79,65 +81,88 @@ impl MovePlan {
         }
 
         if cause.pins() {
-            self.push(placed_record(id, Placement { pinned_until_ms: self.pin_end_ms(), ..placement }));
-        } else if running.is_some() {
-            return Err(MoveRefusal::InProgress);
-        } else if to != placement.shard && self.image.is_pinned(id, self.now_ms) {
-            return Err(MoveRefusal::Pinned);
+            self.pin(id, placement);
+        } else {
+            // Balancing must not interfere with a running move or with a person's choice.
+            if running_move.is_some() {
+                return Err(MoveRefusal::InProgress);
+            }
+            if to != placement.shard && self.image.is_pinned(id, self.now_ms) {
+                return Err(MoveRefusal::Pinned);
+            }
         }
 
-        let requested = NextMove { to, cause, reason: request.reason.clone() };
-        match running {
-            Some(running) => {
-                // A running move cannot be redirected, so a move to another shard is queued behind it.
-                let next = if to == running.to { None } else { Some(requested) };
-                self.push(CatalogRecord::MoveStarted(PartitionMove { next, ..running }));
-            }
+        let requested_move = NextMove { to, cause, reason: request.reason.clone() };
+        match running_move {
+            Some(running_move) => self.queue_behind(running_move, requested_move),
             None if to == placement.shard => {}
-            None => self.begin(id, placement, requested),
+            None => self.begin(id, placement, requested_move),
         }
         Ok(())
     }
 
+    /// Pins a partition from now on, without changing its shard.
+    fn pin(&mut self, id: PartitionId, placement: Placement) {
+        let pinned_placement = Placement { pinned_until_ms: self.pin_end_ms(), ..placement };
+        self.push(placed_record(id, pinned_placement));
+    }
+
+    /// Replaces the move that follows a running one, which cannot be redirected. If the running move already has the requested
+    /// target, nothing follows it.
+    fn queue_behind(&mut self, running_move: PartitionMove, requested_move: NextMove) {
+        let next = if requested_move.to == running_move.to { None } else { Some(requested_move) };
+        // `MoveStarted` with the number of a running move updates that move.
+        self.push(CatalogRecord::MoveStarted(PartitionMove { next, ..running_move }));
+    }
+
     /// Moves a partition back after its running move has finished. That move cannot stop: its source may be sealed already.
     pub fn cancel(&mut self, partition: PartitionId, reason: String) -> Result<(), MoveRefusal> {
-        self.image.placement(partition).ok_or(MoveRefusal::UnknownPartition)?;
-        let running = self.image.moves.running.get(&partition).ok_or(MoveRefusal::NotInProgress)?;
+        if self.image.placement(partition).is_none() {
+            return Err(MoveRefusal::UnknownPartition);
+        }
+        let running_move = self.image.moves.running.get(&partition).ok_or(MoveRefusal::NotInProgress)?;
+
         // If the partition is already on its way back, a second cancellation must not turn it around again.
-        let to = if running.cause == MoveCause::Cancellation { running.to } else { running.from };
+        let to = if running_move.cause == MoveCause::Cancellation { running_move.to } else { running_move.from };
         self.start(&MoveRequest { partition, to, cause: MoveCause::Cancellation, reason })
     }
 
-    /// Places a partition in the target of move `number`. `None` if that move is not in progress.
+    /// Places a partition in the target of its move with this `number`, and starts the queued move if there is one. Returns the
+    /// new entry of the history, or `None` if that move is not running.
     pub fn finish(&mut self, id: PartitionId, number: u32, outcome: MoveOutcome) -> Option<FinishedMove> {
-        let mut moved = self.image.moves.running.get(&id).filter(|running| running.number == number)?.clone();
-        let before = self.image.placement(id)?;
+        let mut this_move = self.image.moves.running.get(&id).filter(|running| running.number == number)?.clone();
+        let old_placement = self.image.placement(id)?;
         let topic = self.image.stored_topic(id.topic)?.name.clone();
-        assert_eq!((before.shard, before.move_number + 1), (moved.from, number), "a move starts where the last ended");
+        assert_eq!(
+            (old_placement.shard, old_placement.move_number + 1),
+            (this_move.from, number),
+            "a move starts where the last ended"
+        );
 
         // A partition's leader epoch is its shard's writer epoch plus `epoch_offset`. Choose the new offset so that the leader
         // epoch in the target is above all that clients may have seen from the source.
-        let last_leader_epoch = outcome.source_epoch.saturating_add(before.epoch_offset);
+        let last_leader_epoch = outcome.source_epoch.saturating_add(old_placement.epoch_offset);
         let min_leader_epoch = last_leader_epoch.saturating_add(limits::EPOCH_MARGIN);
-        let placement = Placement {
-            shard: moved.to,
+        let new_placement = Placement {
+            shard: this_move.to,
             move_number: number,
             epoch_offset: (min_leader_epoch - outcome.target_epoch).max(0),
             moved_ms: self.now_ms,
-            pinned_until_ms: if moved.cause.pins() { self.pin_end_ms() } else { before.pinned_until_ms },
+            pinned_until_ms: if this_move.cause.pins() { self.pin_end_ms() } else { old_placement.pinned_until_ms },
         };
 
-        let next = moved.next.take();
+        let queued_move = this_move.next.take();
         let MoveOutcome { from_broker, to_broker, .. } = outcome;
-        let finished = FinishedMove { topic, moved, from_broker, to_broker, finished_ms: self.now_ms };
-        self.push(placed_record(id, placement));
-        self.push(CatalogRecord::MoveFinished(finished.clone()));
-        if let Some(next) = next {
-            self.begin(id, placement, next);
+        let history_entry = FinishedMove { topic, moved: this_move, from_broker, to_broker, finished_ms: self.now_ms };
+        self.push(placed_record(id, new_placement));
+        self.push(CatalogRecord::MoveFinished(history_entry.clone()));
+        if let Some(queued_move) = queued_move {
+            self.begin(id, new_placement, queued_move);
         }
-        Some(finished)
+        Some(history_entry)
     }
 
+    /// Adds the record that starts the partition's next move from `placement`. The request has been checked already.
     fn begin(&mut self, id: PartitionId, placement: Placement, NextMove { to, cause, reason }: NextMove) {
         self.push(CatalogRecord::MoveStarted(PartitionMove {
             topic: id.topic,

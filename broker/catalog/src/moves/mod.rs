@@ -4,6 +4,8 @@
 //! The moves of a partition are numbered, and its [`Placement`] has the number of the last finished one. At most one move is in
 //! progress, and it has the next number. Once a move is stored, it is never rolled back.
 //!
+//! A partition whose shard a person has chosen is *pinned*: for some time, balancing does not move it.
+//!
 //! Moves have records of their own instead of fields in [`Topic`]. An earlier release would silently drop an unknown field,
 //! but it stops at an unknown record.
 
@@ -62,7 +64,9 @@ pub struct PartitionMove {
     pub index: i32,
     /// The number of this move among those of its partition, from 1.
     pub number: u32,
+    /// The source shard.
     pub from: u32,
+    /// The target shard.
     pub to: u32,
     pub cause: MoveCause,
     /// A phrase for operators; may be empty.
@@ -78,7 +82,7 @@ impl PartitionMove {
         PartitionId { topic: self.topic, index: self.index }
     }
 
-    /// The shard in which the partition will stay.
+    /// The shard in which the partition ends up, after this move and the one that is queued behind it.
     pub fn destination(&self) -> u32 {
         self.next.as_ref().map_or(self.to, |next| next.to)
     }
@@ -96,6 +100,7 @@ pub struct NextMove {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinishedMove {
     pub topic: TopicName,
+    /// The move that has finished.
     pub moved: PartitionMove,
     /// The owners of the two shards at the end of the move.
     pub from_broker: Option<i32>,
@@ -126,13 +131,15 @@ impl Placement {
 /// The part of the image that is about moves.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Moves {
+    /// The moves in progress.
     pub running: Arc<BTreeMap<PartitionId, PartitionMove>>,
     /// The last finished moves, oldest first.
     pub history: Arc<VecDeque<FinishedMove>>,
-    /// Partitions that were ever moved or pinned.
+    /// The placements of partitions that were ever moved or pinned. All others are in the shard in which they were created.
     placed: Arc<BTreeMap<PartitionId, Placement>>,
 }
 
+/// The range of map keys that covers all partitions of a topic.
 fn partitions_of(topic: Uuid) -> RangeInclusive<PartitionId> {
     PartitionId { topic, index: 0 }..=PartitionId { topic, index: i32::MAX }
 }
@@ -160,7 +167,7 @@ impl Moves {
         self.running.range(partitions_of(topic)).next().is_some()
     }
 
-    /// The topic with its moved partitions in their current shards, in case its record names earlier ones.
+    /// Returns a copy of `topic` that has the current shards of its moved partitions. A topic record may name outdated shards.
     pub(crate) fn with_current_shards(&self, topic: &Topic) -> Topic {
         let mut topic = topic.clone();
         for (id, placement) in self.placed.range(partitions_of(topic.id)) {
@@ -177,7 +184,7 @@ impl Moves {
     }
 
     pub(crate) fn add_to_history(&mut self, finished: &FinishedMove) {
-        // An interrupted snapshot repeats the entries.
+        // An interrupted snapshot is replayed on top of the existing history, so its entries may be here already.
         if self.history.contains(finished) {
             return;
         }
@@ -189,11 +196,12 @@ impl Moves {
         }
     }
 
+    /// The number of records that [`Self::snapshot`] returns.
     pub(crate) fn record_count(&self) -> usize {
         self.placed.len() + self.running.len() + self.history.len()
     }
 
-    /// The records that rebuild this part, after those of the topics.
+    /// The records that rebuild this part of the image. They have to be applied after the records of the topics.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let placed = self.placed.iter().map(|(id, placement)| placed_record(*id, *placement));
         let running = self.running.values().cloned().map(CatalogRecord::MoveStarted);
@@ -217,17 +225,18 @@ impl CatalogImage {
     }
 
     /// Records a move as running, unless it has finished already or its partition is gone.
-    pub(crate) fn start_move(&mut self, started: &PartitionMove) {
-        let id = started.partition();
-        if self.placement(id).is_some_and(|placement| placement.move_number < started.number) {
-            Arc::make_mut(&mut self.moves.running).insert(id, started.clone());
+    pub(crate) fn start_move(&mut self, new_move: &PartitionMove) {
+        let id = new_move.partition();
+        if self.placement(id).is_some_and(|placement| placement.move_number < new_move.number) {
+            Arc::make_mut(&mut self.moves.running).insert(id, new_move.clone());
         }
     }
 
     /// Stores a placement, and ends the move that led to it. A placement with an unchanged move number only updates the pin.
     pub(crate) fn place(&mut self, id: PartitionId, placement: Placement) {
-        let Some(before) = self.placement(id) else { return };
-        if before.move_number > placement.move_number {
+        let Some(old_placement) = self.placement(id) else { return };
+        let is_outdated = placement.move_number < old_placement.move_number;
+        if is_outdated {
             return;
         }
 
@@ -236,11 +245,10 @@ impl CatalogImage {
             Arc::make_mut(&mut self.moves.running).remove(&id);
         }
 
-        if before.move_number < placement.move_number
-            && let Some(topic) = self.stored_topic_mut(id.topic)
-        {
+        let has_moved = placement.move_number > old_placement.move_number;
+        if has_moved && let Some(topic) = self.stored_topic_mut(id.topic) {
             topic.shards[id.index as usize] = placement.shard;
-            self.count_shards(&[before.shard], &[placement.shard]);
+            self.count_shards(&[old_placement.shard], &[placement.shard]);
         }
     }
 }

@@ -1,4 +1,7 @@
 //! Configs of share groups: the broker's defaults and bounds, and what applies to one group.
+//!
+//! [`ShareGroupSettings`] comes from the broker's config file. A group can override its defaults with group configs, which the
+//! catalog stores as text. [`ShareGroupSettings::of`] combines both into a [`ShareGroupConfig`].
 
 mod offset_reset;
 #[cfg(test)]
@@ -31,7 +34,7 @@ pub const ACCEPTS_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const CREATES_DEAD_LETTER_TOPICS: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
-/// Longest delay of a redelivery. A delayed record keeps the start offset from moving.
+/// Longest delay of a redelivery: one hour. It is limited because the group's start offset cannot pass a delayed record.
 pub(crate) const LONGEST_BACKOFF_MS: u32 = 3_600_000;
 
 /// Broker configs that can be changed at runtime. They then override their settings in the config file.
@@ -149,13 +152,17 @@ pub struct BoundedConfig {
 }
 
 impl BoundedConfig {
+    /// The value that the group's configs set, if they set one.
     fn own(self, configs: &Configs) -> Option<u32> {
-        configs.get(self.name)?.parse().ok()
+        number(configs, self.name)
     }
 
     /// The group's value, or else the default. It is limited to the bounds, which may have changed since it was set.
     fn value(self, configs: &Configs) -> u32 {
-        self.own(configs).map_or(self.default, |own| own.max(self.min).min(self.max))
+        match self.own(configs) {
+            Some(group_value) => group_value.max(self.min).min(self.max),
+            None => self.default,
+        }
     }
 }
 
@@ -177,16 +184,17 @@ pub struct ShareGroupConfig {
 /// How long a record waits after a failed delivery. The default is not at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RedeliveryBackoff {
+    /// The delay after the first delivery.
     pub first: Duration,
     pub max: Duration,
 }
 
 impl RedeliveryBackoff {
+    /// Reads the backoff from the configs of a group.
     fn of(configs: &Configs) -> Self {
-        let time = |name, default: u32| {
-            Duration::from_millis(configs.get(name).and_then(|value| value.parse().ok()).unwrap_or(default).into())
-        };
-        Self { first: time(REDELIVERY_BACKOFF, 0), max: time(REDELIVERY_BACKOFF_MAX, LONGEST_BACKOFF_MS) }
+        let first_ms = number(configs, REDELIVERY_BACKOFF).unwrap_or(0);
+        let max_ms = number(configs, REDELIVERY_BACKOFF_MAX).unwrap_or(LONGEST_BACKOFF_MS);
+        Self { first: milliseconds(first_ms), max: milliseconds(max_ms) }
     }
 
     /// The delay after this many deliveries. It doubles with each.
@@ -212,58 +220,90 @@ impl DeadLetterConfig {
     }
 }
 
+fn milliseconds(count: u32) -> Duration {
+    Duration::from_millis(count.into())
+}
+
+/// The value of a numeric config; `None` if it is not set or not a number.
+fn number(configs: &Configs, name: &str) -> Option<u32> {
+    configs.get(name)?.parse().ok()
+}
+
+/// The value of a boolean config; `None` if it is not set.
 fn flag(configs: &Configs, name: &str) -> Option<bool> {
     configs.get(name).map(|value| value.eq_ignore_ascii_case("true"))
 }
 
 impl ShareGroupSettings {
-    /// Session timeout, heartbeat interval, lock duration, delivery limit and record locks.
+    /// All group configs that have bounds, each with its default and its bounds from these settings.
     pub fn bounded(&self) -> [BoundedConfig; 5] {
-        let bounded = |name, default, min, max| BoundedConfig { name, default, min, max };
         [
-            bounded(SESSION_TIMEOUT, self.session_timeout_ms, self.min_session_timeout_ms, self.max_session_timeout_ms),
-            bounded(
-                HEARTBEAT_INTERVAL,
-                self.heartbeat_interval_ms,
-                self.min_heartbeat_interval_ms,
-                self.max_heartbeat_interval_ms,
-            ),
-            bounded(
-                RECORD_LOCK_DURATION,
-                self.record_lock_duration_ms,
-                self.min_record_lock_duration_ms,
-                self.max_record_lock_duration_ms,
-            ),
-            bounded(
-                DELIVERY_COUNT_LIMIT,
-                self.delivery_count_limit,
-                self.min_delivery_count_limit,
-                self.max_delivery_count_limit,
-            ),
-            bounded(
-                MAX_RECORD_LOCKS,
-                self.partition_max_record_locks,
-                self.min_partition_max_record_locks,
-                self.max_partition_max_record_locks,
-            ),
+            self.session_timeout_config(),
+            self.heartbeat_interval_config(),
+            self.lock_duration_config(),
+            self.delivery_limit_config(),
+            self.record_locks_config(),
         ]
     }
 
-    /// These defaults, replaced by the group's own configs.
+    fn session_timeout_config(&self) -> BoundedConfig {
+        BoundedConfig {
+            name: SESSION_TIMEOUT,
+            default: self.session_timeout_ms,
+            min: self.min_session_timeout_ms,
+            max: self.max_session_timeout_ms,
+        }
+    }
+
+    fn heartbeat_interval_config(&self) -> BoundedConfig {
+        BoundedConfig {
+            name: HEARTBEAT_INTERVAL,
+            default: self.heartbeat_interval_ms,
+            min: self.min_heartbeat_interval_ms,
+            max: self.max_heartbeat_interval_ms,
+        }
+    }
+
+    fn lock_duration_config(&self) -> BoundedConfig {
+        BoundedConfig {
+            name: RECORD_LOCK_DURATION,
+            default: self.record_lock_duration_ms,
+            min: self.min_record_lock_duration_ms,
+            max: self.max_record_lock_duration_ms,
+        }
+    }
+
+    fn delivery_limit_config(&self) -> BoundedConfig {
+        BoundedConfig {
+            name: DELIVERY_COUNT_LIMIT,
+            default: self.delivery_count_limit,
+            min: self.min_delivery_count_limit,
+            max: self.max_delivery_count_limit,
+        }
+    }
+
+    fn record_locks_config(&self) -> BoundedConfig {
+        BoundedConfig {
+            name: MAX_RECORD_LOCKS,
+            default: self.partition_max_record_locks,
+            min: self.min_partition_max_record_locks,
+            max: self.max_partition_max_record_locks,
+        }
+    }
+
+    /// The values that apply to a group: those that its configs set, and otherwise the defaults.
     pub fn of(&self, group: &str, image: &CatalogImage) -> ShareGroupConfig {
-        let none = Configs::new();
-        let configs = image.group_configs.get(group).unwrap_or(&none);
-        let [session_ms, heartbeat_ms, lock_ms, deliveries, max_record_locks] =
-            self.bounded().map(|bounded| bounded.value(configs));
-        let time = |ms: u32| Duration::from_millis(ms.into());
+        let no_configs = Configs::new();
+        let configs = image.group_configs.get(group).unwrap_or(&no_configs);
+        let delivery_limit = self.delivery_limit_config().value(configs);
         let offset_reset = configs.get(OFFSET_RESET).and_then(|value| OffsetReset::parse(value));
 
         ShareGroupConfig {
-            session_timeout: time(session_ms),
-            heartbeat_interval: time(heartbeat_ms),
-            record_lock_duration: time(lock_ms),
-            delivery_count_limit: i16::try_from(deliveries).unwrap_or(i16::MAX),
-            max_record_locks,
+            session_timeout: milliseconds(self.session_timeout_config().value(configs)),
+            heartbeat_interval: milliseconds(self.heartbeat_interval_config().value(configs)),
+            record_lock_duration: milliseconds(self.lock_duration_config().value(configs)),
+            delivery_count_limit: i16::try_from(delivery_limit).unwrap_or(i16::MAX),
+            max_record_locks: self.record_locks_config().value(configs),
             offset_reset: offset_reset.unwrap_or(OffsetReset::Latest),
             is_read_committed: configs.get(ISOLATION_LEVEL).is_some_and(|level| level == "read_committed"),
             allows_renewal: flag(configs, RENEWAL).unwrap_or(true),
@@ -281,18 +321,21 @@ impl ShareGroupSettings {
         flag(&image.broker_configs, CREATES_DEAD_LETTER_TOPICS).unwrap_or(self.auto_create_dead_letter_topics)
     }
 
-    /// Checks a change of a group's configs against the bounds. A value that stays is not checked again, because [`Self::of`] limits it.
+    /// Checks a change of a group's configs. An unchanged value may be out of bounds, because [`Self::of`] clamps it anyway.
     pub fn validate_change(&self, old: &Configs, new: &Configs) -> Result<(), String> {
-        let is_changed = |bounded: BoundedConfig| bounded.own(old) != bounded.own(new);
-        for bounded in self.bounded() {
-            let BoundedConfig { name, min, max, .. } = bounded;
-            if is_changed(bounded) && bounded.own(new).is_some_and(|own| !(min..=max).contains(&own)) {
+        let is_changed = |config: BoundedConfig| config.own(old) != config.own(new);
+        for config in self.bounded() {
+            let BoundedConfig { name, min, max, .. } = config;
+            let Some(new_value) = config.own(new) else { continue };
+            if is_changed(config) && !(min..=max).contains(&new_value) {
                 return Err(format!("{name} must be in the range {min} to {max} inclusive."));
             }
         }
 
-        let [session, heartbeat, ..] = self.bounded();
-        if (is_changed(session) || is_changed(heartbeat)) && session.value(new) <= heartbeat.value(new) {
+        let session_timeout = self.session_timeout_config();
+        let heartbeat_interval = self.heartbeat_interval_config();
+        let is_either_changed = is_changed(session_timeout) || is_changed(heartbeat_interval);
+        if is_either_changed && session_timeout.value(new) <= heartbeat_interval.value(new) {
             return Err(format!("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}"));
         }
 

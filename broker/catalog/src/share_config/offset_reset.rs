@@ -35,13 +35,13 @@ fn parse_duration(text: &str) -> Option<Duration> {
     let days = take_part(&mut date, 'D')?;
     let hours = take_part(&mut time, 'H')?;
     let minutes = take_part(&mut time, 'M')?;
-    let rest = if time.is_empty() { 0 } else { parse_seconds(time.strip_suffix('S')?)? };
+    let seconds_in_nanos = if time.is_empty() { 0 } else { parse_seconds(time.strip_suffix('S')?)? };
     if !date.is_empty() {
         return None;
     }
 
     let total_minutes = (days * 24 + hours) * 60 + minutes;
-    let nanos = sign * (total_minutes * 60 * NANOS_PER_SECOND + rest);
+    let nanos = sign * (total_minutes * 60 * NANOS_PER_SECOND + seconds_in_nanos);
     if nanos < 0 {
         return None;
     }
@@ -49,7 +49,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
     Some(Duration::new(seconds as u64, (nanos % NANOS_PER_SECOND) as u32))
 }
 
-/// Removes a number and its unit from the start of `rest`. A missing part counts as 0.
+/// Removes a number and its unit from the start of `rest`. Returns the number, 0 if the part is missing, or `None` if it is invalid.
 fn take_part(rest: &mut &str, unit: char) -> Option<i128> {
     let Some((number, after)) = rest.split_once(unit) else { return Some(0) };
     *rest = after;
@@ -63,6 +63,7 @@ fn parse_seconds(text: &str) -> Option<i128> {
         return None;
     }
 
+    // Padded with zeros to nine digits, the fraction is a number of nanoseconds.
     let nanos: i128 = format!("{fraction:0<9}").parse().ok()?;
     let whole_nanos = i128::from(whole.parse::<i64>().ok()?) * NANOS_PER_SECOND;
     Some(if whole.starts_with('-') { whole_nanos - nanos } else { whole_nanos + nanos })

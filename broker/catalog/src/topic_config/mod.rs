@@ -1,5 +1,8 @@
 //! Topic configs under Kafka's names: their types, defaults, valid values and documentation. [`log_config`] makes the
 //! settings of a partition's log from them.
+//!
+//! A config's value comes from the first of these sources that has one: the topic, the broker configs that were set through the
+//! API, the broker's config file, and the built-in default in [`TOPIC_CONFIGS`].
 
 pub mod acknowledge;
 pub mod min_insync;
@@ -16,7 +19,7 @@ use lockgate_log::{CleanupPolicy, CompressionType, LogConfig, TimestampType, Wri
 
 use self::remembered::LifetimeConfig;
 pub use self::table::TOPIC_CONFIGS;
-use self::table::{DESCRIBED_IF_SET, STRATEGIES};
+use self::table::{DESCRIBED_IF_SET, RECORD_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY};
 pub use self::values::{check_value, list_items, normalize};
 pub use self::vendors::VENDOR_CONFIGS;
 
@@ -117,16 +120,19 @@ pub struct TopicDefaults<'a> {
 impl<'a> TopicDefaults<'a> {
     /// All default values of a config with their sources, in order of precedence.
     pub fn values_of(&self, config: &ConfigDefinition) -> impl Iterator<Item = (ConfigSource, &'a str)> + use<'a> {
-        let dynamic = if config.broker_name.is_empty() { None } else { self.dynamic.get(config.broker_name) };
-        let dynamic = dynamic.map(|value| (ConfigSource::DynamicDefaultBroker, value.as_str()));
-
-        let file = match self.file.get(config.name) {
+        let dynamic_value = if config.broker_name.is_empty() { None } else { self.dynamic.get(config.broker_name) };
+        let file_value = match self.file.get(config.name) {
             Some(value) => Some(value.as_str()),
+            // If a retention default has vanished from the file, the value that the catalog remembers may stand in for it.
             None => LifetimeConfig::named(config.name).and_then(|config| config.replacement(self.dynamic)),
         };
-        let file = file.map(|value| (ConfigSource::StaticBroker, value));
 
-        [dynamic, file, Some((ConfigSource::Default, config.default))].into_iter().flatten()
+        let candidates = [
+            dynamic_value.map(|value| (ConfigSource::DynamicDefaultBroker, value.as_str())),
+            file_value.map(|value| (ConfigSource::StaticBroker, value)),
+            Some((ConfigSource::Default, config.default)),
+        ];
+        candidates.into_iter().flatten()
     }
 
     /// The default value of a config.
@@ -150,10 +156,19 @@ impl<'a> EffectiveConfig<'a> {
         defaults: &TopicDefaults<'a>,
     ) -> Self {
         let (source, value) = match configs.get(config.name) {
-            Some(own) => (ConfigSource::Topic, own.as_str()),
+            Some(topic_value) => (ConfigSource::Topic, topic_value.as_str()),
             None => defaults.values_of(config).next().unwrap_or((ConfigSource::Default, config.default)),
         };
         Self { config, value, source }
+    }
+
+    /// Whether clients get this config when they describe the topic. Some configs are left out unless they are set.
+    fn is_described(&self) -> bool {
+        let is_set = self.source != ConfigSource::Default;
+        if is_set {
+            return true;
+        }
+        !DESCRIBED_IF_SET.iter().any(|prefix| self.config.name.starts_with(prefix))
     }
 }
 
@@ -162,12 +177,13 @@ pub fn effective_configs<'a>(
     configs: &'a BTreeMap<String, String>,
     defaults: &TopicDefaults<'a>,
 ) -> impl Iterator<Item = EffectiveConfig<'a>> {
-    let of_vendors = VENDOR_CONFIGS.iter().filter(|config| configs.contains_key(config.name));
-    let all = TOPIC_CONFIGS.iter().chain(of_vendors).map(move |config| EffectiveConfig::of(config, configs, defaults));
-    all.filter(|effective| {
-        let is_set = effective.source != ConfigSource::Default;
-        is_set || !DESCRIBED_IF_SET.iter().any(|prefix| effective.config.name.starts_with(prefix))
-    })
+    // The configs of other Kafka vendors are listed only if the topic sets them.
+    let vendor_configs = VENDOR_CONFIGS.iter().filter(|config| configs.contains_key(config.name));
+    TOPIC_CONFIGS
+        .iter()
+        .chain(vendor_configs)
+        .map(move |config| EffectiveConfig::of(config, configs, defaults))
+        .filter(EffectiveConfig::is_described)
 }
 
 /// How serializers name subjects: `TOPIC-key` and `TOPIC-value`, `TOPIC-RECORD`, or `RECORD`.
@@ -183,27 +199,34 @@ pub fn schema_validation(
     configs: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
 ) -> [Option<SubjectNameStrategy>; 2] {
-    // This runs for each produce request, so it does not search the table.
+    // This runs for each produce request, so it avoids `text_value`, which searches the table of all configs.
     let value = |name: &str| configs.get(name).or_else(|| defaults.file.get(name)).map(|value| value.trim());
-    let names = [
-        ("confluent.key.schema.validation", "confluent.key.subject.name.strategy"),
-        ("confluent.value.schema.validation", "confluent.value.subject.name.strategy"),
-    ];
+    let key_strategy =
+        validated_strategy(value, "confluent.key.schema.validation", "confluent.key.subject.name.strategy");
+    let value_strategy =
+        validated_strategy(value, "confluent.value.schema.validation", "confluent.value.subject.name.strategy");
+    [key_strategy, value_strategy]
+}
 
-    names.map(|(enabled, strategy)| {
-        if !value(enabled)?.eq_ignore_ascii_case("true") {
-            return None;
-        }
+/// The strategy that the config `strategy_name` selects; `None` unless the config `switch_name` turns validation on.
+fn validated_strategy<'a>(
+    config_value: impl Fn(&str) -> Option<&'a str>,
+    switch_name: &str,
+    strategy_name: &str,
+) -> Option<SubjectNameStrategy> {
+    let is_enabled = config_value(switch_name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if !is_enabled {
+        return None;
+    }
 
-        // `STRATEGIES` has the names of the Java classes in the order of the enum's variants.
-        Some(match STRATEGIES.iter().position(|name| value(strategy) == Some(name)) {
-            Some(1) => SubjectNameStrategy::TopicRecordName,
-            Some(2) => SubjectNameStrategy::RecordName,
-            _ => SubjectNameStrategy::TopicName,
-        })
+    Some(match config_value(strategy_name) {
+        Some(TOPIC_RECORD_NAME_STRATEGY) => SubjectNameStrategy::TopicRecordName,
+        Some(RECORD_NAME_STRATEGY) => SubjectNameStrategy::RecordName,
+        _ => SubjectNameStrategy::TopicName,
     })
 }
 
+/// The value of a config that applies to a topic, as trimmed text.
 fn text_value<'a>(configs: &'a BTreeMap<String, String>, defaults: &TopicDefaults<'a>, name: &str) -> &'a str {
     let config = find(name).expect("the config name is in the table");
     EffectiveConfig::of(config, configs, defaults).value.trim()
@@ -221,12 +244,15 @@ fn number<T: std::str::FromStr>(configs: &BTreeMap<String, String>, defaults: &T
 /// `message.timestamp.difference.max.ms` applies instead if it is set, unless the topic itself sets the newer one.
 fn timestamp_limit(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, name: &str) -> i64 {
     let limit = number(configs, defaults, name);
-    let difference = number(configs, defaults, "message.timestamp.difference.max.ms");
+    let legacy_limit = number(configs, defaults, "message.timestamp.difference.max.ms");
+
+    // In both configs, `i64::MAX` means that there is no limit.
     let has_own_limit = configs.contains_key(name) && limit != i64::MAX;
-    if has_own_limit || difference == i64::MAX { limit } else { difference }
+    let has_legacy_limit = legacy_limit != i64::MAX;
+    if has_legacy_limit && !has_own_limit { legacy_limit } else { limit }
 }
 
-/// The log settings of a topic's partitions, without a journal.
+/// The log settings of a topic's partitions. `journaled` is false; a caller that needs the journal sets it.
 pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, internal: bool) -> LogConfig {
     let text = |name| text_value(configs, defaults, name);
     let long = |name| number::<i64>(configs, defaults, name);
@@ -234,10 +260,11 @@ pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, 
 
     let (compression, compression_level) = match text("compression.type") {
         "uncompressed" => (CompressionType::Uncompressed, None),
-        "gzip" => (
-            CompressionType::Gzip,
-            Some(number(configs, defaults, "compression.gzip.level")).filter(|level| *level > 0),
-        ),
+        "gzip" => {
+            // The level -1 stands for the codec's default.
+            let level = number(configs, defaults, "compression.gzip.level");
+            (CompressionType::Gzip, (level > 0).then_some(level))
+        }
         "snappy" => (CompressionType::Snappy, None),
         "lz4" => (CompressionType::Lz4, None),
         "zstd" => (CompressionType::Zstd, Some(number(configs, defaults, "compression.zstd.level"))),

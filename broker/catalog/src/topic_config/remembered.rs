@@ -1,7 +1,10 @@
 //! The defaults that decide how long records live. The catalog remembers them, so that no records are deleted because a config
 //! file has lost a line.
 //!
-//! They are stored as hidden broker configs, which earlier releases keep and ignore.
+//! For example, a file sets `retention.ms` to a year, and later lacks that line. The remembered year then applies instead of the
+//! built-in week. To shorten the retention, the file has to state the shorter value.
+//!
+//! The remembered values are stored as hidden broker configs, which earlier releases keep and ignore.
 
 use std::collections::BTreeMap;
 
@@ -48,6 +51,7 @@ impl LifetimeConfig {
         find(self.name()).expect("the config name is in the table")
     }
 
+    /// The name of the hidden broker config with the remembered value.
     fn hidden_name(self) -> String {
         format!("lockgate.remembered.{}", self.name())
     }
@@ -59,20 +63,23 @@ impl LifetimeConfig {
 
     /// The value to use for a file that lacks this config: the remembered one, if the built-in default would delete more records.
     pub fn replacement(self, broker_configs: &BTreeMap<String, String>) -> Option<&str> {
-        self.remembered(broker_configs).filter(|remembered| self.is_shorter(self.definition().default, remembered))
+        let remembered_value = self.remembered(broker_configs)?;
+        let default_deletes_more = self.is_shorter(self.definition().default, remembered_value);
+        default_deletes_more.then_some(remembered_value)
     }
 
     /// Whether `value` deletes records that `other` keeps. The policies `delete` and `compact` delete different records, so each
     /// counts as shorter than the other.
     pub fn is_shorter(self, value: &str, other: &str) -> bool {
         if self == Self::CleanupPolicy {
-            return list_items(value).any(|policy| !list_items(other).any(|known| known == policy));
+            let other_has_policy = |policy| list_items(other).any(|other_policy| other_policy == policy);
+            return !list_items(value).all(other_has_policy);
         }
         limit(value) < limit(other)
     }
 
-    /// The value that keeps records longest among these files. Returns `None` if the files disagree on the cleanup policy,
-    /// because no topic may be compacted only because one broker once had that default.
+    /// The value that keeps records longest among these files. Returns `None` if there are no files, or if they disagree on the
+    /// cleanup policy: remembering one broker's `compact` would make all brokers compact their topics.
     fn longest<'a>(self, image: &'a CatalogImage, files: &'a [DefaultsSection]) -> Option<&'a str> {
         let fallback = self.replacement(&image.broker_configs).unwrap_or(self.definition().default);
         let mut values = files.iter().map(|file| file.get(self.name()).map_or(fallback, |value| value.trim()));
@@ -80,13 +87,16 @@ impl LifetimeConfig {
         if self != Self::CleanupPolicy {
             return values.max_by_key(|value| limit(value));
         }
-        let first = values.next()?;
-        let all_agree = values.all(|value| !self.is_shorter(value, first) && !self.is_shorter(first, value));
-        all_agree.then_some(first)
+
+        let first_policy = values.next()?;
+        // Two lists have the same policies, in any order, if neither deletes more than the other.
+        let all_agree =
+            values.all(|policy| !self.is_shorter(policy, first_policy) && !self.is_shorter(first_policy, policy));
+        all_agree.then_some(first_policy)
     }
 }
 
-/// A time or size as a number that can be compared. A negative one means that there is no limit.
+/// Parses a time or size for comparison. A negative value means "no limit": it does not parse, and so becomes `u64::MAX`.
 fn limit(value: &str) -> u64 {
     value.parse().unwrap_or(u64::MAX)
 }

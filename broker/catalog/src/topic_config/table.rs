@@ -2,6 +2,7 @@
 
 use super::{ConfigDefinition, ConfigType, ValidValues, acknowledge};
 
+/// One row of the table. `broker_name` is the broker config with the default for all topics, or empty if there is none.
 const fn config(
     name: &'static str,
     broker_name: &'static str,
@@ -13,31 +14,34 @@ const fn config(
     ConfigDefinition { name, broker_name, kind, default, valid, doc }
 }
 
+// The largest values of the types `Int` and `Long`, the latter also as text.
 const INT: i64 = i32::MAX as i64;
 const LONG: i64 = i64::MAX;
 const LONG_MAX: &str = "9223372036854775807";
+/// Kafka's default of `max.decompressed.message.bytes`, the size of Java's largest array.
+const NO_RECORD_LIMIT: &str = "2147483639";
+
+// Documentation texts of the table's rows.
 const THROTTLED: &str = "No effect; partitions have no replicas.";
 const OWN_FLUSH: &str = "No effect; records are flushed when producers wait for acknowledgements.";
 const TIERED: &str = "No effect; there is no tiered storage.";
 const OLD_FORMATS: &str = "No effect; records always have format 2. Kafka 4.0 removed this config.";
 const ONLY_DEFAULT: &str = "Only the default is accepted, so that topic definitions from Kafka can be used.";
-/// Kafka's default of `max.decompressed.message.bytes`, the size of Java's largest array.
-const NO_RECORD_LIMIT: &str = "2147483639";
 const GZIP_LEVEL: &str = "Level for compressing batches when `compression.type` is `gzip`; -1 is the codec's default.";
 const LZ4_LEVEL: &str = "No effect; batches are compressed with lz4's fast mode, as with Kafka's default level.";
 const ZSTD_LEVEL: &str = "Level for compressing batches when `compression.type` is `zstd`.";
 const KEY_VALIDATION: &str = "Refuses records whose key lacks the id of a schema that is registered for the topic.";
 const VALUE_VALIDATION: &str = "Refuses records whose value lacks the id of a schema that is registered for the topic.";
 const STRATEGY: &str = "The serializers' subject name strategy, which selects the subjects for validation.";
-/// The Java classes of the strategies, in the order of [`SubjectNameStrategy`](super::SubjectNameStrategy).
-pub(super) const STRATEGIES: &[&str] = &[
-    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
-    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
-    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
-];
 
-/// Beginnings of the configs that are described only if they are set: some releases of Apache Kafka refuse them, and
-/// tools copy configs there.
+// The Java classes of the subject name strategies.
+const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+pub(super) const TOPIC_RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+pub(super) const RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+pub(super) const STRATEGIES: &[&str] = &[TOPIC_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY, RECORD_NAME_STRATEGY];
+
+/// Name prefixes of the configs that DescribeConfigs lists only if they are set. Tools copy the listed configs to Apache Kafka,
+/// and some of its releases refuse these.
 pub(super) const DESCRIBED_IF_SET: &[&str] = &[
     acknowledge::NAME,
     "confluent.",
@@ -85,9 +89,9 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
         ),
         config("compression.zstd.level", "compression.zstd.level", Int, "3", Number(-131_072, 22), ZSTD_LEVEL),
         config("confluent.key.schema.validation", "", Boolean, "false", ValidValues::Boolean, KEY_VALIDATION),
-        config("confluent.key.subject.name.strategy", "", String, STRATEGIES[0], OneOf(STRATEGIES), STRATEGY),
+        config("confluent.key.subject.name.strategy", "", String, TOPIC_NAME_STRATEGY, OneOf(STRATEGIES), STRATEGY),
         config("confluent.value.schema.validation", "", Boolean, "false", ValidValues::Boolean, VALUE_VALIDATION),
-        config("confluent.value.subject.name.strategy", "", String, STRATEGIES[0], OneOf(STRATEGIES), STRATEGY),
+        config("confluent.value.subject.name.strategy", "", String, TOPIC_NAME_STRATEGY, OneOf(STRATEGIES), STRATEGY),
         config(
             "delete.retention.ms",
             "log.cleaner.delete.retention.ms",
