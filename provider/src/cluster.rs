@@ -111,7 +111,7 @@ pub trait ClusterAdmin: Send + Sync {
 
     async fn alter_configs(&self, topic: &str, changes: &[(String, ConfigChange)], validate_only: bool) -> Result<()>;
 
-    /// The configs of all brokers or of a group. Unlike those of topics, they are few, and share no requests.
+    /// The configs of all brokers or of a group. There are few such calls, so each sends a request of its own.
     async fn describe_configs_of(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>>;
 
     /// Changes the configs of all brokers or of a group, all or nothing.
@@ -201,8 +201,11 @@ pub struct BrokerAdmin {
     cache: Arc<ClusterCache>,
     /// Cached results of validating new topics. The key is the topic with an empty name.
     validations: Mutex<HashMap<NewTopic, Result<()>>>,
+    /// Whether a denied read of a topic has been reported to the user. See [`Self::read_error`].
     is_denial_reported: AtomicBool,
+    /// Read at the first use. `None` if the cluster is not Lockgate, or if the request failed.
     identity: tokio::sync::OnceCell<Option<Identity>>,
+    /// The topics that can still be restored, read at the first use. `None` if the request failed.
     deleted_topics: tokio::sync::OnceCell<Option<Vec<DeletedTopicStatus>>>,
 }
 
@@ -222,7 +225,8 @@ impl BrokerAdmin {
         })
     }
 
-    /// A user that may not describe one topic can often describe none: only the first denial is reported in full.
+    /// Converts the error of a read, and notes whether it is a denial. Only the first denial is reported in full,
+    /// because a user that may not describe one topic can often describe none.
     fn read_error(&self, error: Error) -> ReadError {
         if !error.is_denied() {
             return ReadError::Object(error);
@@ -251,8 +255,8 @@ impl BrokerAdmin {
         let without_name = NewTopic { name: String::new(), ..topic.clone() };
         let validations = || self.validations.lock().expect("the lock is not poisoned");
 
-        let known = validations().get(&without_name).cloned();
-        if let Some(validation) = known {
+        let cached_validation = validations().get(&without_name).cloned();
+        if let Some(validation) = cached_validation {
             // The stored result was for another name, so this one is checked for a collision here.
             let colliding = self.cache.colliding_topic(&self.client, &topic.name).await;
             validation?;

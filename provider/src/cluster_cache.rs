@@ -22,23 +22,31 @@ pub(crate) struct ClusterCache {
     topics: SharedRead<TopicList>,
     acls: SharedRead<BTreeMap<AclScope, Vec<AclOperation>>>,
     users: SharedRead<BTreeMap<String, Vec<ScramCredential>>>,
-    /// The topics' names by [`collision_key`]. Changes do not invalidate them: they only help a plan to find mistakes.
+    /// The topics' names by [`collision_key`]. This list is never invalidated, since it only helps a plan to find mistakes.
     names_by_collision_key: SharedRead<HashMap<String, String>>,
     /// Held while a page is read, so that only one large response is in memory at a time.
     page_lock: Mutex<()>,
 }
 
 struct TopicList {
-    /// All topics by name, each with its position in the list.
-    topics: BTreeMap<String, (usize, TopicInfo)>,
+    /// All topics by name.
+    topics: BTreeMap<String, ListedTopic>,
     /// The topics' configs, in pages of [`TOPICS_PER_PAGE`] topics.
     pages: Vec<SharedRead<ConfigPage>>,
+}
+
+struct ListedTopic {
+    /// The index of the page that has the topic's configs.
+    page_index: usize,
+    info: TopicInfo,
 }
 
 /// The configs of a page of topics. Inherited configs are the same for all of them, and kept once.
 #[derive(Default)]
 struct ConfigPage {
+    /// The inherited configs, by the name of the config.
     inherited: BTreeMap<String, ConfigEntry>,
+    /// For each topic, its configs that differ from those in `inherited`, or the error of describing it.
     by_topic: BTreeMap<String, Result<Vec<ConfigEntry>>>,
 }
 
@@ -68,22 +76,22 @@ impl ClusterCache {
     /// A topic with its configs; `None` when it is not in the list, which does not prove that it does not exist.
     pub(crate) async fn topic(&self, client: &Admin, name: &str) -> Result<Option<TopicWithConfigs>, ReadError> {
         let list = self.topics.get(|| TopicList::read(client)).await?;
-        let Some((position, info)) = list.topics.get(name) else { return Ok(None) };
+        let Some(topic) = list.topics.get(name) else { return Ok(None) };
 
-        let page = position / TOPICS_PER_PAGE;
-        let configs = list.pages[page].get(|| async {
-            let _guard = self.page_lock.lock().await;
-            let names = list.topics.iter().skip(page * TOPICS_PER_PAGE).take(TOPICS_PER_PAGE);
-            let names: Vec<_> = names.map(|(name, _)| name.clone()).collect();
-            Ok(ConfigPage::new(topic_configs(client, &names).await?))
-        });
-
-        match configs.await?.configs_of(name) {
-            Ok(configs) => Ok(Some((info.clone(), configs))),
-            // It was deleted between the two requests.
+        let page = list.pages[topic.page_index].get(|| self.read_page(client, &list, topic.page_index)).await?;
+        match page.configs_of(name) {
+            Ok(configs) => Ok(Some((topic.info.clone(), configs))),
+            // The topic was deleted after it was listed.
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    async fn read_page(&self, client: &Admin, list: &TopicList, page_index: usize) -> Result<ConfigPage> {
+        let _guard = self.page_lock.lock().await;
+        let first_position = page_index * TOPICS_PER_PAGE;
+        let names: Vec<_> = list.topics.keys().skip(first_position).take(TOPICS_PER_PAGE).cloned().collect();
+        Ok(ConfigPage::new(topic_configs(client, &names).await?))
     }
 
     /// Another topic whose name differs from this one only in `.` and `_`, which Kafka does not allow.
@@ -92,11 +100,8 @@ impl ClusterCache {
             return None;
         }
 
-        let names = self.names_by_collision_key.get(|| async {
-            let topics = client.list_topics().await?.into_iter();
-            Ok(topics.map(|topic| (collision_key(&topic.name), topic.name)).collect())
-        });
-        names.await.ok()?.get(&collision_key(name)).filter(|other| *other != name).cloned()
+        let names = self.names_by_collision_key.get(|| read_names_by_collision_key(client)).await.ok()?;
+        names.get(&collision_key(name)).filter(|other| *other != name).cloned()
     }
 
     /// The operations that have an ACL of exactly this scope. A user that may describe one ACL may describe all, so this
@@ -106,14 +111,8 @@ impl ClusterCache {
         client: &Admin,
         scope: &AclScope,
     ) -> Result<Vec<AclOperation>, ReadError> {
-        let list = self.acls.get(|| async {
-            let mut list: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for acl in client.list_acls(&AclFilter::default()).await? {
-                list.entry(AclScope::from(&acl)).or_default().push(acl.operation);
-            }
-            Ok(list)
-        });
-        Ok(list.await?.get(scope).cloned().unwrap_or_default())
+        let operations_by_scope = self.acls.get(|| read_acls(client)).await?;
+        Ok(operations_by_scope.get(scope).cloned().unwrap_or_default())
     }
 
     /// A user's credentials; `None` when the user is not in the list.
@@ -122,12 +121,27 @@ impl ClusterCache {
         client: &Admin,
         user: &str,
     ) -> Result<Option<Vec<ScramCredential>>, ReadError> {
-        let list = self.users.get(|| async {
-            let all = client.describe_users(None).await?;
-            all.into_iter().map(|(user, credentials)| Ok((user, credentials?))).collect()
-        });
-        Ok(list.await?.get(user).cloned())
+        let credentials_by_user = self.users.get(|| read_users(client)).await?;
+        Ok(credentials_by_user.get(user).cloned())
     }
+}
+
+async fn read_acls(client: &Admin) -> Result<BTreeMap<AclScope, Vec<AclOperation>>> {
+    let mut list: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for acl in client.list_acls(&AclFilter::default()).await? {
+        list.entry(AclScope::from(&acl)).or_default().push(acl.operation);
+    }
+    Ok(list)
+}
+
+async fn read_users(client: &Admin) -> Result<BTreeMap<String, Vec<ScramCredential>>> {
+    let users = client.describe_users(None).await?;
+    users.into_iter().map(|(user, credentials)| Ok((user, credentials?))).collect()
+}
+
+async fn read_names_by_collision_key(client: &Admin) -> Result<HashMap<String, String>> {
+    let topics = client.list_topics().await?.into_iter();
+    Ok(topics.map(|topic| (collision_key(&topic.name), topic.name)).collect())
 }
 
 /// A key that is equal for all topic names that collide.
@@ -139,7 +153,8 @@ impl TopicList {
     async fn read(client: &Admin) -> Result<Self> {
         let mut topics = BTreeMap::new();
         for (position, topic) in client.list_topics().await?.into_iter().enumerate() {
-            topics.insert(topic.name.clone(), (position, TopicInfo::from(topic)));
+            let page_index = position / TOPICS_PER_PAGE;
+            topics.insert(topic.name.clone(), ListedTopic { page_index, info: TopicInfo::from(topic) });
         }
 
         let pages = (0..topics.len().div_ceil(TOPICS_PER_PAGE)).map(|_| SharedRead::new("the configs of topics"));
@@ -148,11 +163,11 @@ impl TopicList {
 }
 
 impl ConfigPage {
-    fn new(described: BTreeMap<String, Result<Vec<ConfigEntry>>>) -> Self {
+    fn new(configs_by_topic: BTreeMap<String, Result<Vec<ConfigEntry>>>) -> Self {
         let mut page = Self::default();
-        for (topic, entries) in described {
-            let own = entries.map(|entries| page.share_inherited(entries));
-            page.by_topic.insert(topic, own);
+        for (topic, entries) in configs_by_topic {
+            let own_configs = entries.map(|entries| page.share_inherited(entries));
+            page.by_topic.insert(topic, own_configs);
         }
         page
     }

@@ -130,8 +130,8 @@ impl Function for ProducerAcls {
         check_principal(arguments, 0)?;
         check_not_empty(arguments, 1, "topic")?;
 
-        let write =
-            allow(&arguments[0], AclResourceType::Topic, &arguments[1], &[AclOperation::Write, AclOperation::Describe]);
+        let [principal, topic] = arguments else { unreachable!("the server counts the arguments") };
+        let write = allow(principal, AclResourceType::Topic, topic, &[AclOperation::Write, AclOperation::Describe]);
         Ok(Value::object([("topic", write)]))
     }
 }
@@ -166,6 +166,7 @@ impl Function for ConsumerAcls {
     }
 }
 
+/// Builds the ACL that allows a principal these operations on one resource, from any host.
 fn allow(principal: &Value, resource_type: AclResourceType, name: &Value, operations: &[AclOperation]) -> Value {
     let acl = AclArguments {
         principal: Field::from_value(principal.clone()),

@@ -1,6 +1,8 @@
 //! Resource identities and list resources, for the objects of a cluster and of Kafka Connect.
 //!
-//! A list of a cluster's objects has the same ones that `lockgate export terraform` writes.
+//! An *identity* is the set of attributes by which an `import` block can name an object. A *list resource* gives
+//! `terraform query` the import ids of all objects of one type. For a cluster, those are the objects that
+//! `lockgate export terraform` writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,23 +13,49 @@ use lockgate_client::{Admin, Error};
 use lockgate_tfplugin::{Attribute, Diagnostic, ListResource, Type, Value};
 use tonic::async_trait;
 
+use self::IdentityAttribute::{Optional, Required};
 use crate::data_sources::connection_for_query;
 use crate::resources::{acl_id, connector_names, quota_id};
 use crate::session::Session;
 
-/// The attributes that identify each type, with `?` after those that an import may omit.
-const IDENTITIES: [(&str, &[&str]); 10] = [
-    ("lockgate_topic", &["name"]),
-    ("lockgate_acl", &["principal", "host?", "permission?", "resource_type", "resource_name", "pattern_type?"]),
-    ("lockgate_user", &["username"]),
-    ("lockgate_quota", &["user?", "client_id?", "ip?"]),
-    // There is one in each cluster, but an identity needs an attribute.
-    ("lockgate_cluster_config", &["id"]),
-    ("lockgate_group_config", &["group"]),
-    ("lockgate_schema", &["subject"]),
-    ("lockgate_mirror", &["name"]),
-    ("lockgate_namespace", &["prefix"]),
-    ("lockgate_connector", &["name"]),
+/// The name of an attribute of an identity, and whether an import has to set it.
+#[derive(Clone, Copy)]
+enum IdentityAttribute {
+    Required(&'static str),
+    Optional(&'static str),
+}
+
+impl IdentityAttribute {
+    fn name(self) -> &'static str {
+        match self {
+            Required(name) | Optional(name) => name,
+        }
+    }
+}
+
+/// Each resource type, with the attributes of its identity.
+const IDENTITIES: [(&str, &[IdentityAttribute]); 10] = [
+    ("lockgate_topic", &[Required("name")]),
+    (
+        "lockgate_acl",
+        &[
+            Required("principal"),
+            Optional("host"),
+            Optional("permission"),
+            Required("resource_type"),
+            Required("resource_name"),
+            Optional("pattern_type"),
+        ],
+    ),
+    ("lockgate_user", &[Required("username")]),
+    ("lockgate_quota", &[Optional("user"), Optional("client_id"), Optional("ip")]),
+    // A cluster has only one of these. An identity needs an attribute, so it has an `id` that is always "cluster".
+    ("lockgate_cluster_config", &[Required("id")]),
+    ("lockgate_group_config", &[Required("group")]),
+    ("lockgate_schema", &[Required("subject")]),
+    ("lockgate_mirror", &[Required("name")]),
+    ("lockgate_namespace", &[Required("prefix")]),
+    ("lockgate_connector", &[Required("name")]),
 ];
 
 pub(crate) fn lists(session: &Session) -> Vec<Arc<dyn ListResource>> {
@@ -41,7 +69,7 @@ pub(crate) fn lists(session: &Session) -> Vec<Arc<dyn ListResource>> {
 struct ExportList {
     session: Session,
     type_name: &'static str,
-    identity: &'static [&'static str],
+    identity: &'static [IdentityAttribute],
 }
 
 #[async_trait]
@@ -53,15 +81,15 @@ impl ListResource for ExportList {
     fn identity_attributes(&self) -> Vec<Attribute> {
         self.identity
             .iter()
-            .map(|name| match name.strip_suffix('?') {
-                Some(name) => Attribute::optional(name, Type::String, "As in the resource."),
-                None => Attribute::required(name, Type::String, "As in the resource."),
+            .map(|attribute| match *attribute {
+                Optional(name) => Attribute::optional(name, Type::String, "As in the resource."),
+                Required(name) => Attribute::required(name, Type::String, "As in the resource."),
             })
             .collect()
     }
 
     fn identity(&self, state: &Value) -> Value {
-        Value::object(self.identity.iter().map(|name| match name.trim_end_matches('?') {
+        Value::object(self.identity.iter().map(|attribute| match attribute.name() {
             "id" => ("id", "cluster".into()),
             name => (name, state.attr(name).clone()),
         }))
@@ -80,10 +108,11 @@ impl ListResource for ExportList {
                 Ok(export::quota_import_id(&entity))
             }
             // All other types have one identifying attribute, which is their import id.
-            _ => Ok(text(self.identity[0]).unwrap_or_default().to_owned()),
+            _ => Ok(text(self.identity[0].name()).unwrap_or_default().to_owned()),
         }
     }
 
+    /// Returns the import ids, and a warning if the export leaves out some objects.
     async fn list(&self) -> Result<(Vec<String>, Option<Diagnostic>), Diagnostic> {
         let subject = format!("the list of {}", self.type_name);
         let failed = |problem: String| Diagnostic::error(format!("Could not read {subject}"), problem);
@@ -95,22 +124,22 @@ impl ListResource for ExportList {
         let connection = connection_for_query(&self.session, &subject).await?;
         let Some(admin) = connection.admin.client() else { return Ok((Vec::new(), None)) };
         let exported = self.export(admin).await.map_err(|error| failed(error.to_string()))?;
-        let Some(page) = exported else { return Ok((Vec::new(), None)) };
+        let Some(file) = exported else { return Ok((Vec::new(), None)) };
 
-        let notes: Vec<_> = page.left_out.iter().map(|note| export::one_line(note)).collect();
+        let notes: Vec<_> = file.left_out.iter().map(|note| export::one_line(note)).collect();
         let warning = if notes.is_empty() {
             None
         } else {
             Some(Diagnostic::warning(format!("Not in {subject}"), notes.join("\n")))
         };
-        let ids = page.blocks.into_iter().filter(|block| block.kind == self.type_name).map(|block| block.id).collect();
+        let ids = file.blocks.into_iter().filter(|block| block.kind == self.type_name).map(|block| block.id).collect();
         Ok((ids, warning))
     }
 }
 
 impl ExportList {
     async fn export(&self, admin: &Admin) -> Result<Option<ExportFile>, Error> {
-        Ok(Some(match self.type_name {
+        let file = match self.type_name {
             "lockgate_topic" => export::export_topics(admin).await?,
             "lockgate_acl" => export::export_acls(admin).await?,
             "lockgate_user" => export::export_users(admin).await?,
@@ -118,8 +147,10 @@ impl ExportList {
             "lockgate_mirror" => export::export_mirrors(admin).await?,
             "lockgate_namespace" => export::export_namespaces(admin).await?,
             "lockgate_schema" => return export::export_schemas(&admin.schema_registry()).await,
+            // `lockgate_cluster_config` and `lockgate_group_config` share one file.
             _ => export::export_configs(admin).await?,
-        }))
+        };
+        Ok(Some(file))
     }
 
     /// Builds an ACL's import id, with all operations that the cluster has for the identity.

@@ -14,6 +14,7 @@
 //!
 //! `terraform test` may use one process for all its plans and applies, and does not say where one ends. Such a process has applied
 //! every resource itself. It therefore ignores plans, and counts the holders by what it has applied.
+//! It is called a *reused* process here.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,10 +29,17 @@ const KEPT_OBJECTS: &str = "kept";
 /// Names of objects, unique in the cluster.
 pub(crate) type ObjectNames = BTreeSet<String>;
 
+/// A resource's plan to create a user's credentials.
+pub(crate) struct PlannedCreation {
+    /// `None` if the password is known only after apply.
+    pub(crate) password: Option<Secret>,
+}
+
 /// Which resources need which objects. Shared by all resources of one provider configuration.
 #[derive(Clone, Default)]
 pub(crate) struct Ownership {
     state: Arc<Mutex<OwnershipState>>,
+    /// A lock for each object, by its name. See [`Self::lock_object`].
     locks: Arc<Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>>,
 }
 
@@ -95,15 +103,15 @@ impl Ownership {
     /// already plans to delete. If this resource stays, it has to create those again.
     pub(crate) fn register_holder(&self, objects: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
-        let mut lost = ObjectNames::new();
+        let mut objects_to_recreate = ObjectNames::new();
         for object in objects {
             if state.planned_removals.contains(object) {
-                lost.insert(object.clone());
+                objects_to_recreate.insert(object.clone());
             } else {
                 *state.holders.entry(object.clone()).or_default() += 1;
             }
         }
-        lost
+        objects_to_recreate
     }
 
     /// Registers a planned change of a resource's objects. Returns the objects that the resource gives up, but that still
@@ -118,17 +126,17 @@ impl Ownership {
             *state.holders.entry(object.clone()).or_default() += 1;
         }
 
-        let mut shared = ObjectNames::new();
+        let mut objects_still_held = ObjectNames::new();
         for object in before.difference(after) {
-            let holders = state.holders.entry(object.clone()).or_default();
-            *holders = holders.saturating_sub(1);
-            if *holders > 0 {
-                shared.insert(object.clone());
+            let holder_count = state.holders.entry(object.clone()).or_default();
+            *holder_count = holder_count.saturating_sub(1);
+            if *holder_count > 0 {
+                objects_still_held.insert(object.clone());
             } else {
                 state.planned_removals.insert(object.clone());
             }
         }
-        shared
+        objects_still_held
     }
 
     /// Registers the password with which credentials are planned to be created.
@@ -137,15 +145,14 @@ impl Ownership {
         self.lock_state().planned_passwords.extend(passwords);
     }
 
-    /// The password with which a planned resource creates one of these credentials.
-    ///
-    /// Returns `None` if no resource is known to plan that, and `Some(None)` if one does with a password that is not known yet.
-    pub(crate) fn planned_password(&self, credentials: &ObjectNames) -> Option<Option<Secret>> {
+    /// The planned creation of one of these credentials, with its password. `None` if no resource is known to plan that.
+    pub(crate) fn planned_password(&self, credentials: &ObjectNames) -> Option<PlannedCreation> {
         let state = self.lock_state();
         if state.has_applied || state.is_reused {
             return None;
         }
-        credentials.iter().find_map(|name| state.planned_passwords.get(name)).cloned()
+        let password = credentials.iter().find_map(|name| state.planned_passwords.get(name))?;
+        Some(PlannedCreation { password: password.clone() })
     }
 
     /// Whether one of these objects is planned to be removed.
@@ -157,6 +164,7 @@ impl Ownership {
     /// Registers that a plan needs an object which cannot be created again. Returns whether another plan removes it.
     pub(crate) fn plan_need(&self, object: &str) -> bool {
         let mut state = self.lock_state();
+        // `plan_removal` only asks whether there is a holder, so the holders need not be counted.
         state.holders.insert(object.to_owned(), 1);
         state.planned_removals.contains(object)
     }
@@ -191,27 +199,27 @@ impl Ownership {
         let mut state = self.lock_state();
         state.has_applied = true;
         for object in after {
-            let holders = state.needed.entry(object.clone()).or_default();
+            let holder_count = state.needed.entry(object.clone()).or_default();
             if !before.contains(object) {
-                *holders += 1;
+                *holder_count += 1;
             }
         }
 
         after.iter().filter(|object| state.released.contains(*object)).cloned().collect()
     }
 
-    /// Registers the objects that an applied resource gives up. Returns those that must not be deleted: the `kept` ones of the
-    /// plan, and those that other resources need.
-    pub(crate) fn release(&self, objects: &ObjectNames, kept: &ObjectNames) -> ObjectNames {
+    /// Registers the objects that an applied resource gives up. Returns those that must not be deleted, because they are in
+    /// `kept_by_plan` or because another applied resource needs them.
+    pub(crate) fn release(&self, objects: &ObjectNames, kept_by_plan: &ObjectNames) -> ObjectNames {
         let mut state = self.lock_state();
         state.has_applied = true;
         state.released.extend(objects.iter().cloned());
 
-        // A reused process has counted this resource as a holder in an earlier apply.
+        // A reused process has counted this resource in `needed` during an earlier apply, so it is subtracted now.
         if state.is_reused {
             for object in objects {
                 match state.needed.get_mut(object) {
-                    Some(holders) if *holders > 1 => *holders -= 1,
+                    Some(holder_count) if *holder_count > 1 => *holder_count -= 1,
                     _ => {
                         state.needed.remove(object);
                     }
@@ -219,7 +227,11 @@ impl Ownership {
             }
         }
 
-        objects.iter().filter(|object| kept.contains(*object) || state.needed.contains_key(*object)).cloned().collect()
+        objects
+            .iter()
+            .filter(|object| kept_by_plan.contains(*object) || state.needed.contains_key(*object))
+            .cloned()
+            .collect()
     }
 }
 

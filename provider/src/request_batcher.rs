@@ -103,18 +103,19 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         }
     }
 
-    /// Takes the calls for the next request, in the order in which they came. Returns `None` if the queue is empty.
+    /// Takes the calls for the next request, in the order in which they came. If the queue is empty, it clears `is_sending`
+    /// and returns `None`.
     fn take_batch(&self) -> Option<Vec<QueuedCall<I, A>>> {
         let mut queue = self.lock_queue();
         let mut batch = Vec::new();
-        let mut later = VecDeque::new();
+        let mut postponed_calls = VecDeque::new();
         let mut weight = 0;
         let mut keys = HashSet::new();
 
         while let Some(call) = queue.calls.pop_front() {
             let new_weight = weight + call.item.weight();
             if !batch.is_empty() && new_weight > self.limit {
-                later.push_back(call);
+                postponed_calls.push_back(call);
                 break;
             }
 
@@ -122,7 +123,7 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
             if let Some(key) = call.item.key() {
                 let is_new_key = keys.insert(key.to_owned());
                 if !is_new_key {
-                    later.push_back(call);
+                    postponed_calls.push_back(call);
                     continue;
                 }
             }
@@ -132,8 +133,8 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
         }
 
         // The postponed calls go back to the front of the queue.
-        later.append(&mut queue.calls);
-        queue.calls = later;
+        postponed_calls.append(&mut queue.calls);
+        queue.calls = postponed_calls;
 
         // An empty batch ends the sending task. The flag changes under the queue's lock, so the next call starts a new task.
         queue.is_sending = !batch.is_empty();

@@ -1,4 +1,7 @@
 //! The requests that concurrent calls share, and which parts of the cluster cache each of them invalidates.
+//!
+//! Each kind of request has a [`RequestBatcher`], and a function here that sends one batch. That function returns one result
+//! for each item, in the order of the items.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -172,10 +175,10 @@ where
     let client = client.clone();
     let cache = Arc::clone(cache);
     RequestBatcher::new(limit, move |items| {
-        let sent = send(client.clone(), items);
+        let request = send(client.clone(), items);
         let cache = Arc::clone(&cache);
         async move {
-            let results = sent.await;
+            let results = request.await;
             invalidate(&cache);
             results
         }
@@ -270,7 +273,7 @@ async fn create_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<Opt
     let validate_only = false;
     let created = client.create_topics(&topics, validate_only).await?;
     let names: Vec<_> = created.iter().filter(|(_, result)| result.is_ok()).map(|(name, _)| name.as_str()).collect();
-    // The topics exist even when they cannot be described.
+    // An error of this request is ignored, because the topics have been created all the same.
     let mut described = client.describe_topics(&names).await.unwrap_or_default();
 
     let mut results = BTreeMap::new();
@@ -326,8 +329,8 @@ fn split_acl_results(changes: &[AclOperations], results: Vec<Result<()>>) -> Vec
     let mut results = results.into_iter();
     let mut by_scope = Vec::new();
     for change in changes {
-        let own = results.by_ref().take(change.operations.len()).collect();
-        by_scope.push(Ok(own));
+        let scope_results = results.by_ref().take(change.operations.len()).collect();
+        by_scope.push(Ok(scope_results));
     }
     by_scope
 }

@@ -34,11 +34,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 type Backoff = lockgate_common::Backoff<250, 5_000>;
 /// How long a new jump host may take to publish its key, after it has answered for the first time.
 const HOST_KEY_DELAY: Duration = Duration::from_secs(60);
-/// Reports of failed starts stay in the bucket. One that is this much older than a wait has nothing to do with it.
+/// Brokers' reports of failed starts stay in the bucket. A report is ignored if it is this much older than the apply's wait.
 const START_FAILURE_AGE: Duration = Duration::from_secs(3600);
 /// How long AWS may take to apply a permission that was granted in the same apply.
 const PERMISSION_DELAY: Duration = Duration::from_secs(30);
-/// Google Cloud and Azure take minutes, up to ten: <https://cloud.google.com/iam/docs/access-change-propagation>.
+/// The URL schemes of Google Cloud and Azure, where a new permission takes up to ten minutes to apply:
+/// <https://cloud.google.com/iam/docs/access-change-propagation>.
 const SLOW_PERMISSION_SCHEMES: [&str; 2] = ["gs://", "az://"];
 
 /// Opens a connection to the configured cluster.
@@ -168,12 +169,16 @@ impl PlanConnection {
 #[derive(Clone, Default)]
 pub struct Session {
     config: Arc<RwLock<SessionConfig>>,
+    /// Cancelled when the user interrupts Terraform.
     stop: CancellationToken,
     /// Causes whose error or warning was returned in full already.
     reported: Arc<SyncMutex<HashSet<String>>>,
     ownership: Ownership,
+    /// Checks config changes for a loss of records.
     pub(crate) records: Arc<RecordGuard>,
+    /// Knows which refusals of a broker another planned change may resolve.
     pub(crate) refusals: Arc<Refusals>,
+    /// The Kafka Connect client. `None` until the provider is configured.
     connect: Arc<SyncMutex<Option<ConnectSetup>>>,
 }
 
@@ -233,6 +238,7 @@ impl Session {
         *self.connect.lock().expect("the lock is not poisoned") = Some(setup);
     }
 
+    /// Returns the Kafka Connect client. This opens no connection.
     pub(crate) fn connect(&self) -> ConnectSetup {
         self.connect.lock().expect("the lock is not poisoned").clone().unwrap_or(Ok(None))
     }
@@ -381,6 +387,7 @@ impl Session {
             let limit = configured.wait_limit();
             let pause = backoff.next_delay();
             if waiting_since.elapsed() + pause >= limit {
+                // An apply that only deletes cannot be creating the cluster, so it gets no advice about new brokers.
                 let cluster_existed = !configured.creates_or_updates.load(Ordering::SeqCst);
                 let advice = if cluster_existed { TimeoutAdvice::default() } else { configured.timeout_advice().await };
                 return Err(ConnectionFailure { error, waited: Some(limit), cluster_existed, advice });

@@ -1,5 +1,5 @@
-//! Messages for people at a terminal, or who read the log of a CI job. Terraform shows nothing of a provider before its call has
-//! ended, so an apply that waits for a cluster would not say for what.
+//! Prints progress messages, at a terminal or into the log of a CI job. Terraform shows a provider's messages only after its call
+//! has ended, so without this an apply could not say what it is waiting for.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};

@@ -48,7 +48,8 @@ fn write_to_stdout_of(process: Pid, line: &[u8]) -> io::Result<()> {
         rustix::net::send(stdout_of(process)?, line, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)?;
         Ok(())
     } else if kind.is_file() && !appends(process)? {
-        // Opened again, the file would have its own position, and the process would overwrite the line.
+        // Write through the process's own descriptor. A newly opened one would have its own position in the file, and the
+        // process would overwrite the line.
         File::from(stdout_of(process)?).write_all(line)
     } else {
         terminal::open(&path)?.write_all(line)

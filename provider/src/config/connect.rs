@@ -55,17 +55,21 @@ pub(crate) type ConnectSetup = Result<Option<ConnectClient>, String>;
 
 /// Creates the client from the provider block. Settings that the block leaves out are taken from the environment.
 pub(crate) fn connect_setup(config: &ProviderConfig, env: impl Fn(&str) -> Option<String>) -> ConnectSetup {
-    if !(config.connect.is_wholly_known() && config.ssh.is_wholly_known() && config.cluster.is_wholly_known()) {
+    let settings_are_known =
+        config.connect.is_wholly_known() && config.ssh.is_wholly_known() && config.cluster.is_wholly_known();
+    if !settings_are_known {
         return Ok(None);
     }
 
     let block = config.connect.known().cloned().unwrap_or_default();
-    let text =
-        |field: &Field<String>, variable| field.known().cloned().or_else(|| env(variable).filter(|it| !it.is_empty()));
+    let field_or_env = |field: &Field<String>, variable| match field.known() {
+        Some(value) => Some(value.clone()),
+        None => env(variable).filter(|value| !value.is_empty()),
+    };
 
-    let password = text(&block.password, "LOCKGATE_CONNECT_PASSWORD").unwrap_or_default();
-    let certificate = text(&block.client_cert_pem, "LOCKGATE_CONNECT_CLIENT_CERT_PEM");
-    let key = text(&block.client_key_pem, "LOCKGATE_CONNECT_CLIENT_KEY_PEM");
+    let password = field_or_env(&block.password, "LOCKGATE_CONNECT_PASSWORD").unwrap_or_default();
+    let certificate = field_or_env(&block.client_cert_pem, "LOCKGATE_CONNECT_CLIENT_CERT_PEM");
+    let key = field_or_env(&block.client_key_pem, "LOCKGATE_CONNECT_CLIENT_KEY_PEM");
     if certificate.is_some() != key.is_some() {
         return Err("Set both connect.client_cert_pem and connect.client_key_pem, or neither.".to_owned());
     }
@@ -79,8 +83,8 @@ pub(crate) fn connect_setup(config: &ProviderConfig, env: impl Fn(&str) -> Optio
     };
     let settings = ConnectSettings {
         urls,
-        login: text(&block.username, "LOCKGATE_CONNECT_USERNAME").map(|user| (user, password.into())),
-        ca_pem: text(&block.ca_pem, "LOCKGATE_CONNECT_CA_PEM"),
+        login: field_or_env(&block.username, "LOCKGATE_CONNECT_USERNAME").map(|user| (user, password.into())),
+        ca_pem: field_or_env(&block.ca_pem, "LOCKGATE_CONNECT_CA_PEM"),
         client: certificate.zip(key.map(Into::into)),
         allow_plain_http: block.allow_plain_http.is_true(),
     };

@@ -1,4 +1,4 @@
-//! The provider block: its schema, and the connection settings that it and the environment make.
+//! The provider block: its schema, and how it is combined with environment variables into connection settings.
 
 mod aws;
 mod connect;
@@ -210,7 +210,9 @@ pub(crate) fn validate(config: &ProviderConfig) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
     if let Some(timeouts) = config.timeouts.known() {
         for (name, timeout) in [("connect", &timeouts.connect), ("ready", &timeouts.ready)] {
-            if let Some(Err(error)) = timeout.as_str().map(|text| parse_timeout(name, text)) {
+            if let Some(text) = timeout.as_str()
+                && let Err(error) = parse_timeout(name, text)
+            {
                 diagnostics.push(error);
             }
         }
@@ -232,7 +234,7 @@ pub(crate) fn validate(config: &ProviderConfig) -> Diagnostics {
         }
     }
 
-    // Merging fails if the block has settings that exclude each other.
+    // `or` fails if the block has settings that exclude each other. It is called here only for that check.
     if let Err(error) = block_settings(config).or(Settings::default()) {
         let path = AttributePath::root("cluster");
         diagnostics.push(Diagnostic::error("Conflicting settings in the provider block", error.to_string()).at(path));
@@ -348,6 +350,7 @@ fn invalid_ssh_hosts(config: &ProviderConfig) -> Vec<Diagnostic> {
     errors
 }
 
+/// Takes each timeout from the block, or else from the environment. One that is unknown or not set gets its default.
 fn timeouts(config: &ProviderConfig, env: &impl Fn(&str) -> Option<String>) -> Result<ConnectionTimeouts, Diagnostic> {
     let block = match &config.timeouts {
         Field::Null => TimeoutConfig::default(),

@@ -103,7 +103,8 @@ impl Query for SubjectsQuery {
     }
 
     async fn read(connection: &ClusterConnection, config: SubjectsModel) -> Result<Option<SubjectsModel>> {
-        let subjects = connection.admin.schema_registry()?.subjects(false).await?;
+        let include_deleted = false;
+        let subjects = connection.admin.schema_registry()?.subjects(include_deleted).await?;
         let names =
             subjects.into_iter().filter(|name| name.starts_with(config.prefix.text())).map(Field::Known).collect();
         Ok(Some(SubjectsModel { names, ..config }))

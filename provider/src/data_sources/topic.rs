@@ -61,8 +61,8 @@ impl Query for TopicQuery {
         let described = describe_topic_with_configs(&*connection.admin, config.name.text()).await?;
         let Some((info, entries)) = described else { return Ok(None) };
 
-        let own = topic_configs(&entries);
-        let effective = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?.into())));
+        let own_configs = topic_configs(&entries);
+        let effective_configs = entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?.into())));
 
         Ok(Some(TopicDataModel {
             id: config.name.clone(),
@@ -70,8 +70,8 @@ impl Query for TopicQuery {
             internal: info.internal.into(),
             partitions: info.partitions.into(),
             replication_factor: info.replication_factor.into(),
-            config: if own.is_null() { Field::Known(BTreeMap::new()) } else { own },
-            effective_config: Field::Known(effective.collect()),
+            config: if own_configs.is_null() { Field::Known(BTreeMap::new()) } else { own_configs },
+            effective_config: Field::Known(effective_configs.collect()),
             ..config
         }))
     }

@@ -2,6 +2,9 @@
 //!
 //! A resource owns only the operations that it lists. It does not show, change or delete other ones of the same pattern. The ACL
 //! of an operation that several resources list is deleted with the last of them.
+//!
+//! A *scope* is all parts of an ACL except its operation. Each ACL is an *object* of [`crate::ownership`], which tracks the
+//! resources that list it.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -142,8 +145,8 @@ impl Resource for AclResource {
     }
 
     async fn plan_destroy(&self, prior: &AclModel, private: &mut PrivateState) -> Diagnostics {
-        let shared = self.session.ownership().plan_change(&prior.object_names(), &ObjectNames::new());
-        store_kept_objects(private, &shared);
+        let acls_to_keep = self.session.ownership().plan_change(&prior.object_names(), &ObjectNames::new());
+        store_kept_objects(private, &acls_to_keep);
         Diagnostics::new()
     }
 
@@ -152,18 +155,19 @@ impl Resource for AclResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
-        let (scope, listed) = match state.parse() {
+        let (scope, state_operations) = match state.parse() {
             Ok(parsed) => parsed,
             Err(error) => return ResourceOutcome::new(Some(state), private).with(error),
         };
 
         match connection.admin.cached_acl_operations(&scope).await {
-            Ok(present) => {
-                let held: BTreeSet<_> = present.into_iter().filter(|operation| listed.contains(operation)).collect();
+            Ok(cluster_operations) => {
+                let own_operations: BTreeSet<_> =
+                    cluster_operations.into_iter().filter(|operation| state_operations.contains(operation)).collect();
                 // If the state lists no operations, `without_removed_operations` has taken them out. The resource stays, so
                 // that its update creates them again.
-                let exists = !held.is_empty() || listed.is_empty();
-                let state = if exists { Some(state.with_operations(&held)) } else { None };
+                let exists = !own_operations.is_empty() || state_operations.is_empty();
+                let state = if exists { Some(state.with_operations(&own_operations)) } else { None };
                 ResourceOutcome::new(state, private_state(&connection, private))
             }
             Err(error) => {
@@ -206,16 +210,17 @@ impl Resource for AclResource {
 }
 
 impl AclResource {
-    /// Registers a stored state, and returns it without the operations that are planned to be removed with another resource.
+    /// Registers the resource as a holder of its ACLs. Returns its state without the operations whose ACLs another resource
+    /// already plans to delete, so that Terraform plans to create them again.
     fn without_removed_operations(&self, state: AclModel) -> AclModel {
-        let removed = self.session.ownership().register_holder(&state.object_names());
-        match state.parse() {
-            Ok((scope, listed)) if !removed.is_empty() => {
-                let left = listed.into_iter().filter(|operation| !removed.contains(&object_name(&scope, *operation)));
-                state.with_operations(&left.collect())
-            }
-            _ => state,
+        let removed_acls = self.session.ownership().register_holder(&state.object_names());
+        if removed_acls.is_empty() {
+            return state;
         }
+
+        let Ok((scope, mut operations)) = state.parse() else { return state };
+        operations.retain(|operation| !removed_acls.contains(&object_name(&scope, *operation)));
+        state.with_operations(&operations)
     }
 
     /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's ACLs. After a partial failure,
@@ -228,8 +233,8 @@ impl AclResource {
     ) -> ResourceOutcome<AclModel> {
         let (verb, change) = match (&prior, &planned) {
             (None, _) => ("create", ChangeKind::CreateOrUpdate),
-            (_, None) => ("delete", ChangeKind::Delete),
-            _ => ("update", ChangeKind::CreateOrUpdate),
+            (Some(_), None) => ("delete", ChangeKind::Delete),
+            (Some(_), Some(_)) => ("update", ChangeKind::CreateOrUpdate),
         };
         let Some(acl) = planned.clone().or_else(|| prior.clone()) else { return ResourceOutcome::deleted() };
         let scope = match acl.parse() {
@@ -243,56 +248,62 @@ impl AclResource {
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
 
-        let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
-        let before = listed_operations(prior.as_ref());
-        let after = listed_operations(planned.as_ref());
-        let (held, failures) = self.change_operations(&connection, &scope, &before, &after, &kept).await;
+        let acls_to_keep = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
+        let prior_operations = listed_operations(prior.as_ref());
+        let planned_operations = listed_operations(planned.as_ref());
+        let (own_operations, failures) =
+            self.change_operations(&connection, &scope, &prior_operations, &planned_operations, &acls_to_keep).await;
 
-        let state = if held.is_empty() { None } else { Some(acl.with_operations(&held)) };
+        let state = if own_operations.is_empty() { None } else { Some(acl.with_operations(&own_operations)) };
         ResourceOutcome::new(state, private_state(&connection, private)).with(failures.into_error(&what))
     }
 
     /// Creates the new ACLs and then deletes the old ones, so that no client loses a right in between. Returns the operations
-    /// that the resource has afterwards, and the failures. The ACLs in `kept` are not deleted: other resources list them.
+    /// that the resource has afterwards, and the failures. `acls_to_keep` are not deleted, because other resources list them.
     async fn change_operations(
         &self,
         connection: &ClusterConnection,
         scope: &AclScope,
-        before: &BTreeSet<AclOperation>,
-        after: &BTreeSet<AclOperation>,
-        kept: &ObjectNames,
+        prior_operations: &BTreeSet<AclOperation>,
+        planned_operations: &BTreeSet<AclOperation>,
+        acls_to_keep: &ObjectNames,
     ) -> (BTreeSet<AclOperation>, AclFailures) {
         let ownership = self.session.ownership();
-        let name = |operation: &AclOperation| object_name(scope, *operation);
+        let acl_name = |operation: &AclOperation| object_name(scope, *operation);
         // The name of the operation `All` serves as the lock for the whole scope.
-        let _guard = ownership.lock_object(name(&AclOperation::All)).await;
+        let _guard = ownership.lock_object(acl_name(&AclOperation::All)).await;
 
-        // The ACLs that other resources have given up in this apply have to be created again.
-        let lost = ownership.register_needed(&before.iter().map(name).collect(), &after.iter().map(name).collect());
-        let mut held: BTreeSet<_> =
-            before.iter().filter(|operation| !lost.contains(&name(operation))).copied().collect();
+        // Start from the prior operations. Leave out those that another resource may have deleted in this apply, so that they are
+        // created again.
+        let prior_acls = prior_operations.iter().map(acl_name).collect();
+        let planned_acls = planned_operations.iter().map(acl_name).collect();
+        let acls_released_elsewhere = ownership.register_needed(&prior_acls, &planned_acls);
+        let mut own_operations = prior_operations.clone();
+        own_operations.retain(|operation| !acls_released_elsewhere.contains(&acl_name(operation)));
 
         let mut failures = AclFailures::default();
-        let new: Vec<_> = after.difference(&held).copied().collect();
-        if !new.is_empty() {
-            let results = connection.admin.create_acls(scope, &new).await;
-            held.extend(failures.take_successes(&new, results));
+        let operations_to_create: Vec<_> = planned_operations.difference(&own_operations).copied().collect();
+        if !operations_to_create.is_empty() {
+            let results = connection.admin.create_acls(scope, &operations_to_create).await;
+            let created_operations = failures.take_successes(&operations_to_create, results);
+            own_operations.extend(created_operations);
         }
         if !failures.groups.is_empty() {
-            return (held, failures);
+            return (own_operations, failures);
         }
 
-        // An ACL that another resource needs stays, and is no longer part of this one.
-        let still_needed = ownership.release(&held.difference(after).map(name).collect(), kept);
-        held.retain(|operation| !still_needed.contains(&name(operation)));
+        // An ACL that another resource needs is removed from this resource's state, but not from the cluster.
+        let unwanted_acls = own_operations.difference(planned_operations).map(acl_name).collect();
+        let acls_still_needed = ownership.release(&unwanted_acls, acls_to_keep);
+        own_operations.retain(|operation| !acls_still_needed.contains(&acl_name(operation)));
 
-        let old: Vec<_> = held.difference(after).copied().collect();
-        if !old.is_empty() {
-            let results = connection.admin.delete_acls(scope, &old).await;
-            let deleted = failures.take_successes(&old, results);
-            held.retain(|operation| !deleted.contains(operation));
+        let operations_to_delete: Vec<_> = own_operations.difference(planned_operations).copied().collect();
+        if !operations_to_delete.is_empty() {
+            let results = connection.admin.delete_acls(scope, &operations_to_delete).await;
+            let deleted_operations = failures.take_successes(&operations_to_delete, results);
+            own_operations.retain(|operation| !deleted_operations.contains(operation));
         }
-        (held, failures)
+        (own_operations, failures)
     }
 }
 
@@ -300,17 +311,17 @@ impl AclModel {
     /// The state with these operations. Those that it has already keep their spelling.
     fn with_operations(self, operations: &BTreeSet<AclOperation>) -> Self {
         let mut names = Vec::new();
-        let mut unnamed = operations.clone();
+        let mut new_operations = operations.clone();
         for name in self.operations.known_elements() {
             if let Ok(operation) = name.parse::<AclOperation>()
                 && operations.contains(&operation)
             {
                 names.push(name);
-                unnamed.remove(&operation);
+                new_operations.remove(&operation);
             }
         }
 
-        names.extend(unnamed.iter().map(|operation| operation.name()));
+        names.extend(new_operations.iter().map(|operation| operation.name()));
         Self { operations: names.into_iter().collect(), ..self }
     }
 

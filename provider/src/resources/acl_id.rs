@@ -1,7 +1,8 @@
 //! Import ids of ACLs: `principal|host|operation[,operation]|permission|type|name|pattern`.
 //!
 //! This provider encodes `|` and `%` inside a part with percent signs. The Kafka provider by Mongey has ids with the same parts
-//! and encodes nothing. There, the positions of operations, permission and type tell which `|` belong to a part.
+//! and encodes nothing, so a `|` may also be inside the principal or the resource name. The parser therefore tries each
+//! position for the operations, and accepts an id if exactly one position gives valid parts.
 
 use std::collections::BTreeSet;
 
@@ -31,16 +32,17 @@ pub(crate) fn parse(id: &str) -> Result<(AclScope, BTreeSet<AclOperation>), Stri
 
 /// The ACLs of an id whose operations are at this position, or `None` when the other parts do not match.
 fn parse_at(parts: &[&str], position: usize) -> Option<(AclScope, BTreeSet<AclOperation>)> {
-    let [permission, resource_type, name @ .., pattern_type] = parts.get(position + 1..)? else { return None };
+    let [principal @ .., host] = &parts[..position] else { return None };
+    let [operations, permission, resource_type, name @ .., pattern_type] = &parts[position..] else { return None };
     if name.is_empty() {
         return None;
     }
 
     let operations: BTreeSet<_> =
-        parts[position].split(',').map(|text| text.trim().parse()).collect::<Result<_, _>>().ok()?;
+        operations.split(',').map(|text| text.trim().parse()).collect::<Result<_, _>>().ok()?;
     let scope = AclScope {
-        principal: decode(&parts[..position - 1]),
-        host: decode(&parts[position - 1..position]),
+        principal: decode(principal),
+        host: decode(&[host]),
         resource_type: resource_type.parse::<AclResourceType>().ok()?,
         resource_name: decode(name),
         pattern_type: pattern_type.parse::<AclPatternType>().ok()?,

@@ -1,4 +1,7 @@
 //! The managed resources, one file each, and what they have in common.
+//!
+//! The *private state* is data that Terraform stores with a resource and never shows. Resources keep their cluster's id there,
+//! to notice when the provider is pointed at another cluster. A parameter `what` completes a message such as "Could not …".
 
 pub(crate) mod acl;
 pub(crate) mod acl_id;
@@ -119,27 +122,29 @@ fn plan_objects<M: PartialEq>(
     object_names: fn(&M) -> ObjectNames,
     changes: &[(&str, bool)],
 ) {
-    let before = plan.prior.as_ref().map(object_names).unwrap_or_default();
-    let after = object_names(&plan.state);
+    let prior_objects = plan.prior.as_ref().map(object_names).unwrap_or_default();
+    let planned_objects = object_names(&plan.state);
     let ownership = session.ownership();
-    let shared = ownership.plan_change(&before, &after);
+    let shared_objects = ownership.plan_change(&prior_objects, &planned_objects);
     if plan.is_create() {
-        // In a replacement, the plan of the removal has stored the objects to keep.
+        // A creation gives up nothing. If it is part of a replacement, the objects to keep have been stored already.
         return;
     }
 
-    // The apply must not delete a shared object that this update gives up. It learns that from the plan's private
-    // state, which Terraform passes only to a removal. So the update becomes a replacement.
-    if !shared.is_empty() && plan.requires_replace.is_empty() && ownership.is_planning() {
+    // This update gives up `shared_objects`, but other resources hold them, so the apply must not delete them. The apply learns
+    // that from the plan's private state, which Terraform passes only to a removal. So the update becomes a replacement.
+    if !shared_objects.is_empty() && plan.requires_replace.is_empty() && ownership.is_planning() {
         let changed = changes.iter().filter(|(_, is_changed)| *is_changed);
         plan.requires_replace = changed.map(|(name, _)| AttributePath::root(name)).collect();
     }
 
-    let kept = before.intersection(&after).chain(&shared).cloned().collect();
-    store_kept_objects(private, &kept);
+    // A replacement must also keep the objects that the resource has both before and after it.
+    let objects_to_keep = prior_objects.intersection(&planned_objects).chain(&shared_objects).cloned().collect();
+    store_kept_objects(private, &objects_to_keep);
 }
 
-/// The connection for a read, or the outcome of a read without one: the state stays as it is.
+/// Notes that a refresh has begun, and returns the connection for it. Without a connection to the resource's cluster, the
+/// error is the outcome that the read should return, with the state unchanged.
 async fn connection_for_read<M: Clone>(
     session: &Session,
     state: &M,

@@ -146,22 +146,22 @@ impl NamespaceModel {
 
     /// Takes over the cluster's values. An attribute that already means the same stays as it is written, such as an
     /// empty list for none.
-    fn refreshed(mut self, stored: &Namespace) -> Self {
-        let own = self.spec();
-        if own.owners != stored.owners || self.owners.is_null() {
-            self.owners = stored.owners.iter().map(String::as_str).collect();
+    fn refreshed(mut self, in_cluster: &Namespace) -> Self {
+        let in_state = self.spec();
+        if in_state.owners != in_cluster.owners || self.owners.is_null() {
+            self.owners = in_cluster.owners.iter().map(String::as_str).collect();
         }
-        if own.limits != stored.limits {
-            self.limits = Field::Known(LimitsModel::from_spec(&stored.limits));
+        if in_state.limits != in_cluster.limits {
+            self.limits = Field::Known(LimitsModel::from_spec(&in_cluster.limits));
         }
-        if own.topics != stored.topics {
-            self.topics = Field::Known(TopicsModel::from_spec(&stored.topics));
+        if in_state.topics != in_cluster.topics {
+            self.topics = Field::Known(TopicsModel::from_spec(&in_cluster.topics));
         }
-        if own.owners_may_purge != stored.owners_may_purge {
-            self.owners_may_purge = stored.owners_may_purge.into();
+        if in_state.owners_may_purge != in_cluster.owners_may_purge {
+            self.owners_may_purge = in_cluster.owners_may_purge.into();
         }
 
-        self.report_only = stored.report_only.into();
+        self.report_only = in_cluster.report_only.into();
         self
     }
 
@@ -250,6 +250,7 @@ impl Resource for NamespaceResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<NamespaceModel>, _: &mut PrivateState) -> Diagnostics {
+        // The changed rules may allow a topic that the brokers refuse now, so such refusals become warnings.
         if let Some(prior) = &plan.prior
             && plan.has_changes()
         {
@@ -332,15 +333,15 @@ impl NamespaceResource {
     async fn preview(&self, request: &NamespaceRequest) -> Diagnostics {
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return Diagnostics::new() };
         match connection.admin.namespaces(request).await {
-            Ok(found) => found.first().map(warnings).unwrap_or_default(),
-            // The other namespace may be removed by the same apply.
+            Ok(statuses) => statuses.first().map(warnings).unwrap_or_default(),
+            // An overlap is only a warning, because the same apply may remove the other namespace.
             Err(error) if error.to_string().contains("overlaps with") => {
                 Diagnostic::warning("The namespace overlaps with another one", error.to_string()).into()
             }
             Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
                 Diagnostic::error("The namespace is not valid", error.to_string()).into()
             }
-            // The cause of any other error may be gone by the apply.
+            // Other errors are ignored, because their cause may be gone by the apply.
             Err(_) => Diagnostics::new(),
         }
     }

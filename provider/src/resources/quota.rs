@@ -2,6 +2,7 @@
 //!
 //! A resource owns only the rates that it sets. It does not show, change or remove other ones of the same entity. A rate that
 //! several resources set is removed with the last of them.
+//! For that, each rate is an *object* of [`crate::ownership`], which tracks the resources that set it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -161,8 +162,8 @@ impl Resource for QuotaResource {
     }
 
     async fn plan_destroy(&self, prior: &QuotaModel, private: &mut PrivateState) -> Diagnostics {
-        let shared = self.session.ownership().plan_change(&prior.object_names(), &ObjectNames::new());
-        store_kept_objects(private, &shared);
+        let rates_to_keep = self.session.ownership().plan_change(&prior.object_names(), &ObjectNames::new());
+        store_kept_objects(private, &rates_to_keep);
         Diagnostics::new()
     }
 
@@ -221,7 +222,8 @@ impl Resource for QuotaResource {
 }
 
 impl QuotaResource {
-    /// Registers a stored state, and returns it without the rates that are planned to be removed with another resource.
+    /// Registers the resource as a holder of its rates. Returns its state without the rates that another resource already plans
+    /// to remove, so that Terraform plans to set them again.
     fn without_removed_rates(&self, state: QuotaModel) -> QuotaModel {
         let removed = self.session.ownership().register_holder(&state.object_names());
         state.without_rates(&removed)
@@ -243,28 +245,41 @@ impl QuotaResource {
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
 
-        let ownership = self.session.ownership();
         // The name of the empty rate serves as the lock for all rates of the entity.
-        let _guard = ownership.lock_object(object_name(&entity, "")).await;
+        let _guard = self.session.ownership().lock_object(object_name(&entity, "")).await;
 
         let old_quota = prior.clone().unwrap_or_default();
         let new_quota = planned.clone().unwrap_or_default();
-        let old_objects = old_quota.object_names();
-        let new_objects = new_quota.object_names();
-        let released_elsewhere = ownership.register_needed(&old_objects, &new_objects);
-        let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
-        // A rate that another resource needs stays, and is no longer part of this one.
-        let still_needed = ownership.release(&old_objects.difference(&new_objects).cloned().collect(), &kept);
+        let rates_to_keep = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
+        let changes = self.register_applied_rates(&old_quota, &new_quota, &rates_to_keep);
 
-        let overwritten = overwrite_warning(&connection, &old_quota, &new_quota).await;
-        // Rates that are left out of the old quota are set again if they are planned, and otherwise are not removed.
-        let changes =
-            rate_changes(&old_quota.without_rates(&released_elsewhere).without_rates(&still_needed), &new_quota);
+        let warning = overwrite_warning(&connection, &old_quota, &new_quota).await;
         let result = if changes.is_empty() { Ok(()) } else { connection.admin.alter_quota(&entity, &changes).await };
         match result {
-            Ok(()) => ResourceOutcome::new(planned, private_state(&connection, private)).with(overwritten),
+            Ok(()) => ResourceOutcome::new(planned, private_state(&connection, private)).with(warning),
             Err(error) => ResourceOutcome::new(prior, private).with(request_error(&what, &error)),
         }
+    }
+
+    /// Tells [`crate::ownership`] which rates this change needs and which it gives up. Returns the changes to send.
+    fn register_applied_rates(
+        &self,
+        old_quota: &QuotaModel,
+        new_quota: &QuotaModel,
+        rates_to_keep: &ObjectNames,
+    ) -> BTreeMap<String, Option<f64>> {
+        let ownership = self.session.ownership();
+        let old_rates = old_quota.object_names();
+        let new_rates = new_quota.object_names();
+        let rates_released_elsewhere = ownership.register_needed(&old_rates, &new_rates);
+        let unwanted_rates = old_rates.difference(&new_rates).cloned().collect();
+        let rates_still_needed = ownership.release(&unwanted_rates, rates_to_keep);
+
+        // Another resource may have removed these rates. Leaving them out makes the request set them again.
+        let old_quota = old_quota.clone().without_rates(&rates_released_elsewhere);
+        // Another resource needs these rates. Leaving them out keeps the request from removing them.
+        let old_quota = old_quota.without_rates(&rates_still_needed);
+        rate_changes(&old_quota, new_quota)
     }
 }
 
@@ -377,32 +392,32 @@ async fn overwrite_warning(
     prior: &QuotaModel,
     planned: &QuotaModel,
 ) -> Option<Diagnostic> {
-    let mut added = Vec::new();
+    let mut added_rates = Vec::new();
     for RateChange { name, before, after } in compare_rates(prior, planned) {
         if before.is_null()
             && let Some(value) = rate_value(after)
         {
-            added.push((name, value));
+            added_rates.push((name, value));
         }
     }
-    if added.is_empty() {
+    if added_rates.is_empty() {
         return None;
     }
 
     let entity = planned.entity();
     let strict = true;
     let quotas = connection.admin.list_quotas(&entity, strict).await.ok()?;
-    let present = quotas.into_iter().find(|quota| quota.entity == entity)?.values;
+    let cluster_rates = quotas.into_iter().find(|quota| quota.entity == entity)?.values;
 
-    let mut replaced = Vec::new();
-    for (name, value) in added {
-        if let Some(before) = present.get(name)
-            && *before != value
+    let mut replaced_values = Vec::new();
+    for (name, new_value) in added_rates {
+        if let Some(old_value) = cluster_rates.get(name)
+            && *old_value != new_value
         {
-            replaced.push(format!("{name} was {before}"));
+            replaced_values.push(format!("{name} was {old_value}"));
         }
     }
-    replaced_warning(&format!("quota of {entity}"), &replaced)
+    replaced_warning(&format!("quota of {entity}"), &replaced_values)
 }
 
 /// The changes from one state to another; `None` removes a rate.

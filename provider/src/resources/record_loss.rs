@@ -8,7 +8,11 @@
 //! in the second. So the attribute `record_loss` is unknown where a plan warns of a loss, and null elsewhere: a loss
 //! that only the second plan finds stops the apply.
 //!
-//! A *cleanup config* controls retention or cleanup. A *reset* removes a config, so that the default applies.
+//! - A *cleanup config* controls retention or cleanup.
+//! - A *reset* removes a config, so that the default applies. A topic with deletion protection may not lose records that way.
+//! - An alteration's *own* losses are those that it causes alone. Its *combined* losses include the effect of the changes
+//!   that were planned before it.
+//! - A *run* is one plan or apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -49,6 +53,7 @@ pub(crate) struct RecordGuard {
 /// What the resources of this plan or apply have registered so far.
 #[derive(Default)]
 struct Run {
+    /// The planned changes of cleanup configs, of topics and of the defaults.
     planned: CombinedChanges,
     /// A planned default for retention or cleanup is known only after apply.
     has_unknown_defaults: bool,
@@ -77,6 +82,7 @@ impl RecordGuard {
         *self.run() = Run::default();
     }
 
+    /// Runs `work` under the lock `order`: exclusively for the cluster's defaults, and shared for anything else.
     async fn in_order<T>(&self, resource: &ConfigResource, work: impl Future<Output = T>) -> T {
         if let ConfigResource::Broker(_) = resource {
             let _guard = self.order.write().await;
@@ -91,10 +97,11 @@ impl RecordGuard {
     pub(super) fn protect(&self, topic: &str) -> Option<Diagnostic> {
         let mut run = self.run();
         run.protected.insert(topic.to_owned());
-        run.protection_error(Some(topic))
+        run.topic_protection_error(topic)
     }
 
-    /// Warns of the records that an alteration deletes. The alteration lacks the unknown values of the planned `config`.
+    /// Warns of the records that an alteration deletes. `config` is the planned attribute. It is needed for its values that are
+    /// known only after apply, which the alteration lacks.
     pub(super) async fn plan(&self, session: &Session, alteration: &Alteration, config: &ConfigField) -> LossPlan {
         let has_unknown_values = match config {
             Field::Null => false,
@@ -126,6 +133,8 @@ impl RecordGuard {
     }
 
     /// Asks the cluster what the alteration deletes, both alone and together with the changes planned before it.
+    ///
+    /// `may_be_apply` says that this may be the plan which Terraform repeats during the apply.
     async fn combine(
         &self,
         admin: &Admin,
@@ -150,20 +159,24 @@ impl RecordGuard {
                 run.reset_losses.insert(loss.topic.clone(), loss.to_string());
             }
         }
-        let topic = if let ConfigResource::Topic(name) = resource { Some(name.as_str()) } else { None };
-        if let Some(topic) = topic
-            && reset_loses_records(alteration, &combined_losses)
-        {
-            run.reset_losses.insert(topic.to_owned(), lines.join(" "));
-        }
 
-        let mut plan = LossPlan { diagnostics: run.protection_error(topic).into(), record_loss: Field::Null };
+        let protection_error = match resource {
+            ConfigResource::Topic(topic) => {
+                if reset_loses_records(alteration, &combined_losses) {
+                    run.reset_losses.insert(topic.clone(), lines.join(" "));
+                }
+                run.topic_protection_error(topic)
+            }
+            ConfigResource::Broker(_) | ConfigResource::Group(_) => run.protection_error(),
+        };
+        let mut plan = LossPlan { diagnostics: protection_error.into(), record_loss: Field::Null };
         if lines.is_empty() || plan.diagnostics.has_errors() {
             return plan;
         }
 
         // Topics and defaults may change before the apply, which cannot detect that. So the warning covers those cases too.
-        if topic.is_none() {
+        let changes_defaults = !matches!(resource, ConfigResource::Topic(_));
+        if changes_defaults {
             lines.push(
                 "The same happens to every topic that has no value of its own at the time of the apply.".to_owned(),
             );
@@ -209,13 +222,13 @@ impl RecordGuard {
             return request.await;
         }
 
-        let checked = async {
+        let check_and_send = async {
             self.check_losses(admin, alteration, plan_warned).await?;
             request.await?;
             self.set_applied(resource.clone());
             Ok(())
         };
-        self.in_order(resource, checked).await
+        self.in_order(resource, check_and_send).await
     }
 
     /// Fails if a protected topic loses records through a reset, or if there is a loss that the plan has not warned of.
@@ -248,15 +261,18 @@ impl RecordGuard {
 impl Run {
     /// Adds a planned alteration. Returns the earlier ones that may change its effect.
     fn register(&mut self, alteration: &Alteration, has_unknown_values: bool) -> CombinedChanges {
+        // A topic is affected only by the defaults, not by other topics.
         if let ConfigResource::Topic(name) = &alteration.resource {
             self.planned.topics.insert(name.clone(), alteration.changes.clone());
             return CombinedChanges { defaults: self.planned.defaults.clone(), topics: BTreeMap::new() };
         }
 
-        let others = self.planned.clone();
-        self.planned.defaults = [alteration.changes.as_slice(), &others.defaults].concat();
-        self.has_unknown_defaults |= has_unknown_values;
-        others
+        let earlier_changes = self.planned.clone();
+        self.planned.defaults = [alteration.changes.as_slice(), &earlier_changes.defaults].concat();
+        if has_unknown_values {
+            self.has_unknown_defaults = true;
+        }
+        earlier_changes
     }
 
     /// Whether this run has already changed the defaults or the topic. The plan has then warned of the combined effect.
@@ -265,22 +281,24 @@ impl Run {
         self.applied.contains(&cluster_defaults) || self.applied.contains(&ConfigResource::Topic(topic.to_owned()))
     }
 
-    /// The error if a protected topic loses records through a removed value. Without `topic`, all of them are checked.
-    fn protection_error(&self, topic: Option<&str>) -> Option<Diagnostic> {
-        match topic {
-            Some(topic) if self.protected.contains(topic) => self.reset_error(topic),
-            Some(_) => None,
-            None => self.protected.iter().find_map(|topic| self.reset_error(topic)),
-        }
+    /// The error for the first protected topic that may lose records through a reset.
+    fn protection_error(&self) -> Option<Diagnostic> {
+        self.protected.iter().find_map(|topic| self.reset_error(topic))
     }
 
+    /// The error if this topic is protected, and may lose records through a reset.
+    fn topic_protection_error(&self, topic: &str) -> Option<Diagnostic> {
+        if self.protected.contains(topic) { self.reset_error(topic) } else { None }
+    }
+
+    /// The error if a reset makes the topic lose records, or gives it a default that is not known yet.
     fn reset_error(&self, name: &str) -> Option<Diagnostic> {
         if let Some(loss) = self.reset_losses.get(name) {
             return Some(protection_error(loss));
         }
 
-        let resets = self.planned.topics.get(name)?.iter().any(|(_, change)| *change == ConfigChange::Delete);
-        if resets && self.has_unknown_defaults {
+        let has_reset = self.planned.topics.get(name)?.iter().any(|(_, change)| *change == ConfigChange::Delete);
+        if has_reset && self.has_unknown_defaults {
             return Some(protection_error(&format!("The default for topic {name} is known only after apply.")));
         }
         None

@@ -1,6 +1,7 @@
 //! Turns a broker's refusal during a plan into a warning, if another resource of the same run may remove its cause.
 //!
-//! A broker validates against the present cluster, and only its message says which other object is in the way.
+//! A broker validates a change against the present cluster. Only the text of its error says which other object is in the way.
+//! So each planned change registers the phrases that would name its object, and later errors are searched for them.
 
 use std::sync::Mutex;
 

@@ -1,4 +1,12 @@
 //! `lockgate_schema`: a subject of the schema registry, with one of its versions and its compatibility level.
+//!
+//! - The *level* is the subject's own compatibility level. A subject without one uses the registry's global level.
+//! - A new resource *takes over* a subject that exists already, with its versions and its level.
+//! - A *replacement* deletes the subject and creates it again. Terraform plans it in two calls of `plan`: the first has the
+//!   prior state, and the second looks like the plan of a new resource.
+//!
+//! A plan checks the schema against the registry, in [`schema_plan`]. An apply sets the level, and then registers the schema.
+//! Both tell [`crate::ownership`] which subjects they need or delete, so that no resource deletes a subject that another needs.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
@@ -20,13 +28,14 @@ use super::{
 use crate::ownership::ObjectNames;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// The key that is in the private state if the subject had a level when a resource without `compatibility` took it over.
-/// Terraform then ignores that level.
+/// A flag in the private state: the resource does not set `compatibility`, and took over a subject that had a level.
+/// A refresh then leaves that level out of the state, since Terraform would otherwise plan to remove it.
 const KEEPS_LEVEL: &str = "keeps_level";
 
 pub(crate) struct SchemaResource {
     session: Session,
-    /// The subjects of stored states without deletion protection. Creating one of them is the second half of a replacement.
+    /// The subjects that Terraform's state has without deletion protection, which are those that can be replaced.
+    /// If a plan creates one of them, it is the second call for a replacement.
     unprotected: Mutex<HashSet<String>>,
 }
 
@@ -46,15 +55,15 @@ impl Resource for SchemaResource {
         let types = SchemaType::ALL.map(SchemaType::name);
         let levels = CompatibilityLevel::ALL.map(CompatibilityLevel::name);
         let mut diagnostics = Diagnostics::new();
-        if let Some(found) = config.r#type.as_str()
-            && !types.contains(&found)
+        if let Some(schema_type) = config.r#type.as_str()
+            && !types.contains(&schema_type)
         {
-            diagnostics.push(enum_error("type", found, &types));
+            diagnostics.push(enum_error("type", schema_type, &types));
         }
-        if let Some(found) = config.compatibility.as_str()
-            && !levels.contains(&found)
+        if let Some(level) = config.compatibility.as_str()
+            && !levels.contains(&level)
         {
-            diagnostics.push(enum_error("compatibility", found, &levels));
+            diagnostics.push(enum_error("compatibility", level, &levels));
         }
 
         if config.subject.as_str() == Some("") {
@@ -66,6 +75,7 @@ impl Resource for SchemaResource {
         diagnostics
     }
 
+    /// Terraform passes every stored state through here before it plans, so this is where `unprotected` is filled.
     fn upgrade(&self, state: SchemaModel) -> SchemaModel {
         if !state.deletion_protection.is_true() {
             self.unprotected.lock().expect("the lock is not poisoned").insert(state.subject.text().to_owned());
@@ -74,56 +84,35 @@ impl Resource for SchemaResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<SchemaModel>, private: &mut PrivateState) -> Diagnostics {
-        if let Some(replaced) = &plan.prior
+        // In the first call for a replacement, only the deletion is checked. The second call checks the new subject.
+        if let Some(prior) = &plan.prior
             && !plan.requires_replace.is_empty()
         {
-            return self.plan_destroy(replaced, private).await;
+            return self.plan_destroy(prior, private).await;
         }
-        if plan.state.subject.known().is_some() {
-            let is_removed_elsewhere = self.session.ownership().plan_need(&object_name(&plan.state));
-            if is_removed_elsewhere {
-                return two_resources_error(&plan.state).into();
-            }
+        if let Err(conflict) = self.register_planned_subject(&plan.state) {
+            return conflict.into();
         }
 
+        // A schema cannot be checked while a part of it is unknown.
         let Some(definition) = plan.state.definition() else { return Diagnostics::new() };
-        let before = plan.prior.as_ref().and_then(SchemaModel::definition);
-        let is_unchanged = before.is_some_and(|before| schema_plan::is_same_schema(&before, &definition));
-        if is_unchanged {
-            keep_version(plan);
-            // Without a refresh, an unchanged schema needs no cluster.
-            if !self.session.ownership().is_planning() {
-                return Diagnostics::new();
+        match plan.prior.as_ref().and_then(SchemaModel::definition) {
+            Some(prior_definition) if schema_plan::is_same_schema(&prior_definition, &definition) => {
+                self.plan_unchanged_schema(plan, private).await
             }
+            Some(_) | None => self.plan_new_schema(plan, &definition, private).await,
         }
-
-        let connection = match self.session.plan_connection().await {
-            PlanConnection::Ready(connection) => connection,
-            _ if is_unchanged => return Diagnostics::new(),
-            // The syntax is checked even without a cluster, which the same apply may create.
-            _ => match schema_plan::syntax_error(plan, &definition) {
-                Some(error) => return error.into(),
-                None => return unreachable_warning(&self.session, plan).await,
-            },
-        };
-        if let Err(mismatch) = check_cluster(&connection, private) {
-            return mismatch.error_once(&self.session).into();
-        }
-
-        if is_unchanged {
-            return schema_plan::check_unchanged(&connection, &plan.state).await.into();
-        }
-        let is_replacement = plan.is_create()
-            && self.unprotected.lock().expect("the lock is not poisoned").contains(plan.state.subject.text());
-        schema_plan::check_change(&connection, plan, &definition, is_replacement).await
     }
 
     async fn plan_destroy(&self, prior: &SchemaModel, _private: &mut PrivateState) -> Diagnostics {
         if let Some(error) = protection_error(prior) {
             return error.into();
         }
-        let is_needed = self.session.ownership().plan_removal(&object_name(prior));
-        if is_needed { two_resources_error(prior).into() } else { Diagnostics::new() }
+
+        match self.register_planned_deletion(prior) {
+            Ok(()) => Diagnostics::new(),
+            Err(conflict) => conflict.into(),
+        }
     }
 
     async fn read(&self, state: SchemaModel, private: PrivateState) -> ResourceOutcome<SchemaModel> {
@@ -131,8 +120,10 @@ impl Resource for SchemaResource {
             Ok(connection) => connection,
             Err(outcome) => return *outcome,
         };
-        match refresh(&connection, &state, private.get(KEEPS_LEVEL).is_some()).await {
-            Ok(refreshed) => ResourceOutcome::new(refreshed, private_state(&connection, private)),
+
+        let keeps_level = private.get(KEEPS_LEVEL).is_some();
+        match refresh(&connection, &state, keeps_level).await {
+            Ok(new_state) => ResourceOutcome::new(new_state, private_state(&connection, private)),
             Err(error) => {
                 let error = request_error(&format!("read {}", object_name(&state)), &error);
                 ResourceOutcome::new(Some(state), private).with(error)
@@ -141,7 +132,8 @@ impl Resource for SchemaResource {
     }
 
     async fn create(&self, planned: SchemaModel, _config: SchemaModel) -> ResourceOutcome<SchemaModel> {
-        self.apply(None, planned, PrivateState::default()).await
+        let prior = None;
+        self.apply(prior, planned, PrivateState::default()).await
     }
 
     async fn update(
@@ -174,6 +166,63 @@ impl SchemaResource {
         Self { session, unprotected: Mutex::default() }
     }
 
+    /// Records that this plan needs the subject, if its name is known. Fails if another resource plans to delete it.
+    fn register_planned_subject(&self, planned: &SchemaModel) -> Result<(), Diagnostic> {
+        if planned.subject.known().is_none() {
+            return Ok(());
+        }
+
+        let is_deleted_elsewhere = self.session.ownership().plan_need(&object_name(planned));
+        if is_deleted_elsewhere { Err(two_resources_error(planned)) } else { Ok(()) }
+    }
+
+    /// Records that this plan deletes the subject. Fails if the plan of another resource needs it.
+    fn register_planned_deletion(&self, prior: &SchemaModel) -> Result<(), Diagnostic> {
+        let is_needed_elsewhere = self.session.ownership().plan_removal(&object_name(prior));
+        if is_needed_elsewhere { Err(two_resources_error(prior)) } else { Ok(()) }
+    }
+
+    /// Plans to keep the prior version, and warns if the subject has a later one.
+    async fn plan_unchanged_schema(&self, plan: &mut ResourcePlan<SchemaModel>, private: &PrivateState) -> Diagnostics {
+        keep_version(plan);
+
+        // The warning needs the cluster. It is left out during an apply, with `-refresh=false`, and without a connection.
+        if !self.session.ownership().is_planning() {
+            return Diagnostics::new();
+        }
+        let PlanConnection::Ready(connection) = self.session.plan_connection().await else {
+            return Diagnostics::new();
+        };
+        if let Err(mismatch) = check_cluster(&connection, private) {
+            return mismatch.error_once(&self.session).into();
+        }
+
+        schema_plan::check_unchanged(&connection, &plan.state).await.into()
+    }
+
+    /// Checks the schema of a new resource, or a schema that differs from the prior one.
+    async fn plan_new_schema(
+        &self,
+        plan: &mut ResourcePlan<SchemaModel>,
+        definition: &SchemaDefinition,
+        private: &PrivateState,
+    ) -> Diagnostics {
+        let PlanConnection::Ready(connection) = self.session.plan_connection().await else {
+            // The same apply may create the cluster. Until then, only the syntax can be checked.
+            return match schema_plan::syntax_error(plan, definition) {
+                Some(error) => error.into(),
+                None => unreachable_warning(&self.session, plan).await,
+            };
+        };
+        if let Err(mismatch) = check_cluster(&connection, private) {
+            return mismatch.error_once(&self.session).into();
+        }
+
+        let is_replacement = plan.is_create()
+            && self.unprotected.lock().expect("the lock is not poisoned").contains(plan.state.subject.text());
+        schema_plan::check_change(&connection, plan, definition, is_replacement).await
+    }
+
     /// Deletes the subject, unless another resource of this apply needs it.
     async fn delete_subject(&self, prior: &SchemaModel, private: &PrivateState) -> Result<(), Diagnostic> {
         // The plan's check is repeated here, because Terraform does not call `plan_destroy` for `-replace`.
@@ -182,25 +231,22 @@ impl SchemaResource {
         }
 
         let name = object_name(prior);
-        let what = format!("delete {name}");
-        let connection = connection_for_change(&self.session, ChangeKind::Delete, &what, private).await?;
+        let action = format!("delete {name}");
+        let connection = connection_for_change(&self.session, ChangeKind::Delete, &action, private).await?;
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(name.clone()).await;
-        let still_needed = ownership.release(&ObjectNames::from([name]), &ObjectNames::new());
-        if still_needed.is_empty() {
-            let registry = connection.admin.schema_registry();
-            let all_versions = None;
-            let permanent = false;
-            let deleted = match registry {
-                Ok(registry) => registry.delete(prior.subject.text(), all_versions, permanent).await,
-                Err(error) => Err(error),
-            };
-            optional(deleted).map_err(|error| request_error(&what, &error))?;
+        // The plan marks no subjects to keep: it fails instead, if another resource needs the subject.
+        let kept_by_plan = ObjectNames::new();
+        let subjects_still_needed = ownership.release(&ObjectNames::from([name]), &kept_by_plan);
+        if !subjects_still_needed.is_empty() {
+            return Ok(());
         }
-        Ok(())
+
+        soft_delete(&connection, prior.subject.text()).await.map_err(|error| request_error(&action, &error))
     }
 
+    /// Creates or updates the resource. `prior` is `None` for a creation. After an error, the state stays as it was.
     async fn apply(
         &self,
         prior: Option<SchemaModel>,
@@ -209,57 +255,85 @@ impl SchemaResource {
     ) -> ResourceOutcome<SchemaModel> {
         let name = object_name(&planned);
         let ownership = self.session.ownership();
-        let what = format!("register the schema of {name}");
-        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
+        let action = format!("register the schema of {name}");
+        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &action, &private).await
+        {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
 
+        // Once the subject is registered as needed, no other resource of this apply deletes it.
         let _guard = ownership.lock_object(name.clone()).await;
-        let before = match &prior {
+        let prior_subjects = match &prior {
             Some(prior) => ObjectNames::from([object_name(prior)]),
             None => ObjectNames::new(),
         };
-        ownership.register_needed(&before, &ObjectNames::from([name]));
+        ownership.register_needed(&prior_subjects, &ObjectNames::from([name]));
 
-        let stored = async { store(&connection.admin.schema_registry()?, prior.as_ref(), planned, &mut private).await };
-        match stored.await {
+        match store(&connection, prior.as_ref(), planned, &mut private).await {
             Ok(state) => ResourceOutcome::new(Some(state), private_state(&connection, private)),
-            Err(error) => ResourceOutcome::new(prior, private).with(request_error(&what, &error)),
+            Err(error) => ResourceOutcome::new(prior, private).with(request_error(&action, &error)),
         }
     }
 }
 
-/// Sets the compatibility level and then registers the schema, because the level applies to the new version. If neither
-/// the prior state nor the plan has a level, the subject's level stays as it is.
+/// Deletes all versions of a subject, if it exists. Consumers can still get its schemas by their ids.
+async fn soft_delete(connection: &ClusterConnection, subject: &str) -> Result<(), Error> {
+    let registry = connection.admin.schema_registry()?;
+    let all_versions = None;
+    let permanent = false;
+    optional(registry.delete(subject, all_versions, permanent).await)?;
+    Ok(())
+}
+
+/// Sets the level and registers the schema, in that order, because the level applies to the new version. Returns the new state.
 async fn store(
-    registry: &Registry,
+    connection: &ClusterConnection,
     prior: Option<&SchemaModel>,
     planned: SchemaModel,
     private: &mut PrivateState,
 ) -> Result<SchemaModel, Error> {
-    let subject = planned.subject.text();
-    // If the plan knows the version, there is nothing to register.
-    let definition = if planned.version.is_unknown() { planned.definition() } else { None };
+    let registry = connection.admin.schema_registry()?;
+    // The plan knows the version only if the subject has the schema already.
+    let schema_to_register = if planned.version.is_unknown() { planned.definition() } else { None };
 
+    store_level(&registry, prior, &planned, schema_to_register.as_ref(), private).await?;
+
+    let Some(definition) = schema_to_register else { return Ok(planned) };
+    let new_version = registry.register(planned.subject.text(), &definition).await?;
+    Ok(SchemaModel { schema_id: new_version.id.into(), version: new_version.version.into(), ..planned })
+}
+
+/// Sets or removes the subject's level, and updates [`KEEPS_LEVEL`]. If neither the prior state nor the plan has a level,
+/// the subject's level stays as it is.
+async fn store_level(
+    registry: &Registry,
+    prior: Option<&SchemaModel>,
+    planned: &SchemaModel,
+    schema_to_register: Option<&SchemaDefinition>,
+    private: &mut PrivateState,
+) -> Result<(), Error> {
+    let subject = planned.subject.text();
     let present_level = registry.compatibility(subject).await?;
+
     let manages_level = planned.level().is_some() || prior.and_then(SchemaModel::level).is_some();
-    if manages_level {
-        if present_level != planned.level() {
-            // A refused schema must not change the level.
-            if let Some(definition) = &definition {
-                check_compatibility(registry, prior, &planned, definition).await?;
-            }
-            registry.set_compatibility(subject, planned.level()).await?;
+    if !manages_level {
+        let takes_over_level = prior.is_none() && present_level.is_some();
+        if takes_over_level {
+            private.set(KEEPS_LEVEL, "true");
         }
-        private.remove(KEEPS_LEVEL);
-    } else if prior.is_none() && present_level.is_some() {
-        private.set(KEEPS_LEVEL, "true");
+        return Ok(());
     }
 
-    let Some(definition) = definition else { return Ok(planned) };
-    let registered = registry.register(subject, &definition).await?;
-    Ok(SchemaModel { schema_id: registered.id.into(), version: registered.version.into(), ..planned })
+    if present_level != planned.level() {
+        // The schema is checked first, so that the level stays unchanged if the registry would refuse the schema.
+        if let Some(definition) = schema_to_register {
+            check_compatibility(registry, prior, planned, definition).await?;
+        }
+        registry.set_compatibility(subject, planned.level()).await?;
+    }
+    private.remove(KEEPS_LEVEL);
+    Ok(())
 }
 
 /// Fails if the schema is new to the subject and incompatible under the planned level.
@@ -283,7 +357,8 @@ async fn check_compatibility(
     Ok(())
 }
 
-/// Reads the resource's version from the registry, or the latest one if that is gone.
+/// Reads the resource's version from the registry, or the latest version if that one was deleted. Returns the new state, or
+/// `None` if the subject no longer exists. `keeps_level` is the flag [`KEEPS_LEVEL`].
 async fn refresh(
     connection: &ClusterConnection,
     state: &SchemaModel,
@@ -291,14 +366,16 @@ async fn refresh(
 ) -> Result<Option<SchemaModel>, Error> {
     let registry = connection.admin.schema_registry()?;
     let subject = state.subject.text();
-    let latest = None;
-    for version in [version_number(&state.version), latest] {
-        if let Some(found) = optional(registry.version(subject, version).await)? {
-            let level = if keeps_level { None } else { registry.compatibility(subject).await? };
-            return Ok(Some(state.clone().refreshed(found, level)));
-        }
+
+    let mut stored_schema = optional(registry.version(subject, version_number(&state.version)).await)?;
+    if stored_schema.is_none() {
+        let latest_version = None;
+        stored_schema = optional(registry.version(subject, latest_version).await)?;
     }
-    Ok(None)
+    let Some(stored_schema) = stored_schema else { return Ok(None) };
+
+    let level = if keeps_level { None } else { registry.compatibility(subject).await? };
+    Ok(Some(state.clone().refreshed(stored_schema, level)))
 }
 
 fn protection_error(prior: &SchemaModel) -> Option<Diagnostic> {

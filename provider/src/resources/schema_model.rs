@@ -72,6 +72,7 @@ pub(super) fn schema() -> Schema {
     )
 }
 
+/// The attributes of a reference. `attribute` is `Attribute::required` for the resource, and `Attribute::computed` for the data source.
 pub(crate) fn reference_attributes(attribute: fn(&'static str, Type, &'static str) -> Attribute) -> Vec<Attribute> {
     vec![
         attribute(
@@ -125,7 +126,7 @@ impl SchemaModel {
         self.compatibility.as_str()?.parse().ok()
     }
 
-    /// Takes over what the registry has. The configured text stays as long as the schema's id is the same.
+    /// Updates the state from a version in the registry. The configured text stays as long as the schema's id is the same.
     pub(super) fn refreshed(self, found: RegisteredSchema, level: Option<CompatibilityLevel>) -> Self {
         let state =
             Self { compatibility: level.map(CompatibilityLevel::name).into(), version: found.version.into(), ..self };

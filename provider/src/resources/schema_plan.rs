@@ -1,4 +1,10 @@
 //! Checks a planned `lockgate_schema` against its subject.
+//!
+//! If the subject has the schema already, the plan gets that version. Otherwise the registry checks the schema's compatibility
+//! under the *level*, the compatibility level that the subject will have after the apply.
+//!
+//! With `terraform destroy` or `-replace`, Terraform first plans an update that it never applies. An error in that plan would
+//! block the run, so it is dropped or made a warning. [`RunKind`] detects such runs.
 
 use lockgate_client::Error;
 use lockgate_client::registry::{RegisteredSchema, Registry, RegistryError, SchemaDefinition, optional};
@@ -13,14 +19,20 @@ use crate::session::ClusterConnection;
 const HOW_TO_REPLACE: &str = "To start the subject again with this schema, apply deletion_protection = false with the previous \
                               schema, and then run terraform apply -replace=ADDRESS.";
 
+/// The subject name with which the client asks for the registry's global level.
+const WHOLE_REGISTRY: &str = "";
+
 /// What the registry says about a planned schema.
 enum Finding {
-    /// The subject already has the schema. The text is a warning that it also has later versions.
-    Stored(Option<String>),
-    /// The schema would be a new version. The list has the reasons why it would be refused, if any.
-    New(Vec<String>),
+    /// The subject already has the schema. There is a warning if the subject also has later versions.
+    Stored { warning: Option<String> },
+    /// The schema would be a new version. `problems` has the reasons why it would be refused, if any.
+    New { problems: Vec<String> },
+    /// The subject's name or level is not known until the apply.
+    Unchecked,
 }
 
+/// Names the subject, in messages and for [`crate::ownership`].
 pub(super) fn object_name(model: &SchemaModel) -> String {
     format!("subject {:?}", model.subject.text())
 }
@@ -38,7 +50,8 @@ pub(super) fn syntax_error(plan: &ResourcePlan<SchemaModel>, definition: &Schema
         return None;
     }
 
-    // The budget depends on the subject's latest version, so only the registry can refuse a schema for its cost.
+    // A schema that exceeds the parser's budget is no error here. The real budget depends on the subject's latest version,
+    // which only the registry knows.
     let parsed = Schema::parse(definition.schema_type, &definition.schema, &[], &Budget::for_request());
     let Err(error @ SchemaError::Invalid(_)) = parsed else { return None };
     unless_destroyed(plan, invalid_attribute("schema", format!("As {}: {error}.", definition.schema_type.name())))
@@ -55,7 +68,7 @@ fn unless_destroyed(plan: &ResourcePlan<SchemaModel>, error: Diagnostic) -> Opti
 pub(super) async fn check_unchanged(connection: &ClusterConnection, state: &SchemaModel) -> Option<Diagnostic> {
     let registry = connection.admin.schema_registry().ok()?;
     let version = version_number(&state.version)?;
-    let detail = registry.older_version_warning(state.subject.text(), version).await.ok()??;
+    let Ok(Some(detail)) = registry.older_version_warning(state.subject.text(), version).await else { return None };
     Some(older_version_warning(state, detail))
 }
 
@@ -69,26 +82,22 @@ pub(super) async fn check_change(
     let name = object_name(&plan.state);
     let finding = compare(connection, plan, definition, is_replacement).await;
     // A stored version is not checked again.
-    let is_stored = matches!(finding, Ok(Finding::Stored(_)));
+    let is_stored = matches!(finding, Ok(Finding::Stored { .. }));
     if !is_stored && let Some(error) = syntax_error(plan, definition) {
         return error.into();
     }
 
     let diagnostic = match finding {
-        Ok(Finding::Stored(warning)) => warning.map(|detail| older_version_warning(&plan.state, detail)),
-        Ok(Finding::New(problems)) if problems.is_empty() => None,
-        Ok(Finding::New(problems)) => incompatibility(plan, &problems.join("\n")),
+        Ok(Finding::Stored { warning }) => warning.map(|detail| older_version_warning(&plan.state, detail)),
+        Ok(Finding::New { problems }) if problems.is_empty() => None,
+        Ok(Finding::New { problems }) => incompatibility(plan, &problems.join("\n")),
+        Ok(Finding::Unchecked) => None,
         Err(Error::Registry(RegistryError { error_code: RegistryError::INVALID_SCHEMA, message }))
             if definition.references.is_empty() =>
         {
-            if is_replaced(plan) {
-                // Terraform next plans the creation of the replacement. That plan fails if the schema itself is invalid.
-                None
-            } else {
-                unless_destroyed(plan, invalid_attribute("schema", message))
-            }
+            invalid_schema_error(plan, message)
         }
-        // The same apply may add what is missing: a reference, an ACL, or the registry itself.
+        // This is only a warning, because the same apply may add what is missing: a reference, an ACL, or the registry itself.
         Err(error) => {
             Some(Diagnostic::warning(format!("The schema of {name} could not be checked"), error.to_string()))
         }
@@ -101,6 +110,16 @@ pub(super) async fn check_change(
     diagnostics
 }
 
+/// The error for a schema that the registry finds invalid. `None` if Terraform will discard this plan.
+fn invalid_schema_error(plan: &ResourcePlan<SchemaModel>, message: String) -> Option<Diagnostic> {
+    if is_replaced(plan) {
+        // Terraform next plans the creation of the replacement. That plan fails if the schema itself is invalid.
+        None
+    } else {
+        unless_destroyed(plan, invalid_attribute("schema", message))
+    }
+}
+
 /// Looks for the schema in its subject. Plans its version and id if it is there, and otherwise checks its compatibility.
 async fn compare(
     connection: &ClusterConnection,
@@ -108,31 +127,40 @@ async fn compare(
     definition: &SchemaDefinition,
     is_replacement: bool,
 ) -> Result<Finding, Error> {
-    let Some(subject) = plan.state.subject.known().cloned() else { return Ok(Finding::New(Vec::new())) };
+    let Some(subject) = plan.state.subject.known().cloned() else { return Ok(Finding::Unchecked) };
     let registry = connection.admin.schema_registry()?;
 
-    if let Some(stored) = find_version(&registry, &subject, definition).await? {
+    if let Some(stored_schema) = find_version(&registry, &subject, definition).await? {
         if is_replacement {
-            return Ok(Finding::Stored(None));
+            // The stored version will be deleted, so the planned version stays unknown.
+            return Ok(Finding::Stored { warning: None });
         }
-        if plan.prior.as_ref().is_some_and(|prior| prior.version == stored.version.into()) {
-            keep_version(plan);
-        }
-        plan.state.version = stored.version.into();
-        plan.state.schema_id = stored.id.into();
-        return registry.older_version_warning(&subject, stored.version).await.map(Finding::Stored);
+
+        plan_stored_version(plan, &stored_schema);
+        let warning = registry.older_version_warning(&subject, stored_schema.version).await?;
+        return Ok(Finding::Stored { warning });
     }
 
     let level = if is_replacement {
         // The earlier versions will be deleted, so the schema need not be compatible with them.
         Some(CompatibilityLevel::None)
     } else if plan.state.compatibility.is_unknown() {
-        return Ok(Finding::New(Vec::new()));
+        return Ok(Finding::Unchecked);
     } else {
         planned_level(&registry, plan.prior.as_ref(), &plan.state).await?
     };
 
-    registry.incompatibilities(&subject, definition, level).await.map(Finding::New)
+    let problems = registry.incompatibilities(&subject, definition, level).await?;
+    Ok(Finding::New { problems })
+}
+
+/// Plans the version and id of a schema that the subject has. If that is the prior version, the prior text is kept too.
+fn plan_stored_version(plan: &mut ResourcePlan<SchemaModel>, stored_schema: &RegisteredSchema) {
+    if plan.prior.as_ref().is_some_and(|prior| prior.version == stored_schema.version.into()) {
+        keep_version(plan);
+    }
+    plan.state.version = stored_schema.version.into();
+    plan.state.schema_id = stored_schema.id.into();
 }
 
 /// Compares schemas as JSON, not only as text: Terraform's `jsonencode` writes `1.0` as `1`, which the registry would
@@ -143,7 +171,7 @@ pub(super) fn is_same_schema(first: &SchemaDefinition, second: &SchemaDefinition
         && (first.schema == second.schema || is_same_json(&first.schema, &second.schema))
 }
 
-/// The version that has this schema. The latest one may spell its numbers differently.
+/// Finds the version of the subject that has this schema.
 async fn find_version(
     registry: &Registry,
     subject: &str,
@@ -152,7 +180,10 @@ async fn find_version(
     if let Some(found) = registry.look_up(subject, definition).await? {
         return Ok(Some(found));
     }
-    let latest = optional(registry.version(subject, None).await)?;
+
+    // The registry's look-up misses a schema whose numbers are spelled differently, so the latest version is compared here.
+    let latest_version = None;
+    let latest = optional(registry.version(subject, latest_version).await)?;
     Ok(latest.filter(|latest| is_same_schema(&latest.definition, definition)))
 }
 
@@ -163,8 +194,8 @@ pub(super) async fn planned_level(
     planned: &SchemaModel,
 ) -> Result<Option<CompatibilityLevel>, Error> {
     match planned.level() {
-        // The subject's own level is removed, so the registry's global level applies. An empty subject name asks for that.
-        None if prior.and_then(SchemaModel::level).is_some() => registry.compatibility("").await,
+        // The subject's own level is removed, so the registry's global level applies.
+        None if prior.and_then(SchemaModel::level).is_some() => registry.compatibility(WHOLE_REGISTRY).await,
         level => Ok(level),
     }
 }
@@ -175,6 +206,7 @@ fn is_replaced(plan: &ResourcePlan<SchemaModel>) -> bool {
         && RunKind::of_terraform() == RunKind::Replace
 }
 
+/// Reports an incompatible schema: normally as an error, with `-replace` as a warning, and not at all before a destruction.
 fn incompatibility(plan: &ResourcePlan<SchemaModel>, problems: &str) -> Option<Diagnostic> {
     let summary = format!("The schema is incompatible with {}", object_name(&plan.state));
     if is_replaced(plan) {
@@ -195,14 +227,15 @@ fn older_version_warning(state: &SchemaModel, detail: String) -> Diagnostic {
 async fn level_warning(connection: &ClusterConnection, planned: &SchemaModel) -> Option<Diagnostic> {
     let subject = planned.subject.known()?;
     let level = planned.level()?;
-    let present = connection.admin.schema_registry().ok()?.compatibility(subject).await.ok()??;
-    if present == level {
+    let registry = connection.admin.schema_registry().ok()?;
+    let Ok(Some(present_level)) = registry.compatibility(subject).await else { return None };
+    if present_level == level {
         return None;
     }
 
     let detail = format!(
         "The subject has the level {}, which the apply changes to {}. To keep it, remove the attribute compatibility.",
-        present.name(),
+        present_level.name(),
         level.name()
     );
     let summary = format!("The compatibility level of {} changes", object_name(planned));

@@ -1,14 +1,15 @@
 //! Whether Terraform was started to destroy or replace schemas.
 //!
-//! Before either, it plans an ordinary update and stops at its errors. The protocol does not tell that plan from any other, so only
-//! Terraform's command line shows that an incompatible schema will not be registered as a new version.
+//! Before Terraform plans a destruction or a replacement, it plans an ordinary update, and stops if that plan has an error.
+//! An incompatible schema should be no error then, since the update is never applied. The plugin protocol does not mark such a
+//! plan, so the provider reads Terraform's command line.
 
 use std::process::Command;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunKind {
     Normal,
-    /// `-replace` names a `lockgate_schema`. A provider does not know the addresses of its resources.
+    /// `-replace` names some `lockgate_schema`. Which one is unknown, since a provider is not told the addresses of its resources.
     Replace,
     Destroy,
 }
@@ -35,15 +36,16 @@ impl RunKind {
         let arguments: Vec<_> = arguments.collect();
         let command = arguments.iter().find(|argument| !argument.starts_with('-'));
         let has_destroy_option =
-            arguments.iter().any(|argument| matches!(option_name(argument), "destroy" | "destroy=true"));
+            arguments.iter().any(|argument| matches!(option_name(argument), Some("destroy" | "destroy=true")));
         if command == Some(&"destroy") || has_destroy_option {
             return Self::Destroy;
         }
 
         for (index, argument) in arguments.iter().enumerate() {
             let address = match option_name(argument) {
-                "replace" => arguments.get(index + 1).copied(),
-                option => option.strip_prefix("replace="),
+                Some("replace") => arguments.get(index + 1).copied(),
+                Some(option) => option.strip_prefix("replace="),
+                None => None,
             };
             if address.is_some_and(|address| address.contains("lockgate_schema.")) {
                 return Self::Replace;
@@ -53,9 +55,9 @@ impl RunKind {
     }
 }
 
-/// An option without its leading dashes. For any other argument, the result is empty.
-fn option_name(argument: &str) -> &str {
-    if argument.starts_with('-') { argument.trim_start_matches('-') } else { "" }
+/// An option without its leading dashes. `None` if the argument is not an option.
+fn option_name(argument: &str) -> Option<&str> {
+    if argument.starts_with('-') { Some(argument.trim_start_matches('-')) } else { None }
 }
 
 fn parent_command_line() -> Option<String> {

@@ -1,6 +1,13 @@
 //! The resource `lockgate_topic`.
 //!
 //! The checks of a plan that need no cluster are in `topic_plan`, and `topic_state` turns what the brokers say into a state.
+//!
+//! To *adopt* a topic is to manage one that exists already. A change is *visible* once the brokers describe the topic with it.
+//! Each plan and apply registers its topic with the parts of the session that see all resources:
+//!
+//! - `ownership` keeps one resource from deleting a topic that another one needs.
+//! - `records` warns of configs that delete records, and refuses a loss of which the plan has not warned.
+//! - `refusals` turns a broker's error into a warning, if another planned change may remove its cause.
 
 use std::time::Duration;
 
@@ -167,8 +174,8 @@ impl Resource for TopicResource {
             }
         }
 
-        // Terraform plans a replacement again as a creation, which the broker validates then. But it shows only the
-        // warnings of this first plan.
+        // Terraform plans a replacement a second time, as a creation, and the broker validates it then. Only the warnings of
+        // this first plan are shown, so the creation's warnings about records are collected here.
         if replaced_topic.is_some() {
             return self.check_records(&mut ResourcePlan { prior: None, ..plan.clone() }).await;
         }
@@ -188,7 +195,9 @@ impl Resource for TopicResource {
         if let Some(error) = deletion_protection_error(prior, "destroy it") {
             return error.into();
         }
-        self.conflict_error(Some(prior), None).into()
+
+        let needed_topic = None;
+        self.conflict_error(Some(prior), needed_topic).into()
     }
 
     async fn read(&self, state: TopicModel, private: PrivateState) -> ResourceOutcome<TopicModel> {
@@ -230,37 +239,24 @@ impl Resource for TopicResource {
         let _guard = ownership.lock_object(object_name(name)).await;
         ownership.register_needed(&ObjectNames::new(), &ObjectNames::from([object_name(name)]));
 
-        let validate_only = false;
-        let described = match connection.admin.create_topic(&new_topic(&planned), validate_only).await {
-            Ok(described) => {
-                self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
-                described
-            }
-            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
-                if !planned.adopt_existing.is_true() {
-                    return failed(existing_topic_error(name));
-                }
-                if let Err(error) = self.adopt(&connection, &planned, plan_warned_of_loss).await {
-                    return failed(error);
-                }
-                None
-            }
-            Err(error) => return failed(request_error(&what, &error)),
+        let description = match self.create_or_adopt(&connection, &planned, &what, plan_warned_of_loss).await {
+            Ok(description) => description,
+            Err(error) => return failed(error),
         };
 
         // A broker may describe a new topic, or its new partitions, only a moment later.
         let has_partitions = has_partitions(&planned);
-        let visible = if has_partitions(described.as_ref()) {
-            Ok(described)
+        let final_description = if has_partitions(description.as_ref()) {
+            Ok(description)
         } else {
             wait_for_topic(&*connection.admin, name, has_partitions).await
         };
 
         let private = private_state(&connection, PrivateState::default());
-        match visible {
+        match final_description {
             Ok(Some(info)) => created_state(planned, &info, private),
-            Ok(None) => invisible_outcome(planned, "", private),
-            Err(error) => invisible_outcome(planned, &format!(" Last error: {error}"), private),
+            Ok(None) => invisible_outcome(planned, None, private),
+            Err(error) => invisible_outcome(planned, Some(error), private),
         }
     }
 
@@ -338,7 +334,8 @@ impl Resource for TopicResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(&name)).await;
-        let still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &ObjectNames::new());
+        let kept_by_plan = ObjectNames::new();
+        let still_needed = ownership.release(&ObjectNames::from([object_name(&name)]), &kept_by_plan);
         if !still_needed.is_empty() {
             let detail = "Another resource of the configuration also manages the topic, so it is kept.";
             let warning = Diagnostic::warning(format!("Topic {name:?} was not deleted"), detail);
@@ -352,8 +349,9 @@ impl Resource for TopicResource {
         }
 
         // A topic of the same name can be created only when the brokers no longer have this one.
-        let deleted = wait_for_topic(&*connection.admin, &name, |info| info.is_none()).await;
-        if !matches!(deleted, Ok(None)) {
+        let last_description = wait_for_topic(&*connection.admin, &name, |info| info.is_none()).await;
+        let is_gone = matches!(last_description, Ok(None));
+        if !is_gone {
             tracing::warn!(topic = name, "deleted topic still visible");
         }
         ResourceOutcome::deleted().with(dead_letter_warning(connection.admin.deletion_warnings(&name).await))
@@ -423,7 +421,7 @@ impl TopicResource {
         Diagnostics::new()
     }
 
-    /// The warning for the first topic that asks a single broker for tiered storage. A configuration may have hundreds.
+    /// Warns if a topic asks a single broker for tiered storage. Only the first such topic warns, since there may be hundreds.
     async fn tiered_storage_warning(&self, plan: &ResourcePlan<TopicModel>) -> Option<Diagnostic> {
         let before = plan.prior.as_ref().map(|prior| prior.config.entries()).unwrap_or_default();
         let mut configs = plan.state.config.entries();
@@ -437,7 +435,7 @@ impl TopicResource {
         Some(Diagnostic::warning("A single broker has no tiered storage", detail).at(AttributePath::root("config")))
     }
 
-    /// Warns if the plan deletes records, or moves their keys to other partitions.
+    /// Warns if the plan deletes records, or moves their keys to other partitions. Sets the planned `record_loss`.
     async fn check_records(&self, plan: &mut ResourcePlan<TopicModel>) -> Diagnostics {
         let connection = self.session.plan_connection().await;
         let name = plan.state.name.text();
@@ -472,6 +470,7 @@ impl TopicResource {
         loss.diagnostics
     }
 
+    /// Changes the topic's configs, unless the check for a loss of records refuses that.
     async fn alter(
         &self,
         connection: &ClusterConnection,
@@ -489,6 +488,32 @@ impl TopicResource {
             altered.map_err(|error| request_error(&format!("update topic {name:?}"), &error))
         };
         self.session.records.apply(connection.admin.client(), alteration, plan_warned_of_loss, request).await
+    }
+
+    /// Creates the topic, or adopts an existing one if that is allowed. Returns the topic's description if the creation gave one.
+    async fn create_or_adopt(
+        &self,
+        connection: &ClusterConnection,
+        planned: &TopicModel,
+        what: &str,
+        plan_warned_of_loss: bool,
+    ) -> Result<Option<TopicInfo>, Diagnostic> {
+        let name = planned.name.text();
+        let validate_only = false;
+        match connection.admin.create_topic(&new_topic(planned), validate_only).await {
+            Ok(description) => {
+                self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
+                Ok(description)
+            }
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                if !planned.adopt_existing.is_true() {
+                    return Err(existing_topic_error(name));
+                }
+                self.adopt(connection, planned, plan_warned_of_loss).await?;
+                Ok(None)
+            }
+            Err(error) => Err(request_error(what, &error)),
+        }
     }
 
     /// Gives an existing topic the planned partitions and configuration.
@@ -556,7 +581,12 @@ fn take_loss_marker(planned: &mut TopicModel) -> bool {
 }
 
 /// The outcome for a topic that was created, but that the brokers do not describe yet.
-fn invisible_outcome(planned: TopicModel, cause: &str, private: PrivateState) -> ResourceOutcome<TopicModel> {
+fn invisible_outcome(
+    planned: TopicModel,
+    last_error: Option<Error>,
+    private: PrivateState,
+) -> ResourceOutcome<TopicModel> {
+    let cause = last_error.map(|error| format!(" Last error: {error}")).unwrap_or_default();
     let name = planned.name.text();
     let detail = format!("It was created, but the brokers do not show it yet.{cause}");
     let warning = Diagnostic::warning(format!("Topic {name:?} is not visible yet"), detail);
@@ -612,7 +642,8 @@ fn has_partitions(planned: &TopicModel) -> impl Fn(Option<&TopicInfo>) -> bool +
     move |info| info.is_some_and(|info| info.partitions >= partitions)
 }
 
-/// Waits until the brokers' description of a topic meets a condition, up to [`VISIBILITY_TIMEOUT`]. Returns the last one.
+/// Waits until the brokers' description of a topic meets a condition, up to [`VISIBILITY_TIMEOUT`]. Returns the last
+/// description, even after a timeout. `None` means that the brokers do not have the topic.
 async fn wait_for_topic(
     admin: &dyn ClusterAdmin,
     name: &str,

@@ -27,7 +27,7 @@ pub(super) fn update_errors(plan: &ResourcePlan<TopicModel>) -> Diagnostics {
     Diagnostics::new()
 }
 
-/// The error for another replication factor, which applies to clusters that have replicas.
+/// The error for a changed replication factor. Callers ignore it on Lockgate, which has no replicas to move.
 pub(super) fn replication_error(
     prior: &TopicModel,
     planned: &TopicModel,
@@ -35,6 +35,7 @@ pub(super) fn replication_error(
 ) -> Option<Diagnostic> {
     let name = prior.name.text();
     let present = match prior.replication_factor.as_i64()? {
+        // The state says only "the broker's default", so the actual factor comes from the private state.
         DEFAULT_REPLICATION_FACTOR => private.get(REPORTED_REPLICATION_FACTOR)?.parse().ok()?,
         factor => factor,
     };

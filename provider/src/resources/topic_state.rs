@@ -114,26 +114,26 @@ pub(crate) fn topic_configs(entries: &[ConfigEntry]) -> ConfigField {
 
 /// The configs that have this source; null when there are none.
 pub(super) fn configs_from(entries: &[ConfigEntry], source: ConfigSource) -> ConfigField {
-    let mut own: BTreeMap<String, Field<String>> = BTreeMap::new();
+    let mut configs: BTreeMap<String, Field<String>> = BTreeMap::new();
     for entry in entries {
         if entry.source == source
             && !entry.read_only
             && let Some(value) = &entry.value
         {
-            own.insert(entry.name.clone(), Field::Known(value.clone()));
+            configs.insert(entry.name.clone(), Field::Known(value.clone()));
         }
     }
-    if own.is_empty() { Field::Null } else { Field::Known(own) }
+    if configs.is_empty() { Field::Null } else { Field::Known(configs) }
 }
 
-/// The keys of a `config` with their present values. Other keys do not belong to the resource. `own` is the source of
-/// values that are not inherited.
-pub(super) fn refreshed_config(config: ConfigField, entries: &[ConfigEntry], own: ConfigSource) -> ConfigField {
+/// Updates the keys of a `config` with the cluster's values, and adds no other keys. `own_source` is the source that the
+/// brokers report for values which the resource has set, as opposed to inherited ones.
+pub(super) fn refreshed_config(config: ConfigField, entries: &[ConfigEntry], own_source: ConfigSource) -> ConfigField {
     let Field::Known(config) = config else { return config };
     let mut refreshed = BTreeMap::new();
     for (key, value) in config {
         let entry = entries.iter().find(|entry| entry.name == key);
-        if let Some(value) = refreshed_value(value, entry, own) {
+        if let Some(value) = refreshed_value(value, entry, own_source) {
             refreshed.insert(key, value);
         }
     }
@@ -141,7 +141,11 @@ pub(super) fn refreshed_config(config: ConfigField, entries: &[ConfigEntry], own
 }
 
 /// Updates the `value` that the state has for a key from the cluster's `entry`. `None` if the key is no longer set.
-fn refreshed_value(value: Field<String>, entry: Option<&ConfigEntry>, own: ConfigSource) -> Option<Field<String>> {
+fn refreshed_value(
+    value: Field<String>,
+    entry: Option<&ConfigEntry>,
+    own_source: ConfigSource,
+) -> Option<Field<String>> {
     // A key with the value null is not managed, whatever the cluster has.
     if value.is_null() {
         return Some(value);
@@ -153,7 +157,7 @@ fn refreshed_value(value: Field<String>, entry: Option<&ConfigEntry>, own: Confi
         Some(_) if value.as_str().is_some_and(|value| entry.has_value(value)) => Some(value),
         // Brokers do not return sensitive values, so a change of one cannot be seen.
         None if entry.sensitive => Some(value),
-        Some(present) if entry.source == own => Some(present.as_str().into()),
+        Some(cluster_value) if entry.source == own_source => Some(cluster_value.as_str().into()),
         // The key was reset outside Terraform. Without it in the state, the next plan sets it again.
         _ => None,
     }

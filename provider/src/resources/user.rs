@@ -2,6 +2,10 @@
 //!
 //! Kafka never returns a password, so a change of it outside of Terraform cannot be seen. The password is set when the user is
 //! created, and whenever it changes in the configuration. After a restore from a backup, a plan tries it with a login.
+//!
+//! A user has one *credential* for each SCRAM mechanism. Each credential is an *object* of [`crate::ownership`], which keeps it
+//! as long as any resource lists it. A resource *gives up*, or *releases*, a credential when it is destroyed or stops listing
+//! the mechanism. In a *takeover*, one resource gives up a credential and another one creates it in the same apply.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +35,8 @@ const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism:
 /// The numbers of iterations that Kafka accepts.
 const ITERATIONS: std::ops::RangeInclusive<i64> = 4096..=16384;
 
-/// The key in the private state for the cluster's last restore before the password was set.
+/// A key in the private state. When the password is set, it gets the time of the cluster's last restore from a backup.
+/// If the cluster later reports another time, a restore may have brought back an older password.
 const RESTORED_MS: &str = "restored_ms";
 
 model! {
@@ -201,12 +206,12 @@ impl Resource for UserResource {
         }
 
         let ownership = self.session.ownership();
-        let given_up = prior.object_names();
-        let shared = ownership.plan_change(&given_up, &ObjectNames::new());
-        store_kept_objects(private, &shared);
+        let credentials = prior.object_names();
+        let credentials_to_keep = ownership.plan_change(&credentials, &ObjectNames::new());
+        store_kept_objects(private, &credentials_to_keep);
 
-        match ownership.planned_password(&given_up) {
-            Some(password) => self.takeover_error(prior, password).await.into(),
+        match ownership.planned_password(&credentials) {
+            Some(creation) => self.takeover_error(prior, creation.password).await.into(),
             None if kept_objects(private).is_empty() => self.own_login_warning(prior).await.into(),
             None => Diagnostics::new(),
         }
@@ -243,21 +248,21 @@ impl Resource for UserResource {
             Err(error) => return failed(error),
         };
 
-        let new = match new_credentials(&planned, &config, &planned.parsed_mechanisms()) {
-            Ok(new) => new,
+        let credentials = match new_credentials(&planned, &config, &planned.parsed_mechanisms()) {
+            Ok(credentials) => credentials,
             Err(error) => return failed(error),
         };
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(lock_name(username)).await;
-        let released = ownership.register_needed(&ObjectNames::new(), &planned.object_names());
-        let mut created = create_credentials(&*connection.admin, username, &new, &released).await;
-        if created.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)) {
-            // Another apply has just created the user, perhaps with the same password.
-            created = create_credentials(&*connection.admin, username, &new, &released).await;
+        let released_elsewhere = ownership.register_needed(&ObjectNames::new(), &planned.object_names());
+        let mut result = create_credentials(&*connection.admin, username, &credentials, &released_elsewhere).await;
+        if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)) {
+            // Another apply has just created the user. A second attempt succeeds if the password is the same.
+            result = create_credentials(&*connection.admin, username, &credentials, &released_elsewhere).await;
         }
 
-        match created {
+        match result {
             Ok(Creation::Done) => {
                 let private = private_state(&connection, PrivateState::default());
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
@@ -277,8 +282,8 @@ impl Resource for UserResource {
         let username = planned.username.text();
         let what = format!("update user {username:?}");
         let credential = |mechanism: &ScramMechanism| object_name(username, Some(*mechanism));
-        let before = prior.parsed_mechanisms();
-        let after = planned.parsed_mechanisms();
+        let prior_mechanisms = prior.parsed_mechanisms();
+        let planned_mechanisms = planned.parsed_mechanisms();
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(lock_name(username)).await;
@@ -286,8 +291,8 @@ impl Resource for UserResource {
 
         let hash_changes = planned.changes_hash(&prior);
         let mut to_set = BTreeSet::new();
-        for mechanism in &after {
-            let exists = before.contains(mechanism) && !released_elsewhere.contains(&credential(mechanism));
+        for mechanism in &planned_mechanisms {
+            let exists = prior_mechanisms.contains(mechanism) && !released_elsewhere.contains(&credential(mechanism));
             if hash_changes || !exists {
                 to_set.insert(*mechanism);
             }
@@ -297,8 +302,8 @@ impl Resource for UserResource {
         let given_up = prior.object_names().difference(&planned.object_names()).cloned().collect();
         let still_needed = ownership.release(&given_up, &ObjectNames::new());
         store_kept_objects(&mut private, &ObjectNames::new());
-        let to_delete: Vec<_> = before
-            .difference(&after)
+        let to_delete: Vec<_> = prior_mechanisms
+            .difference(&planned_mechanisms)
             .filter(|mechanism| !still_needed.contains(&credential(mechanism)))
             .copied()
             .collect();
@@ -306,7 +311,7 @@ impl Resource for UserResource {
         // The configuration no longer names a password, and nothing else has changed.
         let only_forgets_password = released_elsewhere.is_empty()
             && planned.password(&config).is_none()
-            && after.is_subset(&before)
+            && planned_mechanisms.is_subset(&prior_mechanisms)
             && planned.iterations == prior.iterations;
         let has_nothing_to_set = to_set.is_empty() || only_forgets_password;
         if has_nothing_to_set && to_delete.is_empty() {
@@ -347,26 +352,26 @@ impl Resource for UserResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(lock_name(&username)).await;
-        // Deleting a credential that does not exist fails the whole request.
-        let present = match connection.admin.credentials(&username).await {
-            Ok(present) => present,
+        // The credentials are read first, because deleting one that does not exist fails the whole request.
+        let cluster_credentials = match connection.admin.credentials(&username).await {
+            Ok(credentials) => credentials,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
         };
 
-        let owned = prior.object_names();
-        let still_needed = ownership.release(&owned, &kept_objects(&private));
-        let mut deleted = Vec::new();
-        for credential in &present {
+        let own_credentials = prior.object_names();
+        let still_needed = ownership.release(&own_credentials, &kept_objects(&private));
+        let mut mechanisms_to_delete = Vec::new();
+        for credential in &cluster_credentials {
             let name = object_name(&username, Some(credential.mechanism));
-            if owned.contains(&name) && !still_needed.contains(&name) {
-                deleted.push(credential.mechanism);
+            if own_credentials.contains(&name) && !still_needed.contains(&name) {
+                mechanisms_to_delete.push(credential.mechanism);
             }
         }
-        if deleted.is_empty() {
+        if mechanisms_to_delete.is_empty() {
             return ResourceOutcome::deleted();
         }
 
-        match connection.admin.alter_credentials(&username, &[], &deleted).await {
+        match connection.admin.alter_credentials(&username, &[], &mechanisms_to_delete).await {
             Ok(()) => ResourceOutcome::deleted(),
             Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
@@ -401,13 +406,13 @@ impl UserResource {
     async fn conflict_errors(&self, plan: &ResourcePlan<UserModel>) -> Diagnostics {
         let mut diagnostics = Diagnostics::new();
         let ownership = self.session.ownership();
-        let after = plan.state.object_names();
+        let planned_credentials = plan.state.object_names();
 
         // Another resource may remove the credentials that this one needs.
-        let is_removed = ownership.is_removal_planned(&after);
+        let is_removed = ownership.is_removal_planned(&planned_credentials);
         if plan.is_create() {
             let password = plan.state.password(&plan.config);
-            ownership.plan_password(&after, password.as_ref());
+            ownership.plan_password(&planned_credentials, password.as_ref());
             if is_removed {
                 diagnostics.extend(self.takeover_error(&plan.state, password).await);
             }
@@ -417,9 +422,9 @@ impl UserResource {
 
         // Another resource may create the credentials that this one gives up.
         if let Some(prior) = &plan.prior {
-            let given_up = prior.object_names().difference(&after).cloned().collect();
-            if let Some(password) = ownership.planned_password(&given_up) {
-                diagnostics.extend(self.takeover_error(prior, password).await);
+            let released_credentials = prior.object_names().difference(&planned_credentials).cloned().collect();
+            if let Some(creation) = ownership.planned_password(&released_credentials) {
+                diagnostics.extend(self.takeover_error(prior, creation.password).await);
             }
         }
         diagnostics
@@ -433,7 +438,7 @@ impl UserResource {
         private: &PrivateState,
     ) -> Option<Diagnostic> {
         let prior = plan.prior.as_ref()?;
-        // Without a refresh, an unchanged user needs no cluster.
+        // The check needs the cluster, so it is left out during an apply and with `-refresh=false`.
         if !self.session.ownership().is_planning() {
             return None;
         }
@@ -446,7 +451,7 @@ impl UserResource {
             return None;
         }
 
-        // A listener may offer only one of the mechanisms.
+        // One successful login is enough, because a listener may offer only one of the mechanisms.
         for mechanism in prior.parsed_mechanisms() {
             if connection.admin.can_log_in(prior.username.text(), mechanism, &password).await {
                 return None;
@@ -467,6 +472,7 @@ impl UserResource {
         Some(Diagnostic::warning("The provider deletes the user that it logs in as", detail))
     }
 
+    /// The error for deleting a protected user. Without the attribute, only the users that Lockgate itself creates are protected.
     async fn deletion_protection_error(&self, prior: &UserModel) -> Option<Diagnostic> {
         let username = prior.username.text();
         let made_by = match prior.deletion_protection.known() {
@@ -632,21 +638,24 @@ fn new_credentials(
 
 /// The state with the listed mechanisms that still exist, or `None` without any. An import without a mechanism takes all.
 fn refreshed_state(state: UserModel, present: &[ScramCredential]) -> Option<UserModel> {
-    let listed = state.parsed_mechanisms();
-    let held: Vec<_> = present
+    let listed_mechanisms = state.parsed_mechanisms();
+    let own_credentials: Vec<_> = present
         .iter()
-        .filter(|credential| state.mechanisms.is_null() || listed.contains(&credential.mechanism))
+        .filter(|credential| state.mechanisms.is_null() || listed_mechanisms.contains(&credential.mechanism))
         .collect();
-    if held.is_empty() {
+    if own_credentials.is_empty() {
         return None;
     }
 
     // The state has one number of iterations for all credentials, so it shows the first one that differs.
-    let known = state.iterations.as_i64();
-    let changed = held.iter().map(|credential| i64::from(credential.iterations)).find(|count| known != Some(*count));
+    let state_iterations = state.iterations.as_i64();
+    let differing_iterations = own_credentials
+        .iter()
+        .map(|credential| i64::from(credential.iterations))
+        .find(|count| state_iterations != Some(*count));
     Some(UserModel {
-        mechanisms: held.iter().map(|credential| credential.mechanism.name()).collect(),
-        iterations: changed.map_or(state.iterations, Field::from),
+        mechanisms: own_credentials.iter().map(|credential| credential.mechanism.name()).collect(),
+        iterations: differing_iterations.map_or(state.iterations, Field::from),
         ..state
     })
 }

@@ -28,7 +28,7 @@ pub(super) fn missing_password_error(plan: &ResourcePlan<UserModel>) -> Option<D
 
     let reason = match &plan.prior {
         None => "A new user needs a password.",
-        // An import without a connection knows nothing of the user. Another error says why.
+        // The mechanisms are null after an import that could not connect. That failure has an error of its own.
         Some(prior) if prior.mechanisms.is_null() => return None,
         Some(prior) if !plan.state.parsed_mechanisms().is_subset(&prior.parsed_mechanisms()) => {
             "Adding a mechanism needs the password."

@@ -1,7 +1,12 @@
 //! `lockgate_cluster_config` and `lockgate_group_config`.
 //!
-//! A resource manages only the keys that it sets. A key that several resources set is reset when the last of them gives
-//! it up. The *owner* of a config is what the config applies to: all brokers, or one group.
+//! The *owner* of a config is what the config applies to: all brokers, or one group.
+//!
+//! A resource manages only the keys that it sets. A key that several resources set is reset when the last of them stops
+//! setting it. For that, each key is an *object* of [`crate::ownership`].
+//!
+//! A change such as a shorter retention deletes records. The plan warns of that *loss*, and the apply refuses a loss
+//! of which the plan has not warned. See [`super::record_loss`].
 
 mod model;
 #[cfg(test)]
@@ -78,11 +83,11 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
     }
 
     async fn plan_destroy(&self, prior: &M, private: &mut PrivateState) -> Diagnostics {
-        let shared = self.session.ownership().plan_change(&object_names(prior), &ObjectNames::new());
-        store_kept_objects(private, &shared);
+        let keys_to_keep = self.session.ownership().plan_change(&object_names(prior), &ObjectNames::new());
+        store_kept_objects(private, &keys_to_keep);
 
-        let emptied = prior.clone().with_config(Field::Null);
-        self.plan_change(Some(prior), &emptied, private).await.diagnostics
+        let state_without_keys = prior.clone().with_config(Field::Null);
+        self.plan_change(Some(prior), &state_without_keys, private).await.diagnostics
     }
 
     async fn read(&self, state: M, private: PrivateState) -> ResourceOutcome<M> {
@@ -101,7 +106,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
         };
 
         let state = match state.config().clone() {
-            // An import takes all keys that are set.
+            // Only an import has a null `config`. It takes all keys that are set, and finds no resource if there are none.
             Field::Null => match configs_from(&entries, M::SOURCE) {
                 Field::Null => None,
                 config => Some(self.without_removed_keys(state.with_config(config))),
@@ -133,10 +138,11 @@ impl<M: ConfigModel> ConfigsResource<M> {
         Self { session, model: PhantomData }
     }
 
-    /// Registers a stored state, and returns it without the keys that are planned to be reset with another resource.
+    /// Registers the resource as a holder of its keys. Returns its state without the keys that another resource already plans
+    /// to reset, so that Terraform plans to set them again.
     fn without_removed_keys(&self, state: M) -> M {
-        let removed = self.session.ownership().register_holder(&object_names(&state));
-        without_keys(state, &removed)
+        let removed_keys = self.session.ownership().register_holder(&object_names(&state));
+        without_keys(state, &removed_keys)
     }
 
     /// Registers a change for the resources that are planned later, and warns of the records that it deletes.
@@ -149,20 +155,22 @@ impl<M: ConfigModel> ConfigsResource<M> {
 
         let connection = self.session.plan_connection().await;
         if prior.is_none() && connection.client().is_none() {
-            // The same apply may create the cluster. If it finds records to lose after all, the apply stops.
+            // The same apply may create the cluster, so there is no warning. If the cluster does have records to lose, the apply fails.
             return LossPlan::default();
         }
 
         // A key that another resource also sets is not reset.
-        let kept = kept_objects(private);
+        let keys_to_keep = kept_objects(private);
         let mut changes = config_changes(&config_of(prior), planned.config());
         changes.retain(|(key, change)| {
-            let resets_kept_key = *change == ConfigChange::Delete && kept.contains(&object_name(&resource, key));
+            let resets_kept_key =
+                *change == ConfigChange::Delete && keys_to_keep.contains(&object_name(&resource, key));
             !resets_kept_key
         });
 
         let loss = self.session.records.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
-        if loss.record_loss.is_unknown() {
+        let warns_of_loss = loss.record_loss.is_unknown();
+        if warns_of_loss {
             private.set(NAMED_LOSS, "true");
         }
         loss
@@ -188,23 +196,18 @@ impl<M: ConfigModel> ConfigsResource<M> {
 
         let validate_only = true;
         match alter(&connection, alteration, validate_only).await {
-            // A config that only the brokers' file can set is an invalid request.
+            // `InvalidRequest` is the answer to a config that can be set only in the brokers' config file.
             Err(error) if is_configuration_error(&error) || error.code() == Some(ErrorCode::InvalidRequest) => {
                 self.session.refusals.review(request_error(&what, &error).at(AttributePath::root("config"))).into()
             }
-            // The cause of any other error may be gone by the apply, such as a missing ACL.
+            // Other errors are ignored, because their cause, such as a missing ACL, may be gone by the apply.
             _ => Diagnostics::new(),
         }
     }
 
     /// Creates (`prior` is `None`), updates, or deletes (`planned` is `None`) the resource's keys in one request.
     async fn change(&self, prior: Option<M>, mut planned: Option<M>, mut private: PrivateState) -> ResourceOutcome<M> {
-        // A plan that warns of a loss of records leaves `record_loss` unknown. The stored state must have null there.
-        let plan_warned_of_loss = match &mut planned {
-            Some(planned) => planned.replace_record_loss(Field::Null).is_unknown(),
-            None => private.get(NAMED_LOSS).is_some(),
-        };
-        private.remove(NAMED_LOSS);
+        let plan_warned_of_loss = take_loss_mark(planned.as_mut(), &mut private);
 
         let owner = planned.as_ref().or(prior.as_ref()).and_then(M::owner).expect("an apply has no unknown values");
         let (verb, kind) =
@@ -215,24 +218,14 @@ impl<M: ConfigModel> ConfigsResource<M> {
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
 
-        let ownership = self.session.ownership();
         // The name of the empty key serves as the lock for all configs of the owner.
-        let _guard = ownership.lock_object(object_name(&owner, "")).await;
-        let before = prior.as_ref().map(object_names).unwrap_or_default();
-        let after = planned.as_ref().map(object_names).unwrap_or_default();
-        let released_elsewhere = ownership.register_needed(&before, &after);
-        let kept = if planned.is_none() { kept_objects(&private) } else { ObjectNames::new() };
-        // A key that another resource needs stays, and is no longer part of this one.
-        let still_needed = ownership.release(&before.difference(&after).cloned().collect(), &kept);
+        let _guard = self.session.ownership().lock_object(object_name(&owner, "")).await;
+        let old_config = self.register_applied_keys(prior.as_ref(), planned.as_ref(), &private);
+        let new_config = config_of(planned.as_ref());
+        let overwrite_warning = Self::overwrite_warning(&connection, &owner, &old_config, &new_config).await;
+        let alteration = Alteration { resource: owner, changes: config_changes(&old_config, &new_config) };
 
-        // Keys that are left out of the old config are set again if they are planned, and otherwise are not reset.
-        let old_state =
-            prior.clone().map(|prior| without_keys(without_keys(prior, &released_elsewhere), &still_needed));
-        let old = config_of(old_state.as_ref());
-        let new = config_of(planned.as_ref());
-        let overwritten = Self::overwrite_warning(&connection, &owner, &old, &new).await;
-        let alteration = Alteration { resource: owner, changes: config_changes(&old, &new) };
-
+        // `records.apply` awaits this request only after its check for a loss of records.
         let validate_only = false;
         let request = async {
             alter(&connection, alteration.clone(), validate_only).await.map_err(|error| request_error(&what, &error))
@@ -240,10 +233,32 @@ impl<M: ConfigModel> ConfigsResource<M> {
         match self.session.records.apply(connection.admin.client(), &alteration, plan_warned_of_loss, request).await {
             Ok(()) => {
                 let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
-                ResourceOutcome::new(planned, private_state(&connection, private)).with(overwritten).with(dead_letters)
+                ResourceOutcome::new(planned, private_state(&connection, private))
+                    .with(overwrite_warning)
+                    .with(dead_letters)
             }
             Err(error) => ResourceOutcome::new(prior, private).with(error),
         }
+    }
+
+    /// Tells [`crate::ownership`] which keys this change needs and which it gives up. Returns the part of the prior config
+    /// against which the changes are to be computed.
+    fn register_applied_keys(&self, prior: Option<&M>, planned: Option<&M>, private: &PrivateState) -> ConfigField {
+        let ownership = self.session.ownership();
+        let prior_keys = prior.map(object_names).unwrap_or_default();
+        let planned_keys = planned.map(object_names).unwrap_or_default();
+        let keys_released_elsewhere = ownership.register_needed(&prior_keys, &planned_keys);
+
+        let unwanted_keys = prior_keys.difference(&planned_keys).cloned().collect();
+        let keys_to_keep = if planned.is_none() { kept_objects(private) } else { ObjectNames::new() };
+        let keys_still_needed = ownership.release(&unwanted_keys, &keys_to_keep);
+
+        let Some(prior) = prior else { return ConfigField::default() };
+        // Another resource may have reset these keys. Leaving them out makes the request set them again.
+        let prior = without_keys(prior.clone(), &keys_released_elsewhere);
+        // Another resource needs these keys. Leaving them out keeps the request from resetting them.
+        let prior = without_keys(prior, &keys_still_needed);
+        prior.config().clone()
     }
 
     /// The warning for keys that a resource begins to manage, and that are already set to another value.
@@ -254,25 +269,36 @@ impl<M: ConfigModel> ConfigsResource<M> {
         planned: &ConfigField,
     ) -> Option<Diagnostic> {
         let prior = prior.entries();
-        let mut added = planned.entries();
-        added.retain(|key, _| !prior.contains_key(key));
-        if added.is_empty() {
+        let mut added_configs = planned.entries();
+        added_configs.retain(|key, _| !prior.contains_key(key));
+        if added_configs.is_empty() {
             return None;
         }
 
         let entries = connection.admin.describe_configs_of(owner).await.ok()?;
-        let mut replaced = Vec::new();
+        let mut replaced_values = Vec::new();
         for entry in &entries {
             if entry.source == M::SOURCE
-                && let Some(value) = added.get(&entry.name)
-                && let Some(before) = &entry.value
-                && !entry.has_value(value)
+                && let Some(new_value) = added_configs.get(&entry.name)
+                && let Some(old_value) = &entry.value
+                && !entry.has_value(new_value)
             {
-                replaced.push(format!("{} was {before:?}", entry.name));
+                replaced_values.push(format!("{} was {old_value:?}", entry.name));
             }
         }
-        replaced_warning(&format!("config of {owner}"), &replaced)
+        replaced_warning(&format!("config of {owner}"), &replaced_values)
     }
+}
+
+/// Returns whether the plan has warned of a loss of records, and removes the mark of that, which must not be stored.
+/// The mark is an unknown `record_loss`, or [`NAMED_LOSS`] for a deletion.
+fn take_loss_mark<M: ConfigModel>(planned: Option<&mut M>, private: &mut PrivateState) -> bool {
+    let was_marked = match planned {
+        Some(planned) => planned.replace_record_loss(Field::Null).is_unknown(),
+        None => private.get(NAMED_LOSS).is_some(),
+    };
+    private.remove(NAMED_LOSS);
+    was_marked
 }
 
 async fn alter(connection: &ClusterConnection, alteration: Alteration, validate_only: bool) -> Result<(), Error> {

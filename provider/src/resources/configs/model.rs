@@ -19,6 +19,7 @@ pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'st
     /// The brokers or the group that the configs belong to; `None` while that is unknown.
     fn owner(&self) -> Option<ConfigResource>;
 
+    /// The error for an invalid owner, such as an empty group id.
     fn owner_error(&self) -> Option<Diagnostic> {
         None
     }

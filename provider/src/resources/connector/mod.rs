@@ -1,5 +1,7 @@
 //! `lockgate_connector`. Kafka Connect returns secrets like all other values, and nothing marks them reliably. So no value
 //! that Connect returns is copied into the state: one that differs from the expected value becomes [`NOT_SHOWN`].
+//!
+//! This file has the schema and turns results into Terraform's states. [`requests`] talks to Connect.
 
 mod requests;
 
@@ -11,7 +13,7 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
-use self::requests::Connector;
+use self::requests::{Connector, Refresh};
 use super::invalid_attribute;
 use super::topic_state::ConfigField;
 use crate::session::Session;
@@ -93,19 +95,20 @@ impl Resource for ConnectorResource {
             diagnostics.push(invalid_attribute("name", detail));
         }
 
-        let Some(keys) = config.config.known() else { return diagnostics };
-        if !keys.contains_key(CLASS) {
+        let Some(plain_configs) = config.config.known() else { return diagnostics };
+        if !plain_configs.contains_key(CLASS) {
             diagnostics.push(invalid_attribute("config", "config must have connector.class."));
         }
-        if let Some(inner) = keys.get("name").and_then(Field::as_str)
-            && config.name.as_str().is_some_and(|name| name != inner)
+        if let Some(name_in_config) = plain_configs.get("name").and_then(Field::as_str)
+            && config.name.as_str().is_some_and(|name| name != name_in_config)
         {
-            let detail = format!("config has the name {inner:?}. Remove it, or give the resource the same name.");
+            let detail =
+                format!("config has the name {name_in_config:?}. Remove it, or give the resource the same name.");
             diagnostics.push(invalid_attribute("config", detail));
         }
 
         if let Some(secrets) = config.secrets_wo.known() {
-            for key in secrets.keys().filter(|key| keys.contains_key(*key)) {
+            for key in secrets.keys().filter(|key| plain_configs.contains_key(*key)) {
                 diagnostics
                     .push(invalid_attribute("config", format!("{key} is also in secrets_wo. Keep one of them.")));
             }
@@ -130,13 +133,7 @@ impl Resource for ConnectorResource {
             return invalid_attribute("config", missing_value(key)).into();
         }
 
-        let changes_only_paused = match &plan.prior {
-            Some(prior) => plan.state == ConnectorModel { paused: plan.state.paused.clone(), ..prior.clone() },
-            None => false,
-        };
-        let is_postponed = plan.state.validate_during_plan.known() == Some(&false) || !plan.config.is_wholly_known();
-        // A replacement is planned again as a creation.
-        if changes_only_paused || is_postponed || !plan.requires_replace.is_empty() {
+        if !needs_validation(plan) {
             return Diagnostics::new();
         }
 
@@ -146,31 +143,35 @@ impl Resource for ConnectorResource {
                     .validate(plan.prior.as_ref(), &plan.config)
                     .await
             }
+            // The provider's settings for Connect are not known yet.
             Ok(None) => Diagnostics::new(),
             Err(problem) => Diagnostic::error("Invalid provider configuration", problem).into(),
         }
     }
 
     async fn read(&self, state: ConnectorModel, private: PrivateState) -> ResourceOutcome<ConnectorModel> {
-        let refreshed = match self.session.connect() {
+        let result = match self.session.connect() {
             Ok(Some(client)) => Connector::new(client, &state, PLAN_RETRY_TIMEOUT).refresh(state.clone()).await,
-            Ok(None) => Ok((Some(state.clone()), self.session.unknown_config_warning_once())),
+            // The provider's settings for Connect are not known yet.
+            Ok(None) => Ok(Refresh { state: Some(state.clone()), warning: self.session.unknown_config_warning_once() }),
             Err(problem) => Err(problem),
         };
-        match refreshed {
-            Ok((state, warning)) => ResourceOutcome::new(state, private).with(warning),
+        match result {
+            Ok(Refresh { state, warning }) => ResourceOutcome::new(state, private).with(warning),
             Err(problem) => ResourceOutcome::new(Some(state.clone()), private).with(error("read", &state, problem)),
         }
     }
 
     async fn create(&self, planned: ConnectorModel, config: ConnectorModel) -> ResourceOutcome<ConnectorModel> {
         let mut is_created = false;
-        let result = self.change(&config, async |connector| {
-            connector.create(&config).await?;
-            is_created = true;
-            connector.wait(config.paused.is_true()).await
-        });
-        let diagnostic = match result.await {
+        let result = self
+            .change(&config, async |connector| {
+                connector.create(&config).await?;
+                is_created = true;
+                connector.wait(config.paused.is_true()).await
+            })
+            .await;
+        let diagnostic = match result {
             Ok(warning) => warning,
             Err(problem) => Some(error("create", &planned, problem)),
         };
@@ -189,19 +190,21 @@ impl Resource for ConnectorResource {
     ) -> ResourceOutcome<ConnectorModel> {
         // Take all but the write-only values from the plan, because Terraform applies `ignore_changes` only there.
         let config = ConnectorModel { secrets_wo: config.secrets_wo, ..planned.clone() };
-        let result = self.change(&config, async |connector| {
-            connector.update(&mut prior, &config).await?;
-            connector.wait(config.paused.is_true()).await
-        });
-        match result.await {
+        let result = self
+            .change(&config, async |connector| {
+                connector.update(&mut prior, &config).await?;
+                connector.wait(config.paused.is_true()).await
+            })
+            .await;
+        match result {
             Ok(warning) => ResourceOutcome::new(Some(with_secret_keys(planned, &config)), private).with(warning),
             Err(problem) => ResourceOutcome::new(Some(prior), private).with(error("update", &planned, problem)),
         }
     }
 
     async fn delete(&self, prior: ConnectorModel, private: PrivateState) -> ResourceOutcome<ConnectorModel> {
-        match self.change(&prior, async |connector| connector.call("DELETE", "", None).await).await {
-            Ok(_) => ResourceOutcome::deleted(),
+        match self.change(&prior, async |connector| connector.delete().await).await {
+            Ok(()) => ResourceOutcome::deleted(),
             Err(problem) => ResourceOutcome::new(Some(prior.clone()), private).with(error("delete", &prior, problem)),
         }
     }
@@ -231,6 +234,22 @@ impl ConnectorResource {
             result = requests(&mut connector) => result,
             () = self.session.stopped() => Err("Terraform was interrupted.".to_owned()),
         }
+    }
+}
+
+/// Whether Connect has to validate the connector during this plan.
+fn needs_validation(plan: &ResourcePlan<ConnectorModel>) -> bool {
+    let is_left_to_apply = plan.state.validate_during_plan.known() == Some(&false) || !plan.config.is_wholly_known();
+    // Terraform plans a replacement a second time, as a creation. It is validated then.
+    let is_replacement = !plan.requires_replace.is_empty();
+    if is_left_to_apply || is_replacement {
+        return false;
+    }
+
+    match &plan.prior {
+        // Any change needs a validation, except that of `paused`.
+        Some(prior) => plan.state != ConnectorModel { paused: plan.state.paused.clone(), ..prior.clone() },
+        None => true,
     }
 }
 

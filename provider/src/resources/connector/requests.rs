@@ -1,4 +1,12 @@
 //! The requests to Kafka Connect that validate, read, create and update one connector, and wait until it runs.
+//!
+//! A connector's configs appear in these forms:
+//!
+//! - The *plain* configs are the attribute `config`, which Terraform stores. The *secrets* are `secrets_wo`, which it does not.
+//! - The *present* configs are those that Connect has now, secrets included.
+//! - The *wanted* configs are those to send: the plain configs, the secrets and the connector's name.
+//!
+//! A *masked* value is one that Connect hides from the provider. [`NOT_SHOWN`] is one that the provider hides from the state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,11 +62,19 @@ fn changed_keys<'a>(wanted: &'a Configs, present: &Configs, has_new_version: boo
     changed
 }
 
+/// The result of reading a connector.
+pub(super) struct Refresh {
+    /// The new state. `None` if the connector no longer exists.
+    pub(super) state: Option<ConnectorModel>,
+    pub(super) warning: Option<Diagnostic>,
+}
+
 /// Sends the requests about one connector. The errors that it returns as `String` have been cleared of secrets.
 pub(super) struct Connector {
     client: ConnectClient,
     name: String,
     retry_timeout: Duration,
+    /// The values that [`Self::redact`] removes from messages.
     secrets: Vec<String>,
 }
 
@@ -91,9 +107,9 @@ impl Connector {
         self.client.call(method, path, body.as_ref(), self.retry_timeout).await
     }
 
-    /// Sends a request to a path below that of the connector.
-    pub(super) async fn call(&self, method: &str, below: &str, body: Option<Value>) -> Result<Option<Value>, String> {
-        let target = path("connectors", &self.name) + below;
+    /// Sends a request to the connector's path, followed by `suffix`.
+    async fn call(&self, method: &str, suffix: &str, body: Option<Value>) -> Result<Option<Value>, String> {
+        let target = path("connectors", &self.name) + suffix;
         self.request(method, &target, body).await.map_err(|failure| self.describe(&failure))
     }
 
@@ -120,25 +136,27 @@ impl Connector {
         wanted
     }
 
-    /// The configs to send for an existing connector, which keeps some of its present values. Also adds the present values
-    /// that may be secret to those that errors hide.
+    /// Adds to `secrets` each present value that is not a plain config, since a stack trace may quote it even after an update.
+    fn remember_possible_secrets(&mut self, prior: &ConnectorModel, config: &ConnectorModel, present: &Configs) {
+        let prior_plain = prior.config.entries();
+        let plain = config.config.entries();
+        for (key, value) in present {
+            let is_plain = key == "name" || prior_plain.get(key) == Some(value) || plain.get(key) == Some(value);
+            if !is_plain {
+                self.secrets.push(value.clone());
+            }
+        }
+    }
+
+    /// The configs to send for an existing connector, which keeps some of its present values.
     fn wanted_update(
-        &mut self,
+        &self,
         prior: &ConnectorModel,
         config: &ConnectorModel,
         present: &Configs,
     ) -> Result<Configs, String> {
         let mut wanted = self.wanted(config);
-
-        // A stack trace may still quote the values that are replaced now. Any that is not in `config` may be a secret.
-        let prior_plain = prior.config.entries();
         let plain = config.config.entries();
-        for (key, value) in present {
-            let is_known = key == "name" || prior_plain.get(key) == Some(value) || plain.get(key) == Some(value);
-            if !is_known {
-                self.secrets.push(value.clone());
-            }
-        }
 
         // An ephemeral secret may differ in each run, so secrets keep their present values until the version changes.
         if prior.secrets_wo_version == config.secrets_wo_version {
@@ -156,13 +174,14 @@ impl Connector {
         // The placeholder `NOT_SHOWN` stands for the value that the connector has now.
         for (key, value) in wanted.iter_mut().filter(|(_, value)| *value == NOT_SHOWN) {
             match present.get(key) {
-                Some(kept) if !is_masked(kept) => value.clone_from(kept),
+                Some(present_value) if !is_masked(present_value) => value.clone_from(present_value),
                 _ => return Err(missing_value(key)),
             }
         }
         Ok(wanted)
     }
 
+    /// Lets Connect validate the configs that an apply would send. `prior` is `None` for a new connector.
     pub(super) async fn validate(&mut self, prior: Option<&ConnectorModel>, config: &ConnectorModel) -> Diagnostics {
         let mut wanted = self.wanted(config);
         let mut changed = Vec::new();
@@ -171,6 +190,7 @@ impl Connector {
                 Ok(present) => present.unwrap_or_default(),
                 Err(problem) => return Diagnostic::warning("The connector was not validated", problem).into(),
             };
+            self.remember_possible_secrets(prior, config, &present);
             wanted = match self.wanted_update(prior, config, &present) {
                 Ok(wanted) => wanted,
                 Err(problem) => return invalid_attribute("config", problem).into(),
@@ -185,7 +205,7 @@ impl Connector {
             Err(failure) if failure.is_invalid_config() => {
                 return error("plan", config, self.describe(&failure)).at(AttributePath::root("config")).into();
             }
-            // The same apply may create the workers.
+            // This is only a warning, because the same apply may create the workers.
             Err(failure) => {
                 return Diagnostic::warning("The connector was not validated", self.describe(&failure)).into();
             }
@@ -194,10 +214,12 @@ impl Connector {
     }
 
     /// Reports the problems that Connect's validation has found, and the passwords that are not in `secrets_wo`.
-    fn validation_diagnostics(&self, result: &Value, config: &ConnectorModel, changed: &[&str]) -> Diagnostics {
+    /// The problems are only warnings if a secret changes, because the same apply may make the new secret valid.
+    fn validation_diagnostics(&self, result: &Value, config: &ConnectorModel, changed_keys: &[&str]) -> Diagnostics {
         let mut diagnostics = Diagnostics::new();
         let plain = config.config.entries();
-        let mut changes_secret = changed.iter().any(|key| !plain.contains_key(*key));
+        // A key is secret if it is not a plain config, or if Connect says below that it is a password.
+        let mut changes_secret = changed_keys.iter().any(|key| !plain.contains_key(*key));
         let mut problems = Vec::new();
 
         for entry in elements(&result["configs"]) {
@@ -207,10 +229,10 @@ impl Connector {
             }
 
             let is_password = entry["definition"]["type"] == "PASSWORD";
-            if is_password && changed.contains(&key) {
+            if is_password && changed_keys.contains(&key) {
                 changes_secret = true;
             }
-            // `${…}` refers to a config provider.
+            // A value `${…}` is no secret, but a reference to one of Connect's config providers.
             if is_password
                 && let Some(value) = plain.get(key)
                 && !value.starts_with("${")
@@ -234,14 +256,12 @@ impl Connector {
         diagnostics
     }
 
-    /// Returns the new state, which is `None` if the connector is gone, and a warning if the connector has failed.
-    pub(super) async fn refresh(
-        &self,
-        state: ConnectorModel,
-    ) -> Result<(Option<ConnectorModel>, Option<Diagnostic>), String> {
-        let Some(mut present) = self.configs().await? else { return Ok((None, None)) };
+    /// Reads the connector, and warns if it has failed.
+    pub(super) async fn refresh(&self, state: ConnectorModel) -> Result<Refresh, String> {
+        let Some(mut present) = self.configs().await? else { return Ok(Refresh { state: None, warning: None }) };
         let status = self.call("GET", "/status", None).await?.unwrap_or_default();
 
+        // The name is always among the present configs, even if the user did not write it there.
         if !state.config.entries().contains_key("name") {
             present.remove("name");
         }
@@ -260,8 +280,10 @@ impl Connector {
         let mut config = state.config.known().cloned().unwrap_or_default();
         config.retain(|key, value| value.is_null() || present.contains_key(key));
         for (key, value) in present {
-            let is_expected =
-                config.get(&key).and_then(Field::as_str).is_some_and(|known| known == value || is_masked(&value));
+            let is_expected = config
+                .get(&key)
+                .and_then(Field::as_str)
+                .is_some_and(|state_value| state_value == value || is_masked(&value));
             if !is_expected {
                 config.insert(key, NOT_SHOWN.into());
             }
@@ -272,7 +294,7 @@ impl Connector {
             None => state.paused.is_true(),
         };
         let state = ConnectorModel { config: Field::Known(config), secret_keys, paused: is_paused.into(), ..state };
-        Ok((Some(state), self.failure_warning(&status)))
+        Ok(Refresh { state: Some(state), warning: self.failure_warning(&status) })
     }
 
     fn failure_warning(&self, status: &Value) -> Option<Diagnostic> {
@@ -294,7 +316,7 @@ impl Connector {
         }
 
         let Err(failure) = self.request("POST", "/connectors", Some(body)).await else { return Ok(()) };
-        // An earlier attempt has created the connector, and its response was lost.
+        // A duplicate with the wanted configs is a success: an earlier attempt created it, and the response was lost.
         if failure.is_duplicate() && self.configs().await? == Some(self.wanted(config)) {
             return Ok(());
         }
@@ -304,6 +326,7 @@ impl Connector {
     /// Updates the connector, and changes `prior` to the state to store if the update or the wait after it fails.
     pub(super) async fn update(&mut self, prior: &mut ConnectorModel, config: &ConnectorModel) -> Result<(), String> {
         let present = self.configs().await?.unwrap_or_default();
+        self.remember_possible_secrets(prior, config, &present);
         let wanted = self.wanted_update(prior, config, &present)?;
 
         // The connector is paused before a new config and resumed after it, so that it runs only with the config that is
@@ -327,13 +350,20 @@ impl Connector {
         if !config.paused.is_true() {
             self.call("PUT", "/resume", None).await?;
         }
-        self.call("POST", "/restart?includeTasks=true&onlyFailed=true", None).await.map(drop)
+        self.call("POST", "/restart?includeTasks=true&onlyFailed=true", None).await?;
+        Ok(())
+    }
+
+    pub(super) async fn delete(&self) -> Result<(), String> {
+        let target = path("connectors", &self.name);
+        self.request("DELETE", &target, None).await.map_err(|failure| self.describe(&failure))?;
+        Ok(())
     }
 
     /// Waits until the connector and its tasks run or are paused. Returns a warning if it gets no tasks.
     pub(super) async fn wait(&self, is_paused: bool) -> Result<Option<Diagnostic>, String> {
         let started = Instant::now();
-        let wanted = if is_paused { "PAUSED" } else { "RUNNING" };
+        let target_state = if is_paused { "PAUSED" } else { "RUNNING" };
         let mut last_status = Value::Null;
         let mut unchanged_since = started;
 
@@ -349,12 +379,12 @@ impl Connector {
                     return Err(self.describe_failed(failed));
                 }
 
-                let is_as_wanted = instances(&last_status).all(|instance| instance["state"] == wanted);
+                let all_in_target_state = instances(&last_status).all(|instance| instance["state"] == target_state);
                 let has_tasks = !elements(&last_status["tasks"]).is_empty();
-                if is_as_wanted && (is_paused || has_tasks) {
+                if all_in_target_state && (is_paused || has_tasks) {
                     return Ok(None);
                 }
-                if is_as_wanted && unchanged_since.elapsed() >= TASKS_TIMEOUT {
+                if all_in_target_state && unchanged_since.elapsed() >= TASKS_TIMEOUT {
                     let summary = format!("Connector {:?} has no tasks", self.name);
                     return Ok(Some(Diagnostic::warning(summary, "It runs, but has found no work yet.")));
                 }
@@ -364,7 +394,10 @@ impl Connector {
             if started.elapsed() >= self.retry_timeout.max(TASKS_TIMEOUT * 2) {
                 let states: Vec<_> =
                     instances(&last_status).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
-                return Err(format!("Timeout: the connector and its tasks are {}, not {wanted}.", states.join(", ")));
+                return Err(format!(
+                    "Timeout: the connector and its tasks are {}, not {target_state}.",
+                    states.join(", ")
+                ));
             }
             sleep(POLL_INTERVAL).await;
         }

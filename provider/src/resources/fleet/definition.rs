@@ -1,4 +1,4 @@
-//! Converts the attributes of `lockgate_fleet` to the definition and the secrets that the engine takes.
+//! Converts the attributes of `lockgate_fleet` to the definition and the secrets that the crate `lockgate_fleet`, the *engine*, takes.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -19,8 +19,8 @@ const SSH_PORT: u16 = 22;
 /// The values of `ssh.new_hosts`.
 pub(super) const NEW_HOSTS: [(&str, NewHosts); 2] = [("refuse", NewHosts::Refuse), ("pin", NewHosts::Pin)];
 
-/// The definition of all hosts whose attributes are known, with the pinned keys. `None` when anything that concerns all hosts is
-/// unknown.
+/// Builds the fleet's definition, without the hosts that have an attribute which is known only after apply. Returns `None`
+/// if an attribute of the whole fleet is unknown. `host_keys` has the SSH keys of hosts without a configured `host_key`.
 pub(super) fn known_definition(model: &FleetModel, host_keys: &BTreeMap<String, String>) -> Option<FleetDefinition> {
     let FleetModel {
         cluster,
@@ -165,11 +165,12 @@ pub(super) fn settings(config: &TextMap) -> toml::Table {
         };
 
         let value = if section == TOPIC_DEFAULTS { toml::Value::String(text) } else { setting_value(text) };
-        let inner = table.entry(section).or_insert_with(|| toml::Value::Table(toml::Table::new()));
-        if let Some(inner) = inner.as_table_mut() {
-            inner.insert(key.to_owned(), value);
+        let section_value = table.entry(section).or_insert_with(|| toml::Value::Table(toml::Table::new()));
+        if let Some(section_table) = section_value.as_table_mut() {
+            section_table.insert(key.to_owned(), value);
         } else {
-            // `limits` and `limits.connections` are both set. The engine refuses the key with the dot.
+            // The section's name is also set as a key, such as `limits` beside `limits.connections`. The name with the dot is
+            // passed on as it is, so that the engine refuses it.
             table.insert(name, value);
         }
     }
@@ -184,7 +185,7 @@ pub(super) fn setting_value(text: String) -> toml::Value {
     match text.as_str() {
         "true" => toml::Value::Boolean(true),
         "false" => toml::Value::Boolean(false),
-        // An address such as `[::]:9644` also starts like a list.
+        // A text that only starts like JSON, such as the address `[::]:9644`, stays a text.
         _ if text.starts_with(['[', '{', '"']) => serde_json::from_str(&text).unwrap_or(toml::Value::String(text)),
         _ => toml::Value::String(text),
     }

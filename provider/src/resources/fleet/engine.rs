@@ -120,9 +120,11 @@ impl OpenFleet for Fleet {
     }
 }
 
-/// Terraform shows no progress of a provider, but writes its log. Each reason to wait is also printed, once.
+/// Writes the engine's steps to Terraform's log, since Terraform shows no progress of a provider. Each reason to wait is also
+/// printed, once.
 #[derive(Default)]
 struct LoggedProgress {
+    /// The lines that have been printed so far.
     printed: Mutex<BTreeSet<String>>,
 }
 
@@ -134,7 +136,10 @@ impl Progress for LoggedProgress {
         | Step::WaitingUntilBalanced { reason } = &event.step
         {
             let line = format!("lockgate_fleet: waiting for {host}: {reason}");
-            let is_new = self.printed.lock().is_ok_and(|mut printed| printed.insert(line.clone()));
+            let is_new = match self.printed.lock() {
+                Ok(mut printed_lines) => printed_lines.insert(line.clone()),
+                Err(_) => false,
+            };
             if is_new {
                 crate::terminal::print(&line);
             }

@@ -57,14 +57,15 @@ impl FleetResource {
     pub(super) async fn read_imported(&self, state: FleetModel) -> Result<FleetModel, Diagnostics> {
         let errors = |error: FleetError| fleet_errors("import the fleet", &error);
         let definition = known_definition(&state, &BTreeMap::new()).expect("an import has known values only");
-        let wanted = definition.cluster.clone();
+        let cluster_in_id = definition.cluster.clone();
         let fleet = self.engine.open(definition, FleetSecrets::default(), Purpose::Operate).await.map_err(errors)?;
 
-        let found = fleet.read_definition().await.map_err(errors)?;
-        if let (Some(wanted), Some(found)) = (&wanted, &found.cluster)
-            && !is_same_cluster(wanted, found)
+        let on_hosts = fleet.read_definition().await.map_err(errors)?;
+        if let Some(cluster_in_id) = &cluster_in_id
+            && let Some(actual_cluster) = &on_hosts.cluster
+            && !is_same_cluster(cluster_in_id, actual_cluster)
         {
-            let detail = format!("The brokers of these hosts belong to {found}, and not to {wanted}.");
+            let detail = format!("The brokers of these hosts belong to {actual_cluster}, and not to {cluster_in_id}.");
             return Err(Diagnostic::error("The hosts belong to another cluster", detail).into());
         }
 
@@ -75,7 +76,7 @@ impl FleetResource {
         }
 
         let versions = statuses.iter().filter_map(|(host, status)| Some((host.clone(), running_version(status)?)));
-        Ok(FleetModel { versions: text_map(versions), host_keys: text_map([]), ..with_definition(state, found) })
+        Ok(FleetModel { versions: text_map(versions), host_keys: text_map([]), ..with_definition(state, on_hosts) })
     }
 }
 
@@ -84,10 +85,10 @@ fn with_definition(state: FleetModel, found: FleetDefinition) -> FleetModel {
     let mut hosts = state.hosts.known().cloned().unwrap_or_default();
     for (name, host) in &mut hosts {
         if let Field::Known(host) = host
-            && let Some(found) = found.hosts.get(name)
+            && let Some(host_definition) = found.hosts.get(name)
         {
-            host.advertised = found.advertised.clone().into();
-            host.zone = found.zone.clone().into();
+            host.advertised = host_definition.advertised.clone().into();
+            host.zone = host_definition.zone.clone().into();
         }
     }
 
@@ -130,7 +131,7 @@ fn plain_text(value: &Value) -> String {
     }
 }
 
-/// The text from which [`setting_value`] makes this value.
+/// The text that [`setting_value`] parses back to this value: the plain text if that works, and otherwise JSON.
 fn setting_text(value: Value) -> String {
     let text = plain_text(&value);
     if setting_value(text.clone()) == value { text } else { serde_json::to_string(&value).unwrap_or(text) }

@@ -38,9 +38,9 @@ use crate::session::Session;
 
 /// The key in the private state of a fleet whose last apply has failed: the next one has to continue.
 const UNFINISHED: &str = "unfinished";
-/// The key of the hosts that did not answer the last refresh, separated by commas.
+/// The key in the private state for the hosts that did not answer the last refresh, separated by commas.
 const UNREACHABLE: &str = "unreachable";
-/// The key of the hosts that failed updates have added, separated by commas. They may never have had a broker.
+/// The key in the private state for the hosts that failed updates have added, separated by commas. They may never have had a broker.
 const ADDED: &str = "added";
 
 pub(crate) struct FleetResource {
@@ -91,14 +91,11 @@ impl Resource for FleetResource {
         };
 
         let problems = connection_problems(&statuses);
-        let names: Vec<_> = problems.iter().map(|problem| problem.host.as_str()).collect();
-        private.remove(UNREACHABLE);
-        if !names.is_empty() {
-            private.set(UNREACHABLE, names.join(","));
-        }
+        store_unreachable_hosts(&mut private, &problems);
 
         let mut consequence = "The state of their brokers was not refreshed.".to_owned();
-        if problems.len() == statuses.len() && !state.cluster.is_null() {
+        let all_unreachable = problems.len() == statuses.len();
+        if all_unreachable && !state.cluster.is_null() {
             consequence = format!("{consequence} {RECOVERY_ADVICE}");
         }
         let warning = unreachable_warning(&problems, statuses.len(), &consequence);
@@ -175,6 +172,8 @@ impl FleetResource {
         Ok((fleet, statuses))
     }
 
+    /// Brings the hosts to the planned state. Returns the new state with warnings, or the errors.
+    /// `what` names the action in messages, and `prior` is `None` for a new fleet.
     async fn roll_out(
         &self,
         what: &str,
@@ -200,6 +199,7 @@ impl FleetResource {
     }
 
     /// Stops the brokers of all hosts that answer. When none does, the connection may be at fault, so that is an error.
+    /// Returns a warning if only some hosts answer.
     async fn stop_brokers(&self, state: &FleetModel) -> Result<Option<Diagnostic>, Diagnostics> {
         let what = "stop the fleet";
         let errors = |error: FleetError| fleet_errors(what, &error);
@@ -234,16 +234,25 @@ fn listed_hosts<'a>(private: &'a PrivateState, key: &str) -> Vec<&'a str> {
     names.split(',').filter(|name| !name.is_empty()).collect()
 }
 
+/// Replaces the list under [`UNREACHABLE`].
+fn store_unreachable_hosts(private: &mut PrivateState, problems: &[HostProblem]) {
+    let names: Vec<_> = problems.iter().map(|problem| problem.host.as_str()).collect();
+    private.remove(UNREACHABLE);
+    if !names.is_empty() {
+        private.set(UNREACHABLE, names.join(","));
+    }
+}
+
 /// Appends the hosts that a failed update has added to the list under [`ADDED`].
 fn store_added_hosts(private: &mut PrivateState, prior: &FleetModel, planned: &FleetModel) {
-    let mut added = listed_hosts(private, ADDED);
-    if let Some(before) = prior.hosts.known()
-        && let Some(after) = planned.hosts.known()
+    let mut added_hosts = listed_hosts(private, ADDED);
+    if let Some(prior_hosts) = prior.hosts.known()
+        && let Some(planned_hosts) = planned.hosts.known()
     {
-        added.extend(after.keys().filter(|name| !before.contains_key(*name)).map(String::as_str));
+        added_hosts.extend(planned_hosts.keys().filter(|name| !prior_hosts.contains_key(*name)).map(String::as_str));
     }
-    let added = added.join(",");
-    private.set(ADDED, added);
+    let list = added_hosts.join(",");
+    private.set(ADDED, list);
 }
 
 /// The hosts that could not be reached.
@@ -263,10 +272,10 @@ fn refreshed_state(
     statuses: &BTreeMap<String, HostStatus>,
     keys: &BTreeMap<String, String>,
 ) -> FleetModel {
-    let before = state.versions.entries();
+    let prior_versions = state.versions.entries();
     let versions = statuses.iter().filter_map(|(host, status)| {
         let version = match &status.problem {
-            Some(_) => before.get(host).cloned(),
+            Some(_) => prior_versions.get(host).cloned(),
             None => running_version(status),
         };
         Some((host.clone(), version?))

@@ -1,4 +1,9 @@
 //! Checks of a configuration, and the plan: which computed values change, and what an apply would do to the hosts.
+//!
+//! - A *host* is an entry of the attribute `hosts`. Its *machine* is identified by its address and `machine_id`.
+//! - A *pinned key* is the SSH key that a host showed at the first connection. It is kept in the attribute `host_keys`.
+//! - The *preview* connects to the hosts and lists what an apply would change. A host has *drifted* if it needs a change.
+//! - Planning the attribute `versions` as unknown makes Terraform run an update, and makes that update touch the hosts.
 
 use std::collections::BTreeMap;
 
@@ -98,13 +103,13 @@ fn backup_error(config: &FleetModel) -> Option<Diagnostic> {
 /// It can if both URLs lead to the same data. It also can if the brokers may not create a cluster: the new URL must then
 /// be an existing cluster, such as a restored one. The engine refuses such a move while the brokers run.
 fn keeps_fleet(prior: &FleetModel, planned: &FleetModel) -> bool {
-    let Some(before) = prior.cluster.as_str() else { return false };
-    let Some(after) = planned.cluster.as_str() else { return false };
+    let Some(prior_url) = prior.cluster.as_str() else { return false };
+    let Some(planned_url) = planned.cluster.as_str() else { return false };
     let may_create = match planned.config.entries().get("cluster.create") {
         Some(create) => create != "false",
         None => planned.backup.known().is_none(),
     };
-    is_same_cluster(before, after) || !may_create
+    is_same_cluster(prior_url, planned_url) || !may_create
 }
 
 /// Checks that every host has a keytab, since a client has to log in at every broker. Keytabs for other names are
@@ -136,13 +141,13 @@ fn checkable_definition(config: &FleetModel) -> Option<FleetDefinition> {
 
 /// Whether a change concerns the hosts, and not only the state.
 fn affects_hosts(prior: &FleetModel, planned: &FleetModel) -> bool {
-    let relevant = |fleet: &FleetModel| FleetModel {
+    let without_state_only_attributes = |fleet: &FleetModel| FleetModel {
         deletion_protection: Field::Null,
         host_keys: Field::Null,
         versions: Field::Null,
         ..fleet.clone()
     };
-    relevant(prior) != relevant(planned)
+    without_state_only_attributes(prior) != without_state_only_attributes(planned)
 }
 
 /// The pinned keys that a planned fleet keeps: those of hosts that are the same machines as before.
@@ -187,14 +192,15 @@ fn planned_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> TextMap {
     match new_hosts {
         Field::Unknown => return Field::Unknown,
         Field::Known(new_hosts) if new_hosts == "pin" => {}
-        _ => return text_map([]),
+        // No keys are pinned.
+        Field::Known(_) | Field::Null => return text_map([]),
     }
 
-    let kept = kept_keys(prior, planned);
+    let prior_keys = kept_keys(prior, planned);
     let mut keys = BTreeMap::new();
     for (name, host) in hosts {
         let Field::Known(host) = host else { return Field::Unknown };
-        match (&host.host_key, kept.get(name)) {
+        match (&host.host_key, prior_keys.get(name)) {
             // A key from the configuration needs no pinning.
             (Field::Known(_), _) => {}
             (Field::Null, Some(key)) => {
@@ -208,15 +214,19 @@ fn planned_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> TextMap {
 
 /// The names of hosts that a plan removes.
 fn removed_hosts<'a>(prior: &'a FleetModel, planned: &FleetModel) -> Vec<&'a str> {
-    let Some(before) = prior.hosts.known() else { return Vec::new() };
-    let Some(after) = planned.hosts.known() else { return Vec::new() };
+    let Some(prior_hosts) = prior.hosts.known() else { return Vec::new() };
+    let Some(planned_hosts) = planned.hosts.known() else { return Vec::new() };
 
-    let addresses: Vec<_> = after.iter().map(|(name, host)| address_of(name, host)).collect();
-    let removed = before.iter().filter(|(name, host)| {
-        // Under another name it is still the same machine.
-        !after.contains_key(*name) && !addresses.contains(&address_of(name, host))
-    });
-    removed.map(|(name, _)| name.as_str()).collect()
+    // A host whose address is planned under another name is only renamed.
+    let planned_addresses: Vec<_> = planned_hosts.iter().map(|(name, host)| address_of(name, host)).collect();
+    let mut removed_names = Vec::new();
+    for (name, host) in prior_hosts {
+        let stays = planned_hosts.contains_key(name) || planned_addresses.contains(&address_of(name, host));
+        if !stays {
+            removed_names.push(name.as_str());
+        }
+    }
+    removed_names
 }
 
 /// Whether an apply has to change the host.
@@ -252,7 +262,7 @@ impl FleetResource {
     /// an update even if the configuration is unchanged.
     pub(super) async fn plan_hosts(&self, plan: &mut ResourcePlan<FleetModel>, private: &PrivateState) -> Diagnostics {
         let Some(prior) = &plan.prior else {
-            // The apply inspects all hosts before it changes one, and the machines may not exist yet.
+            // A new fleet gets no preview, since its machines may not exist yet. The apply inspects all hosts before it changes one.
             plan.state.host_keys = planned_keys(None, &plan.state);
             return self.check_program(&plan.state).await.into();
         };
@@ -264,10 +274,11 @@ impl FleetResource {
             return deletion_protection_error(prior, "replace it").into();
         }
 
-        let removed = removed_hosts(prior, &plan.state);
+        let removed_names = removed_hosts(prior, &plan.state);
+        let has_single_brokers = prior.cluster.is_null();
         let is_protected = prior.deletion_protection.known() != Some(&false);
-        if !removed.is_empty() && prior.cluster.is_null() && is_protected {
-            return single_broker_error(&removed).into();
+        if has_single_brokers && is_protected && !removed_names.is_empty() {
+            return single_broker_error(&removed_names).into();
         }
         let mut diagnostics = Diagnostics::from(self.check_machines(prior, &plan.state, private).await);
         if diagnostics.has_errors() {
@@ -283,19 +294,16 @@ impl FleetResource {
             plan.state.versions = prior.versions.clone();
         }
 
-        let is_planning = self.session.ownership().is_planning();
-        if changes_hosts && !is_planning {
-            // Terraform repeats the plan during the apply. The user has already seen the preview.
+        if !self.session.ownership().is_planning() {
+            // Terraform repeats the plan during the apply. The user has seen the warnings, so only `versions` is left to decide.
+            if !changes_hosts && self.may_have_drifted(plan, private).await {
+                plan.state.versions = Field::Unknown;
+            }
             return Diagnostics::new();
         }
 
         let preview = match self.preview(plan, private).await {
             Ok(preview) => preview,
-            Err(_) if !is_planning => {
-                // The apply reports why the hosts cannot be compared.
-                plan.state.versions = Field::Unknown;
-                return Diagnostics::new();
-            }
             Err(error) => {
                 let detail = format!("{error}\nThe apply changes nothing until this is fixed.");
                 diagnostics.push(Diagnostic::warning("The hosts of the fleet cannot be changed now", detail));
@@ -306,12 +314,17 @@ impl FleetResource {
         if preview.hosts.values().any(|host| has_drifted(host, &plan.config)) {
             plan.state.versions = Field::Unknown;
         }
-        if !is_planning {
-            return Diagnostics::new();
-        }
 
         diagnostics.extend(self.preview_warnings(&preview, prior, &plan.state).await);
         diagnostics
+    }
+
+    /// Whether a host has drifted, or the preview fails. In the second case, the apply reports the reason.
+    async fn may_have_drifted(&self, plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> bool {
+        match self.preview(plan, private).await {
+            Ok(preview) => preview.hosts.values().any(|host| has_drifted(host, &plan.config)),
+            Err(_) => true,
+        }
     }
 
     /// Tells the user what the preview has found, and what the apply will do.
@@ -323,7 +336,7 @@ impl FleetResource {
 
         if planned.versions.is_unknown() {
             diagnostics.extend(changes_warning(preview, &removed_hosts(prior, planned)));
-            // A missing program has already failed the preview, or fails the apply before any change.
+            // A missing program is not reported here: it fails either the preview, or the apply before any change.
             if installs_program(preview, prior, planned)
                 && let Ok(program) = self.engine.find_program(planned.version.as_str()).await
             {
@@ -362,7 +375,7 @@ impl FleetResource {
 
         let removes_hosts = plan.prior.as_ref().is_some_and(|prior| !removed_hosts(prior, &plan.state).is_empty());
         if !covers_all_hosts || removes_hosts {
-            // The unlisted brokers may run on hosts that the preview has left out, or that the apply removes.
+            // Do not warn of unlisted brokers: they may run on hosts that the preview has left out, or that the apply removes.
             preview.unlisted_brokers.clear();
         }
         Ok(preview)

@@ -28,16 +28,16 @@ struct ReportedVersion {
 
 /// Tries the provider's own binary, which is `lockgate` in releases, then the provider's folder, and then `PATH`.
 pub(super) async fn find() -> Result<Program, String> {
-    let own = std::env::current_exe().ok();
-    if let Some(own) = &own
-        && let Some(reported) = version(own).await
+    let provider_path = std::env::current_exe().ok();
+    if let Some(path) = &provider_path
+        && let Some(reported) = version(path).await
         && reported.version == VERSION
     {
-        return Ok(Program { path: own.clone(), is_development: reported.is_development });
+        return Ok(Program { path: path.clone(), is_development: reported.is_development });
     }
 
     let mut folders = Vec::new();
-    if let Some(folder) = own.as_deref().and_then(Path::parent) {
+    if let Some(folder) = provider_path.as_deref().and_then(Path::parent) {
         folders.push(folder.to_owned());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -46,7 +46,7 @@ pub(super) async fn find() -> Result<Program, String> {
 }
 
 async fn find_in(folders: &[PathBuf]) -> Result<Program, String> {
-    let mut others = Vec::new();
+    let mut mismatches = Vec::new();
     for folder in folders {
         let program = folder.join(NAME);
         if !program.is_file() {
@@ -56,16 +56,16 @@ async fn find_in(folders: &[PathBuf]) -> Result<Program, String> {
             Some(reported) if reported.version == VERSION => {
                 return Ok(Program { path: program, is_development: reported.is_development });
             }
-            Some(reported) => others.push(format!("{} has version {}", program.display(), reported.version)),
-            None => others.push(format!("{} does not report its version", program.display())),
+            Some(reported) => mismatches.push(format!("{} has version {}", program.display(), reported.version)),
+            None => mismatches.push(format!("{} does not report its version", program.display())),
         }
     }
 
-    let found = if others.is_empty() {
+    let found = if mismatches.is_empty() {
         "The program lockgate was not found in the provider's folder or in PATH".to_owned()
     } else {
-        others.dedup();
-        others.join(", ")
+        mismatches.dedup();
+        mismatches.join(", ")
     };
     Err(format!(
         "{found}, and the provider can upload only version {VERSION}. Install that version on this machine, or set package to a \

@@ -1,5 +1,10 @@
-//! One apply: waits for new machines, lets the engine change the hosts, and stops the brokers of *left machines*: those
-//! whose addresses were in the fleet before the apply, and no longer are.
+//! One apply of a fleet, in three steps:
+//!
+//! 1. Wait until the new machines accept a login.
+//! 2. Let the engine install or update the brokers of the *present* hosts, which are those in the plan.
+//! 3. Stop the brokers of *left machines*, whose addresses were in the fleet before the apply and no longer are.
+//!
+//! A *key* is a machine's public SSH key. A *pinned* key is one that is kept in the state, to be required from then on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,20 +75,20 @@ impl Rollout<'_> {
         definition: &mut FleetDefinition,
         secrets: &FleetSecrets,
     ) -> Result<(), FleetError> {
-        let mut new = definition.clone();
-        new.hosts.retain(|name, _| !is_same_machine(name, self.prior, self.planned));
-        if new.hosts.is_empty() {
+        let mut new_machines = definition.clone();
+        new_machines.hosts.retain(|name, _| !is_same_machine(name, self.prior, self.planned));
+        if new_machines.hosts.is_empty() {
             return Ok(());
         }
 
-        let fleet = self.engine.open(new, secrets.clone(), Purpose::Operate).await?;
-        let began = Instant::now();
+        let fleet = self.engine.open(new_machines, secrets.clone(), Purpose::Operate).await?;
+        let started_at = Instant::now();
         let mut result = fleet.wait_until_reachable(self.ready).await;
-        let waited = began.elapsed();
+        let first_wait = started_at.elapsed();
 
-        // A machine that has just been started gets more time to accept the login.
-        let has_just_booted = (START_DELAY..self.ready).contains(&waited);
-        while has_just_booted && result.is_err() && began.elapsed() < waited + LOGIN_DELAY {
+        // If that wait ended neither at once nor by its timeout, a machine has just booted. It gets more time to accept the login.
+        let has_just_booted = (START_DELAY..self.ready).contains(&first_wait);
+        while has_just_booted && result.is_err() && started_at.elapsed() < first_wait + LOGIN_DELAY {
             tokio::time::sleep(START_DELAY).await;
             result = fleet.wait_until_reachable(Duration::ZERO).await;
         }
@@ -97,11 +102,10 @@ impl Rollout<'_> {
         Ok(())
     }
 
-    /// Stops the brokers of machines at addresses that the fleet no longer has. Machines that are gone need nothing: the cluster
-    /// has taken over.
+    /// Stops the brokers of left machines. Returns a warning about those that do not answer, since they may no longer exist.
     async fn stop_left_machines(
         &self,
-        present: &BTreeMap<String, HostStatus>,
+        present_statuses: &BTreeMap<String, HostStatus>,
         present_keys: &BTreeMap<String, String>,
     ) -> Result<Diagnostics, FleetError> {
         let Some(prior) = self.prior else { return Ok(Diagnostics::new()) };
@@ -116,26 +120,29 @@ impl Rollout<'_> {
 
         let found_keys = fleet.host_keys();
         let is_cluster = self.planned.cluster.known().is_some();
-        let mut stopping = BTreeSet::new();
+        let mut hosts_to_stop = BTreeSet::new();
         for (host, status) in &statuses {
             let has_broker = status.problem.is_none() && status.state != HostState::New;
             // If a present host has the same SSH key or broker id, the machine only has a new name or address, and must
             // keep running. Ids are compared only in a cluster, because all single brokers have the same id.
             let has_present_key =
                 found_keys.get(host).is_some_and(|key| present_keys.values().any(|other| other == key));
-            let has_present_id =
-                is_cluster && status.broker.is_some() && present.values().any(|other| other.broker == status.broker);
-            if has_broker && !has_present_key && !has_present_id {
-                stopping.insert(host.clone());
+            let has_present_id = is_cluster
+                && status.broker.is_some()
+                && present_statuses.values().any(|other| other.broker == status.broker);
+            let is_still_in_fleet = has_present_key || has_present_id;
+            if has_broker && !is_still_in_fleet {
+                hosts_to_stop.insert(host.clone());
             }
         }
 
         if is_cluster {
-            for host in &stopping {
+            for host in &hosts_to_stop {
                 fleet.remove(host).await?;
             }
-        } else if !stopping.is_empty() {
-            definition.hosts.retain(|host, _| stopping.contains(host));
+        } else if !hosts_to_stop.is_empty() {
+            // `stop` acts on all hosts of a definition, so it gets one with only these hosts.
+            definition.hosts.retain(|host, _| hosts_to_stop.contains(host));
             self.engine.open(definition, secrets, Purpose::Operate).await?.stop().await?;
         }
 
@@ -176,18 +183,19 @@ fn definition(fleet: &FleetModel, keys: &BTreeMap<String, String>) -> FleetDefin
 }
 
 /// The keys that belong into the state: those of hosts for which the configuration has none, if new hosts are pinned.
-pub(super) fn pinned_keys(fleet: &FleetModel, found: &BTreeMap<String, String>) -> TextMap {
-    let pins = fleet.ssh.known().is_some_and(|ssh| ssh.new_hosts.as_str() == Some("pin"));
-    if !pins {
+/// A key that is pinned already takes precedence over `shown_keys`, which the hosts have just shown.
+pub(super) fn pinned_keys(fleet: &FleetModel, shown_keys: &BTreeMap<String, String>) -> TextMap {
+    let pins_new_hosts = fleet.ssh.known().is_some_and(|ssh| ssh.new_hosts.as_str() == Some("pin"));
+    if !pins_new_hosts {
         return text_map([]);
     }
     let Some(hosts) = fleet.hosts.known() else { return text_map([]) };
 
-    let before = fleet.host_keys.entries();
+    let prior_keys = fleet.host_keys.entries();
     let mut keys = Vec::new();
     for (name, host) in hosts {
         let needs_pin = host.known().is_some_and(|host| host.host_key.is_null());
-        if needs_pin && let Some(key) = before.get(name).or(found.get(name)) {
+        if needs_pin && let Some(key) = prior_keys.get(name).or(shown_keys.get(name)) {
             keys.push((name.clone(), key.clone()));
         }
     }

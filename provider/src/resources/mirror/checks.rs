@@ -80,7 +80,7 @@ fn private_key_errors(config: &MirrorModel) -> Diagnostics {
 /// The error for a new or changed source whose secret the configuration lacks.
 pub(super) fn missing_secret_error(plan: &ResourcePlan<MirrorModel>) -> Option<Diagnostic> {
     if let Some(prior) = &plan.prior {
-        // An import without a connection knows nothing of the source. Another error says why.
+        // The prior source is null after an import that could not connect. That failure has an error of its own.
         let is_comparable = !prior.source.is_null() && plan.state.source.is_wholly_known();
         if prior.has_ended() || !is_comparable || prior.spec().source == plan.state.spec().source {
             return None;
@@ -114,7 +114,7 @@ pub(super) fn deletion_protection_error(prior: &MirrorModel) -> Option<Diagnosti
     Some(Diagnostic::error("The mirror is protected from deletion", detail))
 }
 
-/// The warning for a change of what a mirror copies, after it has ended.
+/// Warns that a change has no effect, because the mirror has ended: it was promoted, failed over or deleted.
 pub(super) fn ended_warning(plan: &ResourcePlan<MirrorModel>) -> Option<Diagnostic> {
     let prior = plan.prior.as_ref()?;
     if !prior.has_ended() || !plan.requires_replace.is_empty() {

@@ -1,5 +1,9 @@
-//! `lockgate_mirror`. Promotion and failover are commands, not attributes: they happen once, when the source's region and
-//! Terraform's state may be out of reach, and no later apply may undo them.
+//! `lockgate_mirror`: copies topics from another Kafka cluster, the *source*.
+//!
+//! A promotion or a failover ends a mirror and makes its topics writable. Both are commands, not attributes: they happen once,
+//! possibly while Terraform's state is out of reach, and no later apply may undo them.
+//!
+//! A mirror that was deleted outside Terraform stays in the state as [`DELETED`] while its topics exist. See [`refresh`].
 
 mod checks;
 mod model;
@@ -70,7 +74,9 @@ impl Resource for MirrorResource {
         };
 
         match refresh(&*connection.admin, state.clone()).await {
-            Ok((state, warning)) => ResourceOutcome::new(state, private_state(&connection, private)).with(warning),
+            Ok(Refresh { state, warning }) => {
+                ResourceOutcome::new(state, private_state(&connection, private)).with(warning)
+            }
             Err(error) => {
                 let error = mirror_error(&format!("read mirror {:?}", state.name.text()), &error);
                 ResourceOutcome::new(Some(state), private).with(error)
@@ -91,7 +97,7 @@ impl Resource for MirrorResource {
         let spec = Box::new(planned.spec());
         let secrets = config.secrets();
         let request = MirrorRequest::Create { name: name.clone(), spec, secrets, dry_run: false };
-        let created = match connection.admin.change_mirror(&request).await {
+        let first_status = match connection.admin.change_mirror(&request).await {
             Ok(status) => status,
             Err(error) if error.code() == Some(ErrorCode::DuplicateResource) => {
                 let detail = format!("To manage it here, import it: terraform import ADDRESS {name}");
@@ -101,12 +107,12 @@ impl Resource for MirrorResource {
         };
 
         let private = private_state(&connection, PrivateState::default());
-        let (status, warning) = match set_paused(&*connection.admin, &planned.paused, created.clone()).await {
-            Ok(status) => (status, status_warning(&created)),
-            // An error would taint the mirror, and the next apply would replace it instead of pausing it.
+        let (status, warning) = match set_paused(&*connection.admin, &planned.paused, first_status.clone()).await {
+            Ok(status) => (status, status_warning(&first_status)),
+            // This is only a warning: after an error, the next apply would replace the mirror instead of pausing it.
             Err(error) => {
                 let detail = format!("{error} The next apply tries again.");
-                (created, Some(Diagnostic::warning(format!("Could not pause mirror {name:?}"), detail)))
+                (first_status, Some(Diagnostic::warning(format!("Could not pause mirror {name:?}"), detail)))
             }
         };
         ResourceOutcome::new(Some(planned.with_status(&status)), private).with(warning)
@@ -178,14 +184,17 @@ impl Resource for MirrorResource {
     }
 }
 
-/// Reads a mirror. Returns its new state, which is `None` if it has left no trace, and perhaps a warning.
-async fn refresh(
-    admin: &dyn ClusterAdmin,
-    state: MirrorModel,
-) -> Result<(Option<MirrorModel>, Option<Diagnostic>), Error> {
+/// The result of reading a mirror.
+struct Refresh {
+    /// The new state. `None` if neither the mirror nor any of its topics exists.
+    state: Option<MirrorModel>,
+    warning: Option<Diagnostic>,
+}
+
+async fn refresh(admin: &dyn ClusterAdmin, state: MirrorModel) -> Result<Refresh, Error> {
     let name = state.name.text().to_owned();
     match admin.change_mirror(&MirrorRequest::Status { name: name.clone() }).await {
-        Ok(status) => return Ok((Some(state.refreshed(&status)), status_warning(&status))),
+        Ok(status) => return Ok(Refresh { state: Some(state.refreshed(&status)), warning: status_warning(&status) }),
         Err(error) if error.is_not_found() => {}
         Err(error) => return Err(error),
     }
@@ -197,9 +206,9 @@ async fn refresh(
         .iter()
         .any(|origin| origin.name == name && origin.source_cluster_id.as_ref() == state.source_cluster_id.known());
     if !has_left_topics {
-        return Ok((None, None));
+        return Ok(Refresh { state: None, warning: None });
     }
-    Ok((Some(MirrorModel { state: DELETED.into(), ..state }), Some(deleted_warning(&name))))
+    Ok(Refresh { state: Some(MirrorModel { state: DELETED.into(), ..state }), warning: Some(deleted_warning(&name)) })
 }
 
 /// Pauses or resumes a mirror, unless a promotion or failover has begun.

@@ -143,7 +143,7 @@ impl MirrorModel {
         }
     }
 
-    /// The state with what has changed in the cluster.
+    /// Updates the state with the settings that have changed in the cluster, and with the mirror's status.
     pub(super) fn refreshed(self, status: &MirrorStatus) -> Self {
         let expected = Self::from_spec(&self.spec()).into_value();
         let actual = Self::from_spec(&status.spec).into_value();
@@ -269,14 +269,12 @@ fn with_differences(state: &Value, expected: &Value, actual: &Value) -> Value {
     if expected == actual {
         return state.clone();
     }
-    match (state, actual) {
-        (Value::Map(_), Value::Map(entries)) => Value::object(
-            entries
-                .iter()
-                .map(|(key, actual)| (key.clone(), with_differences(state.attr(key), expected.attr(key), actual))),
-        ),
-        _ => actual.clone(),
-    }
+    let (Value::Map(_), Value::Map(actual_entries)) = (state, actual) else { return actual.clone() };
+
+    Value::object(actual_entries.iter().map(|(key, actual_value)| {
+        let new_value = with_differences(state.attr(key), expected.attr(key), actual_value);
+        (key.clone(), new_value)
+    }))
 }
 
 /// Parses a time in the form of RFC 3339 to milliseconds since 1970.

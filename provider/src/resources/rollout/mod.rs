@@ -1,8 +1,11 @@
 //! `lockgate_rollout`: makes an apply wait until a cloud has replaced all brokers, and fail if it does not.
 //!
 //! It changes nothing in the cluster. Its state says whether the last wait succeeded, so that the plan after a failure is not empty.
-//! Terraform deletes an old package with `create_before_destroy` only after everything that depends on it is updated, which includes
-//! this resource.
+//! A module's old package stays until the wait has succeeded: with `create_before_destroy`, Terraform deletes the package only
+//! after it has updated everything that depends on it, which includes this resource.
+//!
+//! The *revision* is a setting by which a broker reports which package and settings it runs. An *incarnation* is one run of a
+//! broker's process. For brokers that report no revision, the rollout waits until the earlier incarnations are gone.
 
 mod observed;
 #[cfg(test)]
@@ -168,12 +171,15 @@ impl Resource for RolloutResource {
         };
 
         store_incarnations(&mut private, &status);
-        let is_complete = state.target(BTreeSet::new()).outdated(&status).next().is_none();
-        ResourceOutcome::new(Some(state.with_status(if is_complete { COMPLETE } else { INCOMPLETE })), private)
+        let target = state.target(BTreeSet::new());
+        let has_outdated_broker = target.outdated(&status).next().is_some();
+        let state = state.with_status(if has_outdated_broker { INCOMPLETE } else { COMPLETE });
+        ResourceOutcome::new(Some(state), private)
     }
 
     async fn create(&self, planned: RolloutModel, _: RolloutModel) -> ResourceOutcome<RolloutModel> {
-        self.wait(planned, BTreeSet::new())
+        let outdated_incarnations = BTreeSet::new();
+        self.wait(planned, outdated_incarnations)
             .await
             .unwrap_or_else(|error| ResourceOutcome::new(None, PrivateState::default()).with(error))
     }
