@@ -1,4 +1,6 @@
 //! Rates of clients. Brokers report totals, so a page compares them with those that an earlier page has seen.
+//!
+//! A *reading* is the totals of all clients at one time. The *baseline* is the older of the last two stored readings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +38,7 @@ impl ClientRates {
     pub(crate) async fn list(&self, admin: &Admin) -> lockgate_client::Result<(ClientsResponse, Baseline)> {
         let first = admin.clients(&ClientsRequest::List).await?;
         let baseline = self.baseline(&first, Instant::now());
-        // A broker that hangs would delay the page a second time.
+        // A baseline that is too recent needs a second request. That is skipped if a broker is missing, as it might hang again.
         if baseline.age >= MIN_INTERVAL || !first.missing_brokers.is_empty() {
             return Ok((first, baseline));
         }
@@ -50,7 +52,7 @@ impl ClientRates {
     /// Stores the totals if that is due, and returns the older of the readings.
     fn baseline(&self, current: &ClientsResponse, now: Instant) -> Baseline {
         let mut readings = self.0.lock();
-        // The totals of a broker that answers again would look like a burst.
+        // Discard old readings, and those that cover other brokers: a returning broker's totals would look like a burst.
         readings
             .retain(|reading| now - reading.at < MAX_INTERVAL && reading.missing_brokers == current.missing_brokers);
 

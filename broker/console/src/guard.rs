@@ -1,5 +1,8 @@
 //! Protects the pages, at the broker and in `lockgate console`: checks of `Host` and `Origin`, session
 //! cookies, login links, and the headers that keep users' text from becoming code.
+//!
+//! A login link and a session are each a random secret that stands for a user. Opening a link uses up its secret, and
+//! starts a session, whose secret is in a cookie. That cookie is valid only below the session's own URL path.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -98,6 +101,11 @@ impl<U: Clone + PartialEq> Secrets<U> {
         self.position(&entries, secret).map(|index| entries[index].user.clone())
     }
 
+    fn revoke(&self, secret: &str) {
+        self.take(secret);
+    }
+
+    /// Removes a valid secret, and returns its user.
     fn take(&self, secret: &str) -> Option<U> {
         let mut entries = self.entries.lock();
         let index = self.position(&entries, secret)?;
@@ -120,6 +128,7 @@ impl BrowserRequest {
         format!("{prefix}lockgate-{purpose}-{}", self.address.port)
     }
 
+    /// The value of a cookie, which is empty if the request has none.
     pub(super) fn cookie(&self, purpose: &str) -> &str {
         let name = self.cookie_name(purpose);
         let mut cookies = self
@@ -176,6 +185,7 @@ impl BrowserRequest {
     }
 }
 
+/// Checks each request of a browser, and keeps the sessions and unused login links. `U` identifies a user.
 pub struct BrowserGuard<U> {
     site: Site,
     cluster: Arc<str>,
@@ -201,7 +211,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
 
     pub(super) fn log_in(&self, request: &BrowserRequest, user: U, destination: &Destination) -> HttpResponse {
         // A new login ends the browser's previous session.
-        self.sessions.take(request.cookie(SESSION_COOKIE));
+        self.sessions.revoke(request.cookie(SESSION_COOKIE));
         let secret = self.sessions.issue(user);
 
         let path = SessionPath::of(&request.address.root, &secret);
@@ -214,7 +224,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
 
     /// Ends the session, and redirects to the session's own path, from which the script learns that the session has ended.
     fn log_out(&self, request: &BrowserRequest) -> HttpResponse {
-        self.sessions.take(request.cookie(SESSION_COOKIE));
+        self.sessions.revoke(request.cookie(SESSION_COOKIE));
         let overview = request.response(PageResponse::Redirect(ROOT.to_owned()));
         request.with_cookie(overview, SESSION_COOKIE, "", request.session_path().as_str())
     }
@@ -266,7 +276,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
 
         let is_post = request.page.is_post;
         match request.page.path.as_str() {
-            // Programs that only preview the link must not use it up.
+            // A GET only returns a page that repeats it as a POST, so that a link preview does not use up the link.
             "link" if !is_post => Ok(request.repost()),
             "link" if request.page.field(LINK_MAKER_FIELD).is_empty() => {
                 let user = self.take_link(request.page.field("secret")).ok_or_else(invalid_link)?;

@@ -1,5 +1,6 @@
 //! Login links behind a reverse proxy, which may lead the browser to another broker than the one that made the link.
-//! Only its maker keeps a link, so it works once in the whole cluster.
+//! Only that broker, the link's *maker*, stores the secret. Other brokers ask it to redeem the link, so a link works once
+//! in the whole cluster.
 
 use std::sync::Arc;
 
@@ -47,9 +48,9 @@ impl LinkUser {
     /// `current` is the user's password at this broker. Returns `None` if it is not the one that the link was made with.
     fn into_principal(self, current: Option<&Arc<UserCredentials>>) -> Option<Principal> {
         let proof = match self.credential {
-            Credential::Password { salts: made } => {
+            Credential::Password { salts: link_salts } => {
                 let current = current?;
-                if salts(current) != made {
+                if salts(current) != link_salts {
                     return None;
                 }
                 Proof::Password(current.clone())
@@ -86,7 +87,9 @@ pub(super) async fn redeem(
 
     let image = services.cluster.catalog.image();
     let current = image.users.get(user.name.as_str());
-    Ok(Login::new(user.into_principal(current).ok_or_else(invalid_link)?, None))
+    let principal = user.into_principal(current).ok_or_else(invalid_link)?;
+    let refresh_token = None;
+    Ok(Login::new(principal, refresh_token))
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-//! The console on the operations listener: its logins.
+//! Serves the console on the broker's HTTP listener for operations, and logs users in: with a password, by single
+//! sign-on (OAuth), or with a one-time link. Failed logins are rate-limited.
+//!
+//! The console must not be an easier way in than the Kafka listeners, so their settings decide which logins it offers.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -32,8 +35,8 @@ const KEPT_NAME_CHARS: usize = 64;
 const NEEDS_CERTIFICATE: &str = "This broker needs a client certificate besides a token. Use `lockgate console`.";
 const UNKNOWN_SESSION: &str = "This broker does not know your session: it has ended, or it is at another broker.";
 
-/// Whether a login at the console proves as much as one at this listener. A browser shows no client certificate, so it does not
-/// if the listener requires one, unless `console.login_without_certificate` is set.
+/// Whether this Kafka listener demands nothing that a console login lacks, which is a client certificate. The setting
+/// `console.login_without_certificate` waives that demand.
 fn asks_no_more(config: &Config, listener: &ListenerSettings) -> bool {
     config.console.login_without_certificate || listener.client_certificates != ClientCertificates::Required
 }
@@ -183,30 +186,15 @@ impl ConsoleListener {
         let name = request.page.field("user");
         let attempt = self.admit(peer.host, name)?;
 
-        let mut refresh_token = None;
-        let (credentials, refusal) = match request.page.path.as_str() {
-            "oauth" if !takes_tokens(&services.config) => return Err(PageError::new(401, NEEDS_CERTIFICATE)),
-            "oauth" => {
-                let tokens = oauth::redeem_code(&services.config.single_sign_on(), request).await?;
-                refresh_token = tokens.refresh;
-                (
-                    HttpCredentials::Token(tokens.access),
-                    "The broker refuses the issuer's token. Its audit log says why.",
-                )
-            }
-            _ if takes_passwords(&services.config) => {
-                let password = request.page.field("password").to_owned();
-                (HttpCredentials::Password { user: name.to_owned(), password }, "The name or the password is wrong.")
-            }
-            _ => return Err(PageError::new(401, "This broker does not accept passwords.")),
+        let login = if request.page.path == "oauth" {
+            single_sign_on_login(services, request, peer).await?
+        } else {
+            password_login(services, request, peer).await?
         };
-
-        let verified = credentials.verify(&services.clients.authenticator, services.audit(), peer).await;
-        let (principal, _) = verified.ok_or_else(|| PageError::new(401, refusal))?;
 
         // The attempt has succeeded, so it no longer counts towards the limits.
         self.attempts.lock().retain(|other| *other != attempt);
-        Ok(Login::new(principal, refresh_token))
+        Ok(login)
     }
 
     /// Admits an attempt to log in. It counts before its result is known, so that parallel attempts are limited too.
@@ -228,6 +216,40 @@ impl ConsoleListener {
         attempts.push_back(attempt.clone());
         Ok(attempt)
     }
+}
+
+/// Exchanges the issuer's authorization code for tokens, and verifies the access token.
+async fn single_sign_on_login(
+    services: &Services,
+    request: &BrowserRequest,
+    peer: &Session,
+) -> Result<Login, PageError> {
+    if !takes_tokens(&services.config) {
+        return Err(PageError::new(401, NEEDS_CERTIFICATE));
+    }
+
+    let tokens = oauth::redeem_code(&services.config.single_sign_on(), request).await?;
+    let credentials = HttpCredentials::Token(tokens.access);
+    let Some((principal, _)) = credentials.verify(&services.clients.authenticator, services.audit(), peer).await else {
+        return Err(PageError::new(401, "The broker refuses the issuer's token. Its audit log says why."));
+    };
+    Ok(Login::new(principal, tokens.refresh))
+}
+
+async fn password_login(services: &Services, request: &BrowserRequest, peer: &Session) -> Result<Login, PageError> {
+    if !takes_passwords(&services.config) {
+        return Err(PageError::new(401, "This broker does not accept passwords."));
+    }
+
+    let user = request.page.field("user").to_owned();
+    let password = request.page.field("password").to_owned();
+    let credentials = HttpCredentials::Password { user, password };
+    let Some((principal, _)) = credentials.verify(&services.clients.authenticator, services.audit(), peer).await else {
+        return Err(PageError::new(401, "The name or the password is wrong."));
+    };
+
+    let refresh_token = None;
+    Ok(Login::new(principal, refresh_token))
 }
 
 #[derive(Template)]

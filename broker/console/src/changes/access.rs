@@ -100,8 +100,8 @@ fn user_resource(user: &str) -> String {
 }
 
 async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (user, known) = changed_user(context).await?;
-    let is_new = known.is_empty();
+    let (user, current_mechanisms) = changed_user(context).await?;
+    let is_new = current_mechanisms.is_empty();
     let was_new_in_preview = !context.request.field("is_new").is_empty();
     if was_new_in_preview && !is_new {
         return Err(PageError::new(
@@ -112,14 +112,14 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let summary =
         if is_new { format!("Create the user {user}.") } else { format!("Replace the password of the user {user}.") };
-    let mechanisms = if is_new { vec![ScramMechanism::Sha512] } else { known };
+    let mechanisms = if is_new { vec![ScramMechanism::Sha512] } else { current_mechanisms };
     let mut command = command("user create", &[], user);
     // The options go between `user create` and the name.
     command.splice(2..2, mechanisms.iter().map(|mechanism| format!("--mechanism={mechanism}")));
 
     let apply = async move {
         let password = Secret::new(required(context, "password")?);
-        // A request may name a user only once.
+        // Each mechanism needs its own request, because a request may name a user only once.
         for mechanism in mechanisms {
             let upsert = ScramUpsert {
                 user: user.to_owned(),
@@ -153,13 +153,13 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
 }
 
 async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
-    let (user, known) = changed_user(context).await?;
-    if known.is_empty() {
+    let (user, mechanisms) = changed_user(context).await?;
+    if mechanisms.is_empty() {
         return Err(PageError::new(404, format!("There is no user {user}.")));
     }
 
     let apply = async move {
-        for mechanism in known {
+        for mechanism in mechanisms {
             all(context.admin.alter_users(Vec::new(), &[(user, mechanism)]).await?)?;
         }
         Ok(())
@@ -176,6 +176,7 @@ async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
 }
 
 pub(crate) fn acl_removal_link(acl: &Acl) -> String {
+    // The values are in the order of `ACL_FIELDS`.
     let values = [
         &acl.principal,
         acl.permission.name(),
@@ -363,8 +364,6 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform,
         details: Details::default(),
         next: link("quotas", []),
-        apply: Apply::Whole(
-            async move { all(context.admin.alter_quotas(&alteration, EXECUTE).await?).map(drop) }.boxed(),
-        ),
+        apply: Apply::request(async move { context.admin.alter_quotas(&alteration, EXECUTE).await }),
     })
 }

@@ -45,24 +45,24 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     // The broker does not describe a group that reads a topic which the user may not see. Such a group is assumed to be
     // a consumer group. If it is of another kind, the broker refuses the reset.
-    let described = context.admin.describe_groups(&[group]).await?.remove(group).and_then(Result::ok);
-    if described.as_ref().is_some_and(|group| !group.members.is_empty()) {
+    let description = context.admin.describe_groups(&[group]).await?.remove(group).and_then(Result::ok);
+    if description.as_ref().is_some_and(|group| !group.members.is_empty()) {
         return Err(PageError::invalid("The group has members. Stop its consumers first."));
     }
 
-    let kind = described.as_ref().map_or(GroupKind::Consumer, |group| group.kind());
-    let before = BTreeMap::from_iter(all(context.admin.group_offsets(group, kind).await?)?);
+    let kind = description.as_ref().map_or(GroupKind::Consumer, |group| group.kind());
+    let current_offsets = BTreeMap::from_iter(all(context.admin.group_offsets(group, kind).await?)?);
     let index = context.request.number::<i32>("partition")?;
-    let partitions = chosen_partitions(context, index, &before)?;
+    let partitions = chosen_partitions(context, index, &current_offsets)?;
     let (target, warning) = target(context)?;
-    let planned = all(context.admin.plan_offsets(&partitions, &before, target).await?)?;
+    let planned = all(context.admin.plan_offsets(&partitions, &current_offsets, target).await?)?;
     let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
 
     let mut warnings = Vec::new();
     if let Some(warning) = warning {
         warnings.push(format!("Warning: {warning}."));
     }
-    if described.is_none() && before.is_empty() {
+    if description.is_none() && current_offsets.is_empty() {
         warnings.push(format!("The group {group} does not exist yet. A reset creates it as a consumer group."));
     }
     if kind == GroupKind::Share {
@@ -85,7 +85,12 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
                 results.insert(partition, result.map(|()| after));
             }
         }
-        Ok(MovedOffsets { action: "Reset the offsets", group: Some(group.to_owned()), before, results })
+        Ok(MovedOffsets {
+            action: "Reset the offsets",
+            group: Some(group.to_owned()),
+            before: current_offsets,
+            results,
+        })
     };
 
     Ok(Plan {
@@ -156,6 +161,6 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: NO_RESOURCE.to_owned(),
         details: Details { is_final: true, destroys: Some(group.to_owned()), ..Details::default() },
         next: link("groups", []),
-        apply: Apply::Whole(async move { all(context.admin.delete_groups(&[group]).await?).map(drop) }.boxed()),
+        apply: Apply::request(async move { context.admin.delete_groups(&[group]).await }),
     })
 }

@@ -1,4 +1,7 @@
 //! Changes: a form, then a preview with the command and the Terraform resource that do the same, then a POST that confirms it.
+//!
+//! Each [`ChangeKind`] has a function that turns the form's fields into a [`Plan`]. The preview only shows that plan.
+//! The POST makes the plan again, awaits its [`Apply`] future, and writes the audit log.
 
 mod access;
 mod groups;
@@ -10,7 +13,7 @@ use futures_util::future::BoxFuture;
 use lockgate_client::admin::OffsetMove;
 use lockgate_common::hcl::{HclBlock, HclExpression, labels};
 
-use super::context::PageContext;
+use super::context::{PageContext, all};
 use super::pages::Page;
 use super::render::link;
 use super::view::{Reply, View};
@@ -71,6 +74,19 @@ enum Apply<'a> {
     Whole(BoxFuture<'a, Result<(), PageError>>),
     /// Each partition succeeds or fails by itself.
     ByPartition(BoxFuture<'a, Result<MovedOffsets, PageError>>),
+}
+
+impl<'a> Apply<'a> {
+    /// A change that consists of one admin request, and fails if any item of that request fails.
+    fn request<K, T, R>(request: impl Future<Output = lockgate_client::Result<R>> + Send + 'a) -> Self
+    where
+        R: IntoIterator<Item = (K, lockgate_client::Result<T>)>,
+    {
+        Self::Whole(Box::pin(async move {
+            all(request.await?)?;
+            Ok(())
+        }))
+    }
 }
 
 /// The parts of a preview that only some changes have.

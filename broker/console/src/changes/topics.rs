@@ -85,7 +85,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, partitions, None),
         details: Details::default(),
         next: link("topics", [("search", name)]),
-        apply: Apply::Whole(async move { all(context.admin.create_topics(&topic, EXECUTE).await?).map(drop) }.boxed()),
+        apply: Apply::request(async move { context.admin.create_topics(&topic, EXECUTE).await }),
     })
 }
 
@@ -123,9 +123,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, topic.partitions, (!configs.is_empty()).then_some(("config", object))),
         details: Details { warnings, ..Details::default() },
         next: link("topic", [("topic", name)]),
-        apply: Apply::Whole(
-            async move { all(context.admin.alter_configs(&alteration, EXECUTE).await?).map(drop) }.boxed(),
-        ),
+        apply: Apply::request(async move { context.admin.alter_configs(&alteration, EXECUTE).await }),
     })
 }
 
@@ -150,13 +148,11 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: format!("# Change only partitions in the resource.\n{}", topic_resource(name, total, None)),
         details: Details { is_final: true, warnings, ..Details::default() },
         next: link("topic", [("topic", name)]),
-        apply: Apply::Whole(
-            async move { all(context.admin.create_partitions(&added, EXECUTE).await?).map(drop) }.boxed(),
-        ),
+        apply: Apply::request(async move { context.admin.create_partitions(&added, EXECUTE).await }),
     })
 }
 
-/// As in Kafka, records cannot be deleted from a topic that is only compacted.
+/// Whether records can be deleted from the topic. As in Kafka, they cannot if its only cleanup policy is compaction.
 pub(crate) fn may_lose_records(context: &PageContext, topic: &Topic) -> bool {
     context.config_of(topic, "cleanup.policy") != "compact"
 }
@@ -227,6 +223,6 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
             ..Details::default()
         },
         next: link("topics", []),
-        apply: Apply::Whole(async move { all(context.admin.delete_topics(&[name]).await?).map(drop) }.boxed()),
+        apply: Apply::request(async move { context.admin.delete_topics(&[name]).await }),
     })
 }

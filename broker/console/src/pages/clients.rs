@@ -27,8 +27,8 @@ struct Clients<'a> {
 pub(super) async fn config(context: &PageContext) -> Page {
     let listeners = &context.services.config.listeners;
     let listener = published_listener(listeners);
-    let offered = listener.map(password_mechanisms).unwrap_or_default();
-    let (Some(listener), Some(&first)) = (listener, offered.first()) else {
+    let offered_mechanisms = listener.map(password_mechanisms).unwrap_or_default();
+    let (Some(listener), Some(&strongest_mechanism)) = (listener, offered_mechanisms.first()) else {
         return Err(PageError::new(404, "The cluster's listener has no login with a password."));
     };
 
@@ -37,10 +37,12 @@ pub(super) async fn config(context: &PageContext) -> Page {
         user => user,
     };
     let mut notes = Vec::new();
-    let mut stored = Vec::new();
+    let mut user_mechanisms = Vec::new();
     if context.may_on_cluster(Operation::Describe) {
         match context.admin.describe_users(Some(&[user])).await?.remove(user) {
-            Some(Ok(credentials)) => stored.extend(credentials.iter().map(|credential| credential.mechanism.name())),
+            Some(Ok(credentials)) => {
+                user_mechanisms.extend(credentials.iter().map(|credential| credential.mechanism.name()))
+            }
             _ => notes.push(format!("The user {user} does not exist.")),
         }
     }
@@ -51,7 +53,10 @@ pub(super) async fn config(context: &PageContext) -> Page {
     let (servers, ca_pem) = context.published().await?;
     let has_ca_file = listener.protocol == SecurityProtocol::SaslSsl && listener.certificate_file.is_none();
     // Prefer the strongest mechanism for which the user has a password.
-    let mechanism = offered.into_iter().find(|mechanism| stored.contains(&mechanism.name())).unwrap_or(first);
+    let mechanism = offered_mechanisms
+        .into_iter()
+        .find(|mechanism| user_mechanisms.contains(&mechanism.name()))
+        .unwrap_or(strongest_mechanism);
     let text = |format, ca| {
         let trust = match listener.protocol {
             SecurityProtocol::SaslSsl if has_ca_file => ca,

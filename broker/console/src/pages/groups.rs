@@ -49,7 +49,7 @@ pub(super) async fn list(context: &PageContext) -> Page {
     // Earlier releases refuse the query for seconds, which is not worth a note.
     let (seconds_by_broker, _) = seconds_result;
 
-    // A broker that is down needs only one note.
+    // A broker that is down fails both requests. To name it once, the lag's notes are shown only if the listing is complete.
     let notes = if errors.is_empty() {
         lag_notes
     } else {
@@ -98,7 +98,7 @@ pub(super) async fn of_topic(context: &PageContext) -> Page {
     let (head, (answers, notes)) =
         tokio::join!(TopicHead::new(context, &topic), context.ask_all::<Vec<Consumer>>(&query));
 
-    // Two brokers may list a group that moves meanwhile.
+    // Remove duplicates: two brokers may both list a group while its coordinator changes.
     let by_name: BTreeMap<_, _> =
         answers.iter().flat_map(|(_, consumers)| consumers).map(|consumer| (&consumer.group, consumer)).collect();
     let mut consumers = Vec::from_iter(by_name.into_values());

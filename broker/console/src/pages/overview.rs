@@ -38,6 +38,7 @@ struct Overview<'a> {
 
 struct AlertRow<'a> {
     name: &'a str,
+    /// The brokers, groups, mirrors or settings that the alert is about.
     places: String,
     runbook: Vec<Vec<String>>,
 }
@@ -150,6 +151,7 @@ fn balancing(balancer: &BalancerStatus) -> Balancing<'_> {
     Balancing { state: &balancer.state, moves: moves.collect() }
 }
 
+/// Merges the alerts of brokers, mirrors and differing settings into one row for each alert name.
 fn alerts<'a>(
     loads: &'a [(i32, BrokerLoad)],
     statuses: &[MirrorStatus],

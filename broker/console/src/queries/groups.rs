@@ -48,7 +48,7 @@ pub(super) fn seconds_behind(lags: &[PartitionLag], sees_topic: impl Fn(&str) ->
     let visible = Vec::from_iter(lags.iter().filter(|partition| sees_topic(&partition.topic)));
     let oldest = visible.iter().filter_map(|partition| partition.seconds).max()?;
 
-    // Partitions without lag say nothing about one that has not been measured yet.
+    // Zero would claim that the group has caught up, which is unknown while a partition has not been measured.
     if oldest == 0 && visible.iter().any(|partition| partition.seconds.is_none()) {
         return None;
     }

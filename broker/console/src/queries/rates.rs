@@ -41,9 +41,15 @@ impl Reading {
     }
 }
 
-/// The last two readings.
+/// Two readings, whose difference gives the rates.
+struct ReadingPair {
+    earlier: Reading,
+    later: Reading,
+}
+
+/// The last two readings, or `None` before the first page view.
 #[derive(Default)]
-pub(crate) struct TopicRates(Mutex<Option<[Reading; 2]>>);
+pub(crate) struct TopicRates(Mutex<Option<ReadingPair>>);
 
 impl TopicRates {
     /// The load of each topic. Topics that have neither bytes nor traffic on this broker are left out.
@@ -55,7 +61,7 @@ impl TopicRates {
     ) -> HashMap<String, TopicLoad> {
         let mut readings = self.0.lock().await;
         let current = Self::refresh(readings.take(), &services.metrics).await;
-        let [earlier, later] = readings.insert(current);
+        let ReadingPair { earlier, later } = readings.insert(current);
         let seconds = (later.at - earlier.at).as_secs_f64();
 
         let mut sizes: HashMap<Uuid, u64> = HashMap::new();
@@ -85,20 +91,23 @@ impl TopicRates {
     }
 
     /// Returns two recent readings, and reuses the stored ones where it can.
-    async fn refresh(stored: Option<[Reading; 2]>, metrics: &Metrics) -> [Reading; 2] {
-        match stored {
-            Some(both) if both[1].at.elapsed() < MIN_INTERVAL => both,
-            Some([_, last]) if last.at.elapsed() < MAX_INTERVAL => [last, Reading::take(metrics)],
+    async fn refresh(previous_pair: Option<ReadingPair>, metrics: &Metrics) -> ReadingPair {
+        match previous_pair {
+            Some(pair) if pair.later.at.elapsed() < MIN_INTERVAL => pair,
+            Some(pair) if pair.later.at.elapsed() < MAX_INTERVAL => {
+                ReadingPair { earlier: pair.later, later: Reading::take(metrics) }
+            }
             _ => {
-                let first = Reading::take(metrics);
+                let earlier = Reading::take(metrics);
                 tokio::time::sleep(FIRST_INTERVAL).await;
-                [first, Reading::take(metrics)]
+                ReadingPair { earlier, later: Reading::take(metrics) }
             }
         }
     }
 }
 
-/// Kafka's requests tell a topic's size to its readers, and to users who may describe the cluster.
+/// Whether the user may see a topic's size and rates. As in Kafka, its readers may, and those who may describe both it
+/// and the cluster.
 pub(crate) fn may_see_load(access: &Access, topic: &str) -> bool {
     let may = |operation| access.allows_unaudited(operation, ResourceType::Topic, topic);
     may(Operation::Read) || (may(Operation::Describe) && access.allows_on_cluster(Operation::Describe))

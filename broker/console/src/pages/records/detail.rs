@@ -1,4 +1,4 @@
-//! One record: as a tree, raw and in hex, and its downloads.
+//! The page of one record, and its downloads. Key and value, its *parts*, are each shown as a JSON tree, raw and in hex.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -31,9 +31,11 @@ pub(super) struct RecordDetail {
     id: String,
     timestamp: i64,
     time: String,
+    /// The label of a record in an aborted or open transaction.
     mark: Option<&'static str>,
     note: Option<String>,
     parts: Vec<PartView>,
+    /// The name and the value of each header.
     headers: Vec<[Shown; 2]>,
     header_count: usize,
     /// The label and the URL of each link.

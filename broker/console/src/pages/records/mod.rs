@@ -174,32 +174,38 @@ pub(super) async fn records(context: &PageContext) -> Page {
     Ok(view.action_if(context.may_on_topic(Operation::Write, name), produce).into())
 }
 
-/// Where the search starts. A typed offset or time applies in both directions, and its record is the first one.
+/// Where the search starts. The field `at` has an offset or a time, whose record comes first in either direction. The
+/// field `start` has the direction, or says which of the two `at` is.
 fn start(request: &PageRequest, now_ms: i64) -> Result<ScanStart, PageError> {
-    let order = request.field("start");
     let at = request.field("at").trim();
     let is_backwards = is_backwards(request);
-    let offset: Option<i64> = match at.strip_prefix("offset") {
-        Some(number) => number.trim().parse().ok(),
-        None => at.parse().ok().filter(|number| order == "offset" || *number < FIRST_TYPED_TIME_MS),
+    let offset = match request.field("start") {
+        "time" => return start_at_time(at, is_backwards, now_ms),
+        "offset" => {
+            let digits = at.strip_prefix("offset").unwrap_or(at).trim();
+            Some(digits.parse::<i64>().map_err(|_| PageError::invalid("Enter the offset as a number."))?)
+        }
+        _ => guess_offset(at),
     };
-    if order == "offset" && offset.is_none() {
-        return Err(PageError::invalid("Enter the offset as a number."));
-    }
 
-    if order != "time" {
-        if let Some(offset) = offset {
-            return Ok(if is_backwards {
-                ScanStart::Before(offset.saturating_add(1))
-            } else {
-                ScanStart::From(offset)
-            });
-        }
-        if at.is_empty() {
-            return Ok(if is_backwards { ScanStart::Before(i64::MAX) } else { ScanStart::From(0) });
-        }
+    match offset {
+        Some(offset) if is_backwards => Ok(ScanStart::Before(offset.saturating_add(1))),
+        Some(offset) => Ok(ScanStart::From(offset)),
+        None if !at.is_empty() => start_at_time(at, is_backwards, now_ms),
+        None if is_backwards => Ok(ScanStart::Before(i64::MAX)),
+        None => Ok(ScanStart::From(0)),
     }
+}
 
+/// Reads `offset 42`, or a bare number that is too small to be a time.
+fn guess_offset(text: &str) -> Option<i64> {
+    match text.strip_prefix("offset") {
+        Some(number) => number.trim().parse().ok(),
+        None => text.parse().ok().filter(|number| *number < FIRST_TYPED_TIME_MS),
+    }
+}
+
+fn start_at_time(at: &str, is_backwards: bool, now_ms: i64) -> Result<ScanStart, PageError> {
     let time = match at.parse::<RecordTime>() {
         Ok(time) => time.time_ms(now_ms),
         Err(_) => parse_time(at)?,
@@ -295,6 +301,7 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager) -> RecordL
     });
     let (records, is_stopped) = read.await;
 
+    // Both are counts of offsets. The field `passed` has those that earlier pages of this search have covered.
     let (passed, left) = pager.progress();
     let passed = passed.saturating_add(request.field("passed").parse().unwrap_or(0));
     let waits_for_failed = true;

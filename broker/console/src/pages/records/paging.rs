@@ -1,7 +1,11 @@
 //! Merges the scans of partitions into pages that are complete and in the order of time.
 //!
-//! A record is shown only when no partition can have one that comes before it. The cursor keeps each partition's offset and the time
-//! that it has reached, so a later page scans only the partitions that come next.
+//! This is a k-way merge. Each partition has a buffer of scanned records, and the timestamp that it has reached. The
+//! [`Pager`] repeatedly picks the partition whose timestamp comes first, and takes a record from its buffer. If that is
+//! empty, the partition is scanned first, or the page ends if the partition has failed.
+//!
+//! The *cursor* is a text in the link to the next page. It has each partition's offset and timestamp, so that page scans
+//! only the partitions that come next. A *tail* is the live view of new records.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -188,6 +192,7 @@ impl Pager {
                 _ if !cursor.records.is_empty() => true,
                 State::Unread | State::Read => !is_stopped,
                 State::Finished => false,
+                // A failed partition keeps its place in the order if its time is known. The page ends there.
                 State::Failed(_) => !is_tail && cursor.time.is_some(),
             })
             .min_by_key(|cursor| cursor.rank(is_backwards))

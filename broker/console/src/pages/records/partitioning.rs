@@ -27,13 +27,13 @@ pub(super) async fn choose_partition(
     }
 
     let former = former.filter(|index| (0..topic.partitions).contains(index));
-    let is_undisputed = key.is_none()
+    let partitioners_agree = key.is_none()
         || Partitioner::Murmur2.partition(key, topic.partitions) == Partitioner::Crc32.partition(key, topic.partitions);
     let partitioner = match (context.request.field("partitioner"), former) {
         ("murmur2", _) => Partitioner::Murmur2,
         ("crc32", _) => Partitioner::Crc32,
         (_, Some(former)) => return Ok(former),
-        _ if is_undisputed || !context.may_on_topic(Operation::Read, topic.name.as_str()) => Partitioner::Murmur2,
+        _ if partitioners_agree || !context.may_on_topic(Operation::Read, topic.name.as_str()) => Partitioner::Murmur2,
         _ => detect_partitioner(context, topic).await,
     };
     Ok(partitioner.partition(key, topic.partitions))

@@ -1,4 +1,7 @@
 //! Finds records by text that was copied from a page: from the line, the tree, the raw view or the hex view.
+//!
+//! Those views format the same data differently. So a [`Pattern`] is tried in three forms: exactly as the user typed it,
+//! without layout whitespace ([`Compact`]), and as the bytes that its hex digits stand for.
 
 use lockgate_log::records::RecordView;
 use memchr::memmem;
@@ -120,6 +123,7 @@ impl<'a> Pattern<'a> {
         }
     }
 
+    /// Whether the joined pieces contain the pattern, ignoring layout. A sliding window limits the memory that this takes.
     fn is_in_text(&self, pieces: impl Iterator<Item = impl AsRef<str>>) -> bool {
         if self.compact.is_empty() {
             return false;

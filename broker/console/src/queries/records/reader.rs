@@ -1,4 +1,7 @@
 //! Reads a range of a partition, forwards or backwards, in steps that take little memory however well it is compressed.
+//!
+//! A *fetch* reads some batches from the log into a queue. A *step* decodes records from the first batch in that queue,
+//! up to [`STEP_BYTES`], and removes their offsets from the range that is left. It fetches first if the queue is empty.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -119,6 +122,7 @@ impl RecordReader {
         Ok(records)
     }
 
+    /// Shrinks the remaining range up to `to`: from its end when reading backwards, and otherwise from its start.
     fn advance(&mut self, to: i64) {
         let to = to.clamp(self.left.start, self.left.end);
         if self.is_backwards {
@@ -152,6 +156,8 @@ impl RecordReader {
         }
     }
 
+    /// Queues the fetched batches that have records, each with the state of its transaction. Here a transaction is a
+    /// producer id with its first offset.
     fn queue_batches(&mut self, bytes: &Bytes, offsets: Range<i64>, last_stable: i64) -> Result<(), LogError> {
         // Open transactions are read before the aborted ones, so that a transaction that is aborted
         // meanwhile does not look committed.

@@ -174,7 +174,8 @@ impl Scan {
         Ok(if self.start.is_backwards() { start..offset } else { offset..end })
     }
 
-    /// Takes at least one step, so that paging ends however slow the broker is.
+    /// Collects matching records until a limit of records, bytes or time is reached. The limits are checked only after
+    /// reading, so that every scan makes progress however slow the broker is.
     async fn search(
         &self,
         partition: Arc<Partition>,

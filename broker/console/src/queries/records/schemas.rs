@@ -71,7 +71,7 @@ pub(crate) struct Schemas {
     parsed: RecordSchemas,
 }
 
-/// Runs work on records in a thread that may block, as one of the few that the console may have.
+/// Runs `work` on a blocking thread, with the user's schemas. A semaphore limits how many such threads run at once.
 pub(crate) async fn with_schemas<T: Send + 'static>(
     console: &Console,
     access: &Access,
@@ -137,6 +137,7 @@ impl Schemas {
         part
     }
 
+    /// Looks up a schema. The first call lets the local replica of the registry catch up.
     pub(crate) async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
         if let Some((replica, services)) = self.catch_up.take() {
             // A failure is tolerated: records whose schemas the replica lacks are then shown as bytes.
