@@ -14,7 +14,7 @@ use crate::connection::{TlsCredentials, http, system_authorities};
 use crate::tunnel::SharedSshSession;
 use crate::{Error, Result, Secret, Settings};
 
-/// A worker itself gives up after 90 seconds.
+/// Longer than the 90 seconds after which a worker gives up, so that the worker's own error arrives first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -22,6 +22,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub struct ConnectSettings {
     /// Workers of one Connect cluster, which are tried in turn.
     pub urls: Vec<String>,
+    /// The user and the password for HTTP Basic authentication.
     pub login: Option<(String, Secret)>,
     pub ca_pem: Option<String>,
     /// A client certificate and its key, as PEM text.
@@ -61,6 +62,13 @@ impl ConnectError {
     pub fn is_duplicate(&self) -> bool {
         matches!(self, Self::Status { message, .. } if message.contains("already exists"))
     }
+}
+
+/// The error of one attempt at one worker.
+enum AttemptError {
+    /// Another worker, or the same one later, may succeed.
+    Transient(ConnectError),
+    Permanent(ConnectError),
 }
 
 /// The path of a connector or plugin.
@@ -105,27 +113,10 @@ impl ConnectClient {
             let url = &self.urls[attempts % self.urls.len()];
             attempts += 1;
 
-            let what = format!("sending {method} {path} to {url}");
-            let error = match self.send(url, method, path, body).await {
-                Ok((200..=299, body)) => return Ok(Some(body)),
-                // Only Connect itself repeats the status in the body. Another 404 comes from a worker that is still starting.
-                Ok((404, body)) if body["error_code"] == 404 => return Ok(None),
-                Ok((401 | 403, _)) => {
-                    let reason = "the login was refused; check connect.username and connect.password".to_owned();
-                    return Err(ConnectError::Client(Error::Failed { what, reason }));
-                }
-                Ok((status, body)) => {
-                    let message = body["message"].as_str().unwrap_or("not a response of Kafka Connect");
-                    let error = ConnectError::Status { what, status, message: message.to_owned() };
-                    if !is_transient(status, message) {
-                        return Err(error);
-                    }
-                    error
-                }
-                Err(error @ (Error::Unreachable { .. } | Error::Connection { .. } | Error::Timeout { .. })) => {
-                    ConnectError::Client(error)
-                }
-                Err(error) => return Err(ConnectError::Client(error)),
+            let error = match self.call_worker(url, method, path, body).await {
+                Ok(response) => return Ok(response),
+                Err(AttemptError::Permanent(error)) => return Err(error),
+                Err(AttemptError::Transient(error)) => error,
             };
 
             // Each worker is tried once before the first pause, whatever the deadline.
@@ -134,6 +125,42 @@ impl ConnectClient {
                     return Err(error);
                 }
                 sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// One attempt of [`Self::call`], at one worker.
+    async fn call_worker(
+        &self,
+        url: &Url,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Option<Value>, AttemptError> {
+        let (status, response) = self.send(url, method, path, body).await.map_err(|error| match error {
+            Error::Unreachable { .. } | Error::Connection { .. } | Error::Timeout { .. } => {
+                AttemptError::Transient(error.into())
+            }
+            _ => AttemptError::Permanent(error.into()),
+        })?;
+
+        let what = format!("sending {method} {path} to {url}");
+        match status {
+            200..=299 => Ok(Some(response)),
+            // Only Connect itself repeats the status in the body. Another 404 comes from a worker that is still starting.
+            404 if response["error_code"] == 404 => Ok(None),
+            401 | 403 => {
+                let reason = "the login was refused; check connect.username and connect.password".to_owned();
+                Err(AttemptError::Permanent(Error::Failed { what, reason }.into()))
+            }
+            _ => {
+                let message = response["message"].as_str().unwrap_or("not a response of Kafka Connect");
+                let error = ConnectError::Status { what, status, message: message.to_owned() };
+                if is_transient(status, message) {
+                    Err(AttemptError::Transient(error))
+                } else {
+                    Err(AttemptError::Permanent(error))
+                }
             }
         }
     }
@@ -155,13 +182,17 @@ impl ConnectClient {
         let server =
             format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
         let tls = if url.scheme() == "https" { Some(&self.tls) } else { None };
-        match timeout(REQUEST_TIMEOUT, http::send(&server, tls, self.ssh.as_ref(), request)).await {
-            Ok(response) => response.map(|(status, body)| (status, serde_json::from_slice(&body).unwrap_or_default())),
-            Err(_) => Err(Error::Timeout { what: format!("{method} {path}"), server, after: REQUEST_TIMEOUT }),
-        }
+        let Ok(response) = timeout(REQUEST_TIMEOUT, http::send(&server, tls, self.ssh.as_ref(), request)).await else {
+            return Err(Error::Timeout { what: format!("{method} {path}"), server, after: REQUEST_TIMEOUT });
+        };
+
+        let (status, response_body) = response?;
+        Ok((status, serde_json::from_slice(&response_body).unwrap_or_default()))
     }
 }
 
+/// Whether a request that got this response may succeed later.
+///
 /// Workers answer 404 from their web server while they start, 409 during a rebalance, and 500 while they wait for their
 /// leader or cannot reach it.
 fn is_transient(status: u16, message: &str) -> bool {

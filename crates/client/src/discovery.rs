@@ -13,6 +13,8 @@ const CA: &str = "public/ca.pem";
 /// The SSH host key of the jump host that the Terraform modules create. The jump host writes it.
 const JUMP_HOST_KEY: &str = "public/jump_host.pub";
 const METRICS_TOKEN: &str = "admin/metrics.token";
+
+// Advice in errors. A `_ROLE` text says who may read an object, and the others say why an object may be missing.
 const PUBLIC_ROLE: &str = "clients, operators and brokers may read what is under public/; run as one of them";
 const ADMIN_ROLE: &str = "only operators and brokers may read what is under admin/; run as one of them, or name the servers and your own user \
      with bootstrap_servers, tls and sasl";
@@ -86,15 +88,15 @@ pub async fn metrics_token(url: &ClusterUrl) -> Result<Secret> {
 /// Reads what a client of the cluster needs, all at once.
 pub(crate) async fn discover(url: &ClusterUrl, user: AdminUser) -> Result<ClusterFiles> {
     let bucket = url.open_as_client(user.file()).await?;
-    let (cluster, ca, admin) = tokio::join!(
+    let (cluster, ca_pem, admin_json) = tokio::join!(
         read_description(&bucket),
         read(&bucket, CA, "cluster CA", PUBLIC_ROLE),
         read(&bucket, user.file(), "admin credential", ADMIN_ROLE),
     );
 
     let cluster = cluster?;
-    let ca_pem = ca?;
-    let admin: AdminFile = parse(&admin?, &bucket, user.file(), "admin credential")?;
+    let ca_pem = ca_pem?;
+    let admin: AdminFile = parse(&admin_json?, &bucket, user.file(), "admin credential")?;
     let mechanism: SaslMechanism = admin.mechanism.parse().map_err(|reason| Error::Unusable {
         what: "admin credential",
         place: bucket.object_url(user.file()),
@@ -125,6 +127,7 @@ async fn read_description(bucket: &Bucket) -> Result<ClusterFile> {
     Ok(cluster)
 }
 
+/// Like [`read_with_hint`], for an object that a broker writes at its first start.
 async fn read(bucket: &Bucket, name: &str, what: &'static str, who: &'static str) -> Result<String> {
     read_with_hint(bucket, name, what, who, NOT_STARTED_OR_GONE).await
 }

@@ -16,6 +16,7 @@ use crate::tunnel::TunnelError;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// The likely cause of a policy violation that comes without a message.
 pub(crate) const NAMESPACE_LIMIT: &str =
     "a namespace may be at its limit of groups or transactional ids, see lockgate namespace usage";
 
@@ -40,7 +41,7 @@ pub enum Error {
     /// The object store is out of reach, or fails.
     #[error("The {what} at {place} cannot be read: {reason}.")]
     Store { what: &'static str, place: String, reason: String },
-    /// No server took a connection; one line of causes.
+    /// No server accepted a connection. `tried` has each server's address, and why it failed.
     #[error("No server could be reached; tried {}. {}", join(tried), unreachable_advice(tried))]
     Unreachable { tried: Vec<(String, String)> },
     /// The SSH host between us and the brokers cannot be reached or used.
@@ -51,7 +52,7 @@ pub enum Error {
     /// There is no token, key or ticket to log in with.
     #[error("The {what} for the login cannot be obtained from {origin}: {reason}.")]
     Credential { what: &'static str, origin: String, reason: String },
-    /// `user` is empty if only the credential has a name.
+    /// `user` is empty if the settings name no user, as with a token that carries the name itself.
     #[error(
         "{server} refused to authenticate {} with {mechanism}: {reason}. {}",
         client_name(user),
@@ -164,7 +165,7 @@ impl std::fmt::Display for BrokerError {
             }
             (Some(message), _) => write!(f, "{name}: {}.", message.trim_end_matches('.')),
             (None, Some(advice)) => write!(f, "{name}. {advice}"),
-            // Commits, JoinGroup and InitProducerId have no field for the reason.
+            // The responses to commits, JoinGroup and InitProducerId cannot carry a message, so name the likely cause.
             (None, None) if self.code == ErrorCode::PolicyViolation => write!(f, "{name}: {NAMESPACE_LIMIT}."),
             (None, None) => write!(f, "The broker answered {name}."),
         }
@@ -275,6 +276,7 @@ fn login_advice(mechanism: &str, reason: &str) -> &'static str {
     }
 }
 
+/// The error for a failed TLS handshake, with a hint that is chosen by the words in rustls' message.
 pub(crate) fn tls_error(server: String, message: &str) -> Error {
     let reason = message.trim_start_matches("TLS handshake failed: ").trim_end_matches('.').to_owned();
     let hint = if reason.contains("UnknownIssuer") || reason.contains("BadSignature") {
@@ -284,6 +286,7 @@ pub(crate) fn tls_error(server: String, message: &str) -> Error {
     } else if reason.contains("UnsupportedCertVersion") {
         "The server's certificate is X.509 version 1, which has no subjectAltName: issue it again with one, or use a listener with the broker's own certificate."
     } else if reason.contains("xpired") {
+        // Without its first letter, the word matches both "Expired" and "expired".
         "The certificate has expired: renew it, and check this machine's clock."
     } else if reason.contains("CertificateRequired") || reason.contains("alert: HandshakeFailure") {
         "The server may ask for a client certificate: set client certificate and key."
@@ -298,7 +301,8 @@ pub(crate) fn tls_error(server: String, message: &str) -> Error {
     Error::Tls { server, reason, hint }
 }
 
-/// The message with a full stop; one that ends with a line to copy keeps that line alone.
+/// Ends a message with a full stop. A message of several lines gets a line break instead, because its last line is
+/// meant to be copied.
 fn sentence(message: &str) -> String {
     let end = if message.contains('\n') { '\n' } else { '.' };
     format!("{}{end}", message.trim_end_matches('.'))

@@ -119,15 +119,15 @@ impl Profile {
     }
 
     async fn from_cluster(url: ClusterUrl, settings: &Settings) -> Result<Self> {
-        let found = discovery::discover(&url, settings.admin_user).await?;
+        let files = discovery::discover(&url, settings.admin_user).await?;
         let server_name = settings.tls.as_ref().and_then(|tls| tls.server_name.clone());
         Ok(Self {
-            servers: settings.bootstrap_servers.clone().unwrap_or(found.bootstrap_servers),
-            tls: Some(TlsCredentials { ca_pem: found.ca_pem, client: None, server_name }),
+            servers: settings.bootstrap_servers.clone().unwrap_or(files.bootstrap_servers),
+            tls: Some(TlsCredentials { ca_pem: files.ca_pem, client: None, server_name }),
             has_system_ca: false,
-            logins: found.credentials.into_iter().map(Login::Password).collect(),
+            logins: files.credentials.into_iter().map(Login::Password).collect(),
             cluster: Some(url),
-            cluster_id: Some(found.cluster_id),
+            cluster_id: Some(files.cluster_id),
             ssh: None,
             in_process: None,
             connect_timeout: CONNECT_TIMEOUT,
@@ -321,30 +321,29 @@ pub(crate) fn read_pem(
     file: Option<&Path>,
     parse: impl Fn(&str) -> Result<String, PemError>,
 ) -> Result<Option<String>> {
-    let parsed = match (inline, file) {
+    match (inline, file) {
+        (None, None) => Ok(None),
+        (Some(text), None) => match parse(text) {
+            Ok(pem) => Ok(Some(pem)),
+            Err(error) => Err(Error::Settings(format!("The text of the {what} cannot be used: {error}."))),
+        },
+        (None, Some(path)) => read_pem_file(what, path, parse).map(Some),
         (Some(_), Some(_)) => {
-            return Err(Error::Settings(format!("The {what} is given both as text and as a file; keep one.")));
+            Err(Error::Settings(format!("The {what} is given both as text and as a file; keep one.")))
         }
-        (None, None) => return Ok(None),
-        (Some(text), None) => {
-            parse(text).map_err(|error| Error::Settings(format!("The text of the {what} cannot be used: {error}.")))
-        }
-        // The path is really PEM text, maybe a private key. The errors below would print it.
-        (None, Some(path)) if path.to_string_lossy().contains("-----BEGIN") => {
-            return Err(Error::Settings(format!(
-                "The setting for the file of the {what} holds PEM text: put the file's path there, or use the setting that takes the text."
-            )));
-        }
-        (None, Some(path)) => {
-            let text = text::read(path).map_err(|error| Error::of_file(what, path, &with_conversion_hint(error)))?;
-            parse(&text).map_err(|error| Error::Unusable {
-                what,
-                place: path.display().to_string(),
-                reason: error.to_string(),
-            })
-        }
-    };
-    parsed.map(Some)
+    }
+}
+
+fn read_pem_file(what: &'static str, path: &Path, parse: impl Fn(&str) -> Result<String, PemError>) -> Result<String> {
+    // Catch PEM text that was given in place of a path. It may be a private key, and the errors below would print it.
+    if path.to_string_lossy().contains("-----BEGIN") {
+        return Err(Error::Settings(format!(
+            "The setting for the file of the {what} holds PEM text: put the file's path there, or use the setting that takes the text."
+        )));
+    }
+
+    let text = text::read(path).map_err(|error| Error::of_file(what, path, &with_conversion_hint(error)))?;
+    parse(&text).map_err(|error| Error::Unusable { what, place: path.display().to_string(), reason: error.to_string() })
 }
 
 /// Adds advice for a file that is not text, because Windows exports certificates and keys in binary forms.

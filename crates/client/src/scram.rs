@@ -1,4 +1,11 @@
 //! SCRAM, the client's side (RFC 5802, RFC 7677), without channel binding. Neither the password nor its hash is sent.
+//!
+//! 1. The client sends the user's name and a nonce (`ScramClient::first_message`).
+//! 2. The server answers with a *challenge*: a longer nonce, the salt and the number of iterations.
+//! 3. The client sends a *proof* that it knows the password (`ScramClient::prove`).
+//! 4. The server sends a signature, which shows that it has the user's credential (`ServerVerifier::verify`).
+//!
+//! The keys and messages have the names of RFC 5802, section 3.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -195,11 +202,11 @@ impl<'a> Challenge<'a> {
         }
 
         let mut attributes = text.split(',');
-        let mut attribute = |name: &str| attributes.next().and_then(|attribute| attribute.strip_prefix(name));
-        let nonce = attribute("r=").ok_or(ScramError::Missing("nonce"))?;
-        let salt = attribute("s=").and_then(|salt| BASE64_STANDARD.decode(salt).ok());
+        let mut next_attribute = |prefix: &str| attributes.next().and_then(|attribute| attribute.strip_prefix(prefix));
+        let nonce = next_attribute("r=").ok_or(ScramError::Missing("nonce"))?;
+        let salt = next_attribute("s=").and_then(|salt| BASE64_STANDARD.decode(salt).ok());
         let salt = salt.ok_or(ScramError::Missing("salt"))?;
-        let iterations = attribute("i=").and_then(|iterations| iterations.parse().ok());
+        let iterations = next_attribute("i=").and_then(|iterations| iterations.parse().ok());
         let iterations = iterations.ok_or(ScramError::Missing("iterations"))?;
         Ok(Self { nonce, salt, iterations })
     }

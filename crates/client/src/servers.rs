@@ -15,7 +15,8 @@ pub fn split_servers(list: &str) -> Vec<String> {
 pub fn parse_servers(entries: &[String]) -> Result<Vec<String>> {
     let servers = split_servers(&entries.join(","));
 
-    // What stands before an @ may be a password, also one with a comma.
+    // Refuse `user:password@host`, and quote only what follows the last `@`. This check comes first, because a password with a
+    // comma was split above, and the errors below would quote its parts.
     if let Some((_, address)) = servers.iter().rev().find_map(|server| server.rsplit_once('@')) {
         return Err(invalid_server(address));
     }
@@ -26,7 +27,9 @@ pub fn parse_servers(entries: &[String]) -> Result<Vec<String>> {
         if host.is_empty() || !matches!(port.parse::<u16>(), Ok(1..)) {
             return Err(invalid_server(server));
         }
-        has_valid_host |= is_valid_host(host);
+        if is_valid_host(host) {
+            has_valid_host = true;
+        }
     }
 
     // One server is enough to connect. Without any, a caller would wait for a name that can never be resolved.
@@ -36,7 +39,8 @@ pub fn parse_servers(entries: &[String]) -> Result<Vec<String>> {
     Ok(servers)
 }
 
-/// Refuses servers that all name a security protocol for which the settings are missing. They would only close connections.
+/// Fails if every entry has a prefix such as `SSL://` whose TLS or SASL settings are missing. Such servers would only
+/// close the connection.
 pub(crate) fn check_protocol(entries: &[String], settings: &Settings) -> Result<()> {
     let mut missing = None;
     for entry in entries {
@@ -45,6 +49,7 @@ pub(crate) fn check_protocol(entries: &[String], settings: &Settings) -> Result<
         missing = match protocol.as_str() {
             "SSL" | "SASL_SSL" if settings.tls.is_none() => Some((protocol, "tls")),
             "SASL_SSL" | "SASL_PLAINTEXT" if settings.sasl.is_none() => Some((protocol, "sasl")),
+            // This entry is usable, and one is enough.
             _ => return Ok(()),
         };
     }

@@ -54,7 +54,7 @@ pub struct TlsSettings {
 /// Leaves out the PEM texts, because that of a certificate may also contain the key.
 impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = |pem: bool| if pem { "given" } else { "none" };
+        let text = |is_given: bool| if is_given { "given" } else { "none" };
         f.debug_struct("TlsSettings")
             .field("ca_pem", &text(self.ca_pem.is_some()))
             .field("ca_file", &self.ca_file)
@@ -192,7 +192,7 @@ impl Settings {
             return Ok(());
         }
 
-        let beside = if self.sasl.is_some() {
+        let conflict = if self.sasl.is_some() {
             "sasl"
         } else if self.tls.as_ref().is_some_and(|tls| !tls.has_only_server_name()) {
             "tls (other than server_name)"
@@ -200,7 +200,7 @@ impl Settings {
             return Ok(());
         };
         Err(Error::Settings(format!(
-            "In {source}, cluster and {beside} are mutually exclusive: the cluster URL brings its own CA and credential. Keep \
+            "In {source}, cluster and {conflict} are mutually exclusive: the cluster URL brings its own CA and credential. Keep \
              cluster (bootstrap_servers and the TLS server name may be set with it), or set bootstrap_servers, tls and \
              sasl instead."
         )))

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+/// The suffixes of an age, each with its length in milliseconds.
 const UNITS: [(char, i64); 4] = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
 /// As seconds these are the years 2001 to 2286, and as milliseconds a few months of 1970.
 const LIKELY_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
@@ -56,6 +57,7 @@ fn parse_date(text: &str) -> Option<ParsedDate> {
     let (day, time) = text.split_once([' ', 'T', 't']).unwrap_or((text, "00:00Z"));
     let (clock, zone) = time.split_at(time.find(['Z', 'z', '+', '-']).unwrap_or(time.len()));
 
+    // Add the parts that RFC 3339 requires and the text lacks.
     let seconds = if clock.len() == "14:00".len() { ":00" } else { "" };
     let utc = if zone.is_empty() { "Z" } else { "" };
     let time = OffsetDateTime::parse(&format!("{day}T{clock}{seconds}{zone}{utc}"), &Rfc3339).ok()?;

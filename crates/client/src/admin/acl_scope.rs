@@ -28,23 +28,28 @@ impl AclScope {
         }
     }
 
-    /// The provider's import id.
+    /// The id with which Terraform imports these operations of the scope. Its parts are separated by `|`.
     pub fn import_id(&self, operations: &BTreeSet<AclOperation>) -> String {
-        let part = |text: &str| text.replace('%', "%25").replace('|', "%7C");
         let operations: Vec<_> = operations.iter().map(|operation| operation.name()).collect();
         let AclScope { resource_type, pattern_type, permission, .. } = self;
         format!(
             "{}|{}|{}|{permission}|{resource_type}|{}|{pattern_type}",
-            part(&self.principal),
-            part(&self.host),
+            escape_id_part(&self.principal),
+            escape_id_part(&self.host),
             operations.join(","),
-            part(&self.resource_name)
+            escape_id_part(&self.resource_name)
         )
     }
 
+    /// Matches the ACLs of this scope, whatever their operation.
     pub fn filter(&self) -> AclFilter {
         AclFilter { operation: None, ..AclFilter::exactly(&self.acl(AclOperation::All)) }
     }
+}
+
+/// Percent-encodes the separator `|`, and `%` itself.
+fn escape_id_part(text: &str) -> String {
+    text.replace('%', "%25").replace('|', "%7C")
 }
 
 impl From<&Acl> for AclScope {

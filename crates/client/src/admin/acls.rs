@@ -15,6 +15,9 @@ use super::names::str_bytes;
 use crate::error::{Result, check_code};
 
 /// Declares an enum of the protocol with Kafka's names, which are parsed in any case and with or without separators.
+///
+/// `$what` describes the enum in the error for an unknown name. Each variant has its code in the protocol, and may have a
+/// second name after `or`.
 macro_rules! protocol_enum {
     ($(#[$doc:meta])* $name:ident, $what:literal { $($variant:ident = $code:literal $(or $alias:literal)?),+ $(,)? }) => {
         $(#[$doc])*
@@ -49,11 +52,14 @@ macro_rules! protocol_enum {
             type Err = String;
 
             fn from_str(text: &str) -> Result<Self, String> {
-                let plain: String = text.chars().filter(|letter| !matches!(letter, '_' | '-' | ' ')).collect();
-                $($(if plain.eq_ignore_ascii_case($alias) {
+                let bare_name: String = text.chars().filter(|letter| !matches!(letter, '_' | '-' | ' ')).collect();
+
+                // Expands to one `if` for each variant that has a second name.
+                $($(if bare_name.eq_ignore_ascii_case($alias) {
                     return Ok(Self::$variant);
                 })?)+
-                Self::ALL.iter().copied().find(|value| value.name().eq_ignore_ascii_case(&plain)).ok_or_else(|| {
+
+                Self::ALL.iter().copied().find(|value| value.name().eq_ignore_ascii_case(&bare_name)).ok_or_else(|| {
                     let known: Vec<_> = Self::ALL.iter().map(|value| value.name()).collect();
                     format!("{text:?} is not {}; expected one of {}", $what, known.join(", "))
                 })
@@ -106,13 +112,22 @@ pub struct UnknownAcl {
     principal: String,
     host: String,
     resource_name: String,
-    /// The codes of its resource type, pattern type, operation and permission.
-    codes: [i8; 4],
+    codes: AclCodes,
+}
+
+/// The parts of an ACL that the protocol sends as numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AclCodes {
+    resource_type: i8,
+    pattern_type: i8,
+    operation: i8,
+    permission: i8,
 }
 
 impl fmt::Display for UnknownAcl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { principal, host, resource_name, codes: [resource_type, pattern_type, operation, permission] } = self;
+        let Self { principal, host, resource_name, codes } = self;
+        let AclCodes { resource_type, pattern_type, operation, permission } = codes;
         write!(
             f,
             "{principal:?} from {host:?} on {resource_name:?} (codes of the protocol: resource type {resource_type}, \
@@ -210,7 +225,12 @@ impl Admin {
         let mut unknown = Vec::new();
         for resource in response.resources {
             for acl in resource.acls {
-                let codes = [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
+                let codes = AclCodes {
+                    resource_type: resource.resource_type,
+                    pattern_type: resource.pattern_type,
+                    operation: acl.operation,
+                    permission: acl.permission_type,
+                };
                 match decode_acl(codes, &resource.resource_name, &acl.principal, &acl.host) {
                     Ok(acl) => acls.push(acl),
                     Err(acl) => unknown.push(acl),
@@ -244,7 +264,12 @@ fn decode_deleted(filter: DeleteAclsFilterResult) -> Result<Vec<Acl>> {
     let mut deleted = Vec::new();
     for acl in filter.matching_acls {
         check_code(acl.error_code, acl.error_message)?;
-        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission_type];
+        let codes = AclCodes {
+            resource_type: acl.resource_type,
+            pattern_type: acl.pattern_type,
+            operation: acl.operation,
+            permission: acl.permission_type,
+        };
         match decode_acl(codes, &acl.resource_name, &acl.principal, &acl.host) {
             Ok(acl) => deleted.push(acl),
             Err(unknown) => log_unknown(&unknown),
@@ -254,9 +279,9 @@ fn decode_deleted(filter: DeleteAclsFilterResult) -> Result<Vec<Acl>> {
     Ok(deleted)
 }
 
-/// `codes` are those of resource type, pattern type, operation and permission.
-fn decode_acl(codes: [i8; 4], resource_name: &str, principal: &str, host: &str) -> Result<Acl, UnknownAcl> {
-    let [resource_type, pattern_type, operation, permission] = codes;
+/// Fails if this client does not know one of the codes.
+fn decode_acl(codes: AclCodes, resource_name: &str, principal: &str, host: &str) -> Result<Acl, UnknownAcl> {
+    let AclCodes { resource_type, pattern_type, operation, permission } = codes;
     let resource_name = resource_name.to_owned();
     let principal = principal.to_owned();
     let host = host.to_owned();

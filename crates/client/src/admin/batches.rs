@@ -14,7 +14,7 @@ use crate::ErrorCode;
 use crate::error::{BrokerError, Error, Result, check_code};
 
 const INIT_PRODUCER_ID: Api = Api::read("InitProducerId", 0, 4);
-/// Version 8 is the last whose response ends with the throttle time, where the connection looks for it.
+/// The connection reads the throttle time from the end of a Produce response. After version 8, other fields follow it.
 const PRODUCE: Api = Api::write("Produce", 3, 8);
 /// Version 12 is the last that names topics and not their ids.
 const FETCH: Api = Api::read("Fetch", 4, 12);
@@ -34,6 +34,7 @@ impl Admin {
 pub struct PartitionLeader {
     admin: Admin,
     partition: TopicPartition,
+    /// The cached leader. `None` before the first request, and after a request that failed.
     leader: Option<BrokerAddress>,
 }
 
@@ -96,7 +97,8 @@ impl PartitionLeader {
         if let Some(leader) = self.leader.take() {
             return Ok(leader);
         }
-        self.admin.leaders(slice::from_ref(&self.partition)).await?.into_keys().next().ok_or_else(no_leader)
+        let partitions_by_leader = self.admin.leaders(slice::from_ref(&self.partition)).await?;
+        partitions_by_leader.into_keys().next().ok_or_else(no_leader)
     }
 }
 

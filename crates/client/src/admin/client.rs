@@ -1,6 +1,14 @@
 //! [`Admin`], and how its requests reach a broker.
 //!
-//! Most requests share one connection to a bootstrap server, which is opened on first use and reopened after it breaks.
+//! A request takes one of three routes:
+//!
+//! - `call` sends it to a bootstrap server. These requests share one connection, which is opened on first use and
+//!   reopened after it breaks.
+//! - `call_directly` sends it to the advertised address of one broker, on a connection to that broker.
+//! - `call_broker` sends it to one broker: through the bootstrap server in a Lockgate cluster, and directly in others.
+//!
+//! Each has a `_raw` variant, which does the I/O and leaves the response undecoded.
+//!
 //! A profile may have several credentials to try. A `credential` in this file is the index of one of them.
 
 use std::collections::HashMap;
@@ -110,26 +118,32 @@ impl Admin {
     pub async fn open(settings: Settings) -> Result<Self> {
         let mut profile = Profile::from_settings(settings.clone()).await?;
         loop {
-            let refused = match Self::connect(profile.clone()).await {
+            let refusal = match Self::connect(profile.clone()).await {
                 Err(error @ Error::Authentication { .. }) => error,
-                connected => return connected,
+                result => return result,
             };
 
-            let mut reloaded = Profile::from_settings(settings.clone()).await?;
+            let mut new_profile = Profile::from_settings(settings.clone()).await?;
             // Keep the SSH session that is already open.
-            reloaded.ssh = profile.ssh.clone();
-            if reloaded.has_credentials_of(&profile) {
-                return Err(refused);
+            new_profile.ssh = profile.ssh.clone();
+            if new_profile.has_credentials_of(&profile) {
+                return Err(refusal);
             }
-            profile = reloaded;
+            profile = new_profile;
         }
     }
 
     /// Opens the connection, so that a wrong address or password shows now.
     pub async fn connect(profile: Profile) -> Result<Self> {
         let admin = Self::new(profile);
-        admin.connection().await?;
+        admin.ensure_connected().await?;
         Ok(admin)
+    }
+
+    /// Connects to a bootstrap server and logs in, unless there is a usable connection already.
+    async fn ensure_connected(&self) -> Result<()> {
+        self.connection().await?;
+        Ok(())
     }
 
     pub fn profile(&self) -> &Profile {
@@ -138,7 +152,7 @@ impl Admin {
 
     /// Index of the profile's credential that the broker accepted, for [`Profile::security`].
     pub async fn accepted_credential(&self) -> Result<usize> {
-        self.connection().await?;
+        self.ensure_connected().await?;
         Ok(self.shared.connections.lock().await.credential)
     }
 
@@ -177,16 +191,24 @@ impl Admin {
                     continue;
                 }
 
-                let has_login = self.profile().login(0).is_some();
-                return Err(match self.error_context(&connection, api).connection_error(error) {
-                    Error::Connection { what, server, reason } if !has_login => {
-                        let reason = format!("{reason}; the port may expect SASL, and no user is set");
-                        Error::Connection { what, server, reason }
-                    }
-                    other => other,
-                });
+                let error = self.error_context(&connection, api).connection_error(error);
+                return Err(self.with_sasl_hint(error));
             }
         })
+    }
+
+    /// Adds a hint to the error of a broken connection if the profile has no login: a port with SASL closes the
+    /// connection of a client that sends a request without logging in.
+    fn with_sasl_hint(&self, error: Error) -> Error {
+        let first_credential = 0;
+        let has_login = self.profile().login(first_credential).is_some();
+        match error {
+            Error::Connection { what, server, reason } if !has_login => {
+                let reason = format!("{reason}; the port may expect SASL, and no user is set");
+                Error::Connection { what, server, reason }
+            }
+            other => other,
+        }
     }
 
     /// Sends a request to one broker. Lockgate's brokers relay it, because only the bootstrap servers may be in reach.
@@ -239,6 +261,7 @@ impl Admin {
         })
     }
 
+    /// Returns the direct connection to a broker, and opens it if there is no usable one.
     async fn connection_to(&self, server: &str) -> Result<Arc<BrokerConnection>> {
         let mut connections = self.shared.connections.lock().await;
         if let Some(connection) = connections.brokers.get(server)
@@ -265,7 +288,7 @@ impl Admin {
         i32::try_from(millis).unwrap_or(i32::MAX)
     }
 
-    /// The connection to a bootstrap server.
+    /// Returns the connection to a bootstrap server, and opens it if there is no usable one.
     pub(super) async fn connection(&self) -> Result<Arc<BrokerConnection>> {
         let mut connections = self.shared.connections.lock().await;
         if let Some(connection) = &connections.bootstrap
@@ -293,24 +316,25 @@ impl Admin {
 /// Tries each credential at each bootstrap server, beginning with `preferred`. Returns the connection and the accepted
 /// credential, or the first refusal if all are refused.
 async fn connect_any_credential(profile: &Profile, preferred: usize) -> Result<(BrokerConnection, usize)> {
-    let attempts = profile.attempts();
-    let mut refused = None;
-    for credential in (0..attempts).map(|step| (preferred + step) % attempts) {
+    let credential_count = profile.attempts();
+    let mut first_refusal = None;
+    for step in 0..credential_count {
+        let credential = (preferred + step) % credential_count;
         match connect_any_server(profile, profile.servers(), credential).await {
             Ok(connection) => return Ok((connection, credential)),
-            Err(error @ Error::Authentication { .. }) => refused = refused.or(Some(error)),
+            Err(error @ Error::Authentication { .. }) => first_refusal = first_refusal.or(Some(error)),
             Err(error) => return Err(error),
         }
     }
-    Err(refused.unwrap_or(Error::Unreachable { tried: Vec::new() }))
+    Err(first_refusal.unwrap_or(Error::Unreachable { tried: Vec::new() }))
 }
 
 /// Tries each server with one credential. If all fail, it returns the first refusal, which tells the user most. Without a
 /// refusal, the error lists why each server was unreachable.
 async fn connect_any_server(profile: &Profile, servers: &[String], credential: usize) -> Result<BrokerConnection> {
     let settings = profile.connection_settings(credential);
-    let mut tried = Vec::new();
-    let mut refused = None;
+    let mut unreachable_servers = Vec::new();
+    let mut first_refusal = None;
     for server in servers {
         let error = match BrokerConnection::connect(server, settings).await {
             Ok(connection) => return Ok(connection),
@@ -326,26 +350,27 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
         };
         match context.connection_error(error) {
             // The SSH host may allow connections to some of the other servers.
-            error @ Error::Ssh(SshError::ForwardingRefused(_)) => refused = refused.or(Some(error)),
+            error @ Error::Ssh(SshError::ForwardingRefused(_)) => first_refusal = first_refusal.or(Some(error)),
             // Without the SSH host, no other server can be reached either.
             error @ Error::Ssh(_) => return Err(error),
             // A credential that cannot be obtained is missing for every server. Only Kerberos has a ticket per server.
             error @ Error::Credential { .. } if !matches!(settings.login, Some(Login::Kerberos(_))) => {
                 return Err(error);
             }
-            Error::Unreachable { tried: causes } => tried.extend(causes),
-            Error::Connection { reason, .. } => tried.push((server.clone(), short_reason(&reason))),
+            Error::Unreachable { tried } => unreachable_servers.extend(tried),
+            Error::Connection { reason, .. } => unreachable_servers.push((server.clone(), short_reason(&reason))),
             Error::Timeout { .. } => {
-                tried.push((server.clone(), format!("no answer within {:?}", profile.connect_timeout)))
+                unreachable_servers.push((server.clone(), format!("no answer within {:?}", profile.connect_timeout)))
             }
             // If only one side uses TLS, the reply cannot be decoded.
-            Error::Answer { .. } => tried.push((server.clone(), OTHER_PROTOCOL.to_owned())),
-            other => refused = refused.or(Some(other)),
+            Error::Answer { .. } => unreachable_servers.push((server.clone(), OTHER_PROTOCOL.to_owned())),
+            other => first_refusal = first_refusal.or(Some(other)),
         }
     }
-    Err(refused.unwrap_or(Error::Unreachable { tried }))
+    Err(first_refusal.unwrap_or(Error::Unreachable { tried: unreachable_servers }))
 }
 
+/// The reason that is shown for a server that accepts the connection, but does not answer as the profile expects.
 const OTHER_PROTOCOL: &str = "connection closed; the port may expect TLS, or SASL, or neither of them";
 
 /// Shortens the message of a socket error to words that are the same on every operating system.

@@ -53,9 +53,11 @@ impl Admin {
         Ok(Cluster { cluster_id, controller_id: response.controller_id.0, brokers })
     }
 
-    /// All brokers, for [`Self::call_one_of_all`]. A single broker is `None`, because it is reached at its bootstrap address.
+    /// Lists the brokers as targets for [`Self::call_one_of_all`], where `None` means the bootstrap server. A cluster with
+    /// only one broker gives `[None]`: that broker is the bootstrap server, so its advertised address is not needed.
     pub(super) async fn all_brokers(&self) -> Result<Vec<Option<BrokerAddress>>> {
-        let metadata = self.call(METADATA, &metadata_request(Some(&[]))).await?;
+        let request_without_topics = metadata_request(Some(&[]));
+        let metadata = self.call(METADATA, &request_without_topics).await?;
         if metadata.brokers.len() <= 1 {
             return Ok(vec![None]);
         }
@@ -65,7 +67,7 @@ impl Admin {
         Ok(addresses.collect())
     }
 
-    /// Sends a request to one of [`Self::all_brokers`].
+    /// Sends a request to one of [`Self::all_brokers`]: to `broker`, or to the bootstrap server for `None`.
     pub(super) async fn call_one_of_all<R: Request + Sync>(
         &self,
         broker: Option<&BrokerAddress>,
@@ -78,12 +80,13 @@ impl Admin {
         }
     }
 
-    /// The responses of all brokers, for APIs that each broker answers only for itself. `code` returns the error in a response.
+    /// Sends a request to each broker in turn, for APIs that a broker answers only for itself. A broker that is loading a
+    /// coordinator is asked again until the request timeout. Any other error fails the whole call.
     pub(super) async fn call_all_brokers<R: Request + Sync>(
         &self,
         api: Api,
         request: &R,
-        code: impl Fn(&R::Response) -> i16,
+        error_code_of: impl Fn(&R::Response) -> i16,
     ) -> Result<Vec<R::Response>> {
         let brokers = self.all_brokers().await?;
         let deadline = Instant::now() + self.profile().request_timeout;
@@ -92,14 +95,13 @@ impl Admin {
         for broker in brokers {
             let response = loop {
                 let response = self.call_one_of_all(broker.as_ref(), api, request).await?;
-                // A coordinator that has just moved to a broker is still being loaded there.
-                let is_loading = error_code(code(&response)) == ErrorCode::CoordinatorLoadInProgress;
+                let is_loading = error_code(error_code_of(&response)) == ErrorCode::CoordinatorLoadInProgress;
                 if !is_loading || Instant::now() >= deadline {
                     break response;
                 }
                 tokio::time::sleep(COORDINATOR_PAUSE).await;
             };
-            check_code(code(&response), None)?;
+            check_code(error_code_of(&response), None)?;
             responses.push(response);
         }
         Ok(responses)

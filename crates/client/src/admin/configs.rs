@@ -88,8 +88,8 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    /// Whether a text means the value that the config has: brokers parse what they are given, and report `TRUE` as `true` and
-    /// `0.50` as `0.5`.
+    /// Whether `text` equals the config's value once both are parsed. Comparing the texts is not enough, because brokers
+    /// normalize values: they report `TRUE` as `true` and `0.50` as `0.5`.
     pub fn has_value(&self, text: &str) -> bool {
         let Some(value) = &self.value else { return false };
         let text = text.trim();
@@ -98,18 +98,11 @@ impl ConfigEntry {
             return true;
         }
 
-        let whole = |text: &str| text.parse::<i64>().ok();
-        // Java allows a suffix for the precision, as in `0.5d`.
-        let fraction = |text: &str| text.trim_end_matches(['d', 'D', 'f', 'F']).parse::<f64>().ok();
-        let items = |text: &str| {
-            text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect::<Vec<_>>()
-        };
-
         match self.type_code {
             BOOLEAN => text.eq_ignore_ascii_case(value),
-            INT | SHORT | LONG => whole(text).is_some_and(|number| Some(number) == whole(value)),
-            DOUBLE => fraction(text).is_some_and(|number| Some(number) == fraction(value)),
-            UNKNOWN | LIST => items(text) == items(value),
+            INT | SHORT | LONG => parse_integer(text).is_some_and(|number| Some(number) == parse_integer(value)),
+            DOUBLE => parse_double(text).is_some_and(|number| Some(number) == parse_double(value)),
+            UNKNOWN | LIST => parse_list(text) == parse_list(value),
             _ => false,
         }
     }
@@ -133,6 +126,19 @@ impl ConfigEntry {
     pub fn is_default(&self) -> bool {
         self.source == ConfigSource::Default
     }
+}
+
+fn parse_integer(text: &str) -> Option<i64> {
+    text.parse().ok()
+}
+
+/// Parses a number as Java does, which allows a suffix for the precision, as in `0.5d`.
+fn parse_double(text: &str) -> Option<f64> {
+    text.trim_end_matches(['d', 'D', 'f', 'F']).parse().ok()
+}
+
+fn parse_list(text: &str) -> Vec<&str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
 /// A config's value at one level, such as the topic or the broker's file, where it may have another name.
@@ -270,8 +276,8 @@ impl Admin {
             let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
                 continue;
             };
-            let checked = check_code(result.error_code, result.error_message);
-            described.push((resource, checked.map(|()| decode_entries(&result.configs))));
+            let entries = check_code(result.error_code, result.error_message).map(|()| decode_entries(&result.configs));
+            described.push((resource, entries));
         }
         Ok(described)
     }

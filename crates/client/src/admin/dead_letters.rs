@@ -1,4 +1,7 @@
-//! What keeps the dead letters of share groups from being stored. Apache Kafka and earlier releases report nothing.
+//! Asks why dead letters cannot be stored, or whether a change would have that effect.
+//!
+//! A *dead letter* is a record that a share group has given up on, and that goes to the group's dead-letter topic. It
+//! *waits* while it cannot be written there. Apache Kafka and earlier releases of Lockgate report nothing.
 
 use lockgate_common::extensions::{Command, DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
 
@@ -46,6 +49,7 @@ impl Admin {
         warnings.unwrap_or_else(|error| vec![format!("The effect on dead letters was not checked: {error}")])
     }
 
+    /// Sends a command. Returns an empty response if the cluster does not know the command.
     async fn ask_if_supported<C: Command<Response: Default>>(&self, command: &C) -> Result<C::Response> {
         if !self.is_lockgate().await? {
             return Ok(Default::default());

@@ -18,11 +18,13 @@ impl Admin {
     /// Restores the topic with this id, under its own name unless `name` is given.
     pub async fn restore_topic(&self, id: &str, name: Option<&str>) -> Result<()> {
         let request = DeletedTopicsRequest::Restore { id: id.to_owned(), name: name.map(str::to_owned) };
-        self.command(RESTORE, &request).await.map(drop)
+        self.command(RESTORE, &request).await?;
+        Ok(())
     }
 
     /// Ends the grace period of the deleted topic with this id.
     pub async fn purge_topic(&self, id: &str) -> Result<()> {
-        self.command(PURGE, &DeletedTopicsRequest::Purge { id: id.to_owned() }).await.map(drop)
+        self.command(PURGE, &DeletedTopicsRequest::Purge { id: id.to_owned() }).await?;
+        Ok(())
     }
 }

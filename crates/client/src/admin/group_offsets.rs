@@ -27,10 +27,12 @@ pub enum OffsetTarget {
     Shift(i64),
 }
 
+/// The planned change of a group's offset in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct OffsetMove {
     #[serde(flatten)]
     pub partition: TopicPartition,
+    /// `None` if the group has no offset in the partition.
     pub before: Option<i64>,
     pub after: i64,
     /// Set if `after` is only the nearest offset that exists.
@@ -38,6 +40,7 @@ pub struct OffsetMove {
     pub out_of_range: Option<OutOfRange>,
 }
 
+/// An offset that the user asked for, and the start and end offsets of the log that does not contain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfRange {
     pub wanted: i64,
@@ -111,7 +114,7 @@ impl Admin {
     pub async fn plan_offsets(
         &self,
         partitions: &[TopicPartition],
-        current: &BTreeMap<TopicPartition, i64>,
+        current_offsets: &BTreeMap<TopicPartition, i64>,
         target: OffsetTarget,
     ) -> Result<BTreeMap<TopicPartition, Result<OffsetMove>>> {
         // Only an offset that the user has chosen can be out of range, and needs both bounds of the log.
@@ -120,6 +123,8 @@ impl Admin {
         } else {
             BTreeMap::new()
         };
+
+        // The broker looks up the new offset itself or, for an offset that the user has chosen, the end of the log.
         let spec = match target {
             OffsetTarget::Earliest => OffsetSpec::Earliest,
             OffsetTarget::Time(time_ms) => OffsetSpec::AtTime(time_ms),
@@ -127,29 +132,32 @@ impl Admin {
         };
 
         let mut moves = BTreeMap::new();
-        for (partition, listed) in self.list_offsets(partitions, spec).await? {
-            let first = log_starts.get(&partition).cloned().unwrap_or(Ok(0));
-            let planned = match (first, listed) {
-                (Ok(first), Ok(end)) => plan_move(&partition, current.get(&partition).copied(), target, first, end),
+        for (partition, listed_offset) in self.list_offsets(partitions, spec).await? {
+            let log_start = log_starts.get(&partition).cloned().unwrap_or(Ok(0));
+            let current_offset = current_offsets.get(&partition).copied();
+            let offset_move = match (log_start, listed_offset) {
+                (Ok(log_start), Ok(listed_offset)) => {
+                    plan_move(&partition, current_offset, target, log_start, listed_offset)
+                }
                 (Err(error), _) | (_, Err(error)) => Err(error),
             };
-            moves.insert(partition, planned);
+            moves.insert(partition, offset_move);
         }
         Ok(moves)
     }
 }
 
-/// For `Offset` and `Shift`, `first` and `end` are the bounds of the log. For the other targets, `end` is the new offset
-/// itself, which the broker has looked up.
+/// Plans the move in one partition. `listed_offset` is what the broker has looked up for the target: the end of the log
+/// for `Offset` and `Shift`, and the new offset itself for the others. In both cases it is the highest possible result.
 fn plan_move(
     partition: &TopicPartition,
     before: Option<i64>,
     target: OffsetTarget,
-    first: i64,
-    end: i64,
+    log_start: i64,
+    listed_offset: i64,
 ) -> Result<OffsetMove> {
     let wanted = match (target, before) {
-        (OffsetTarget::Earliest | OffsetTarget::Latest | OffsetTarget::Time(_), _) => end,
+        (OffsetTarget::Earliest | OffsetTarget::Latest | OffsetTarget::Time(_), _) => listed_offset,
         (OffsetTarget::Offset(offset), _) => offset,
         (OffsetTarget::Shift(by), Some(before)) => before.saturating_add(by),
         (OffsetTarget::Shift(_), None) => {
@@ -159,7 +167,9 @@ fn plan_move(
         }
     };
 
-    let first = first.min(end);
+    // The bounds come from two requests, and `clamp` panics if they are in the wrong order.
+    let end = listed_offset;
+    let first = log_start.min(end);
     let after = wanted.clamp(first, end);
     let out_of_range = if after == wanted { None } else { Some(OutOfRange { wanted, first, end }) };
     Ok(OffsetMove { partition: partition.clone(), before, after, out_of_range })

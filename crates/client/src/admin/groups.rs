@@ -1,4 +1,7 @@
 //! Groups of all kinds: list, describe, delete.
+//!
+//! A request about a group goes to the bootstrap server first. If that broker is not the group's coordinator, the
+//! coordinator is looked up and gets the request for that group alone.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -116,7 +119,7 @@ impl Admin {
         let mut errors = Vec::new();
         for broker in self.all_brokers().await? {
             let response = self.call_one_of_all(broker.as_ref(), LIST, &ListGroupsRequest::default()).await;
-            let checked = match response {
+            let result = match response {
                 Ok(response) => {
                     // A broker that is still loading some of its groups reports an error, but lists the others.
                     let code = response.error_code;
@@ -125,7 +128,7 @@ impl Admin {
                 }
                 Err(error) => Err(error),
             };
-            if let Err(error) = checked {
+            if let Err(error) = result {
                 errors.push((broker.map(|broker| broker.id), error));
             }
         }
@@ -134,26 +137,17 @@ impl Admin {
 
     /// The named groups; one that does not exist is an error of its own ([`crate::Error::is_not_found`]).
     pub async fn describe_groups(&self, names: &[&str]) -> Result<BTreeMap<String, Result<Group>>> {
-        let request = |names: &[&str]| {
-            DescribeGroupsRequest::default().with_groups(names.iter().map(|name| group_id(name)).collect())
-        };
-        let response = self.call(DESCRIBE, &request(names)).await?;
+        let response = self.call(DESCRIBE, &describe_request(names)).await?;
 
         let mut groups = BTreeMap::new();
-        for mut group in response.groups {
+        for group in response.groups {
             let name = group.group_id.to_string();
-            if error_code(group.error_code) == ErrorCode::NotCoordinator {
-                let code = |response: &DescribeGroupsResponse| response.groups.first().map(|group| group.error_code);
-                let key = CoordinatorKey::Group(&name);
-                match self.call_coordinator(key, DESCRIBE, &request(&[&name]), code).await {
-                    Ok(response) => group = response.groups.into_iter().next().unwrap_or(group),
-                    Err(error) => {
-                        groups.insert(name, Err(error));
-                        continue;
-                    }
-                }
-            }
-            groups.insert(name, decode_group(group));
+            let description = if error_code(group.error_code) == ErrorCode::NotCoordinator {
+                self.describe_group_at_coordinator(&name, group).await
+            } else {
+                decode_group(group)
+            };
+            groups.insert(name, description);
         }
 
         // DescribeGroups finds only classic groups. Each other protocol has a request of its own.
@@ -177,6 +171,19 @@ impl Admin {
         Ok(groups)
     }
 
+    /// Asks its coordinator to describe a classic group. `refusal` is the bootstrap server's answer, which stands if the
+    /// coordinator's response has no group.
+    async fn describe_group_at_coordinator(
+        &self,
+        name: &str,
+        refusal: describe_groups_response::DescribedGroup,
+    ) -> Result<Group> {
+        let request = describe_request(&[name]);
+        let code = |response: &DescribeGroupsResponse| response.groups.first().map(|group| group.error_code);
+        let response = self.call_coordinator(CoordinatorKey::Group(name), DESCRIBE, &request, code).await?;
+        decode_group(response.groups.into_iter().next().unwrap_or(refusal))
+    }
+
     /// Describes a group with the consumer protocol. `None` if the request fails, as at a broker without that protocol.
     async fn describe_consumer_group(&self, name: &str) -> Option<Result<Group>> {
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
@@ -187,34 +194,38 @@ impl Admin {
 
     /// `None` if there is no such group.
     pub async fn group_kind(&self, group: &str) -> Result<Option<GroupKind>> {
-        match self.describe_groups(&[group]).await?.remove(group).transpose() {
+        let Some(description) = self.describe_groups(&[group]).await?.remove(group) else { return Ok(None) };
+        match description {
+            Ok(group) => Ok(Some(group.kind())),
             Err(error) if error.is_not_found() => Ok(None),
-            described => Ok(described?.as_ref().map(Group::kind)),
+            Err(error) => Err(error),
         }
     }
 
     /// Deletes groups with their offsets; a group with members is refused.
     pub async fn delete_groups(&self, names: &[&str]) -> Result<BTreeMap<String, Result<()>>> {
-        let request = |names: &[&str]| {
-            DeleteGroupsRequest::default().with_groups_names(names.iter().map(|name| group_id(name)).collect())
-        };
-        let response = self.call(DELETE, &request(names)).await?;
+        let response = self.call(DELETE, &delete_request(names)).await?;
 
         let mut groups = BTreeMap::new();
         for result in response.results {
             let name = result.group_id.to_string();
-            let code = if error_code(result.error_code) == ErrorCode::NotCoordinator {
-                let code_of =
-                    |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
-                let key = CoordinatorKey::Group(&name);
-                let response = self.call_coordinator(key, DELETE, &request(&[&name]), code_of).await;
-                response.map(|response| code_of(&response).unwrap_or(result.error_code))
+            let outcome = if error_code(result.error_code) == ErrorCode::NotCoordinator {
+                self.delete_group_at_coordinator(&name, result.error_code).await
             } else {
-                Ok(result.error_code)
+                check_code(result.error_code, None)
             };
-            groups.insert(name, code.and_then(|code| check_code(code, None)));
+            groups.insert(name, outcome);
         }
         Ok(groups)
+    }
+
+    /// Asks its coordinator to delete a group. `refusal_code` is the bootstrap server's answer, which stands if the
+    /// coordinator's response has no result.
+    async fn delete_group_at_coordinator(&self, name: &str, refusal_code: i16) -> Result<()> {
+        let request = delete_request(&[name]);
+        let code = |response: &DeleteGroupsResponse| response.results.first().map(|result| result.error_code);
+        let response = self.call_coordinator(CoordinatorKey::Group(name), DELETE, &request, code).await?;
+        check_code(code(&response).unwrap_or(refusal_code), None)
     }
 
     /// Sends a request about one group to a bootstrap server. If that is not the group's coordinator, the request goes to
@@ -246,15 +257,15 @@ impl Admin {
     ) -> Result<R::Response> {
         let deadline = Instant::now() + self.profile().request_timeout;
         loop {
-            let found = self.call(FIND_COORDINATOR, &key.to_request()).await?;
+            let lookup = self.call(FIND_COORDINATOR, &key.to_request()).await?;
             let may_retry = Instant::now() < deadline;
-            if may_retry && is_coordinator_pending(found.error_code) {
+            if may_retry && is_coordinator_pending(lookup.error_code) {
                 tokio::time::sleep(COORDINATOR_PAUSE).await;
                 continue;
             }
-            check_code(found.error_code, found.error_message)?;
+            check_code(lookup.error_code, lookup.error_message)?;
 
-            let coordinator = BrokerAddress::new(found.node_id.0, &found.host, found.port);
+            let coordinator = BrokerAddress::new(lookup.node_id.0, &lookup.host, lookup.port);
             let response = self.call_broker(&coordinator, api, request).await?;
             if may_retry && code(&response).is_some_and(is_coordinator_pending) {
                 tokio::time::sleep(COORDINATOR_PAUSE).await;
@@ -265,12 +276,21 @@ impl Admin {
     }
 }
 
+fn describe_request(names: &[&str]) -> DescribeGroupsRequest {
+    DescribeGroupsRequest::default().with_groups(names.iter().map(|name| group_id(name)).collect())
+}
+
+fn delete_request(names: &[&str]) -> DeleteGroupsRequest {
+    DeleteGroupsRequest::default().with_groups_names(names.iter().map(|name| group_id(name)).collect())
+}
+
 /// Whether an error code says that the coordinator is loading, is not chosen yet, or has moved.
 fn is_coordinator_pending(code: i16) -> bool {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     matches!(error_code(code), CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
 }
 
+/// Merges the responses of all brokers into one list, sorted by name.
 fn listings(responses: Vec<ListGroupsResponse>) -> Vec<GroupListing> {
     let mut groups: Vec<GroupListing> = responses
         .into_iter()
@@ -320,7 +340,7 @@ fn decode_assignment(mut assignment: Bytes) -> Vec<TopicPartitions> {
         return Vec::new();
     }
 
-    // Later versions only add to the end.
+    // Later versions only append fields, so they can be read as the newest version that this client knows.
     let version = version.min(ConsumerProtocolAssignment::VERSIONS.max);
     let Ok(decoded) = decode::<ConsumerProtocolAssignment>(version, assignment) else { return Vec::new() };
     let topics = decoded.assigned_partitions.into_iter();

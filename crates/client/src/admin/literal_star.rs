@@ -9,7 +9,8 @@ use super::acls::{Acl, AclPatternType};
 pub enum LiteralStar<'a> {
     Principal(&'a str),
     Host(&'a str),
-    /// `meant` is the name and pattern type that match what a wildcard would, if there are such.
+    /// A resource name. `meant` suggests a name and a pattern type with the effect of the wildcard. There is a suggestion
+    /// only if the name has no `*` other than at its end.
     Name {
         name: &'a str,
         meant: Option<(&'a str, AclPatternType)>,

@@ -55,7 +55,7 @@ impl Admin {
 }
 
 impl crate::Profile {
-    /// Addresses, certificates and the credential of this attempt, as the source of a mirror.
+    /// This profile as the source of a mirror. `attempt` is the index of the credential that the mirror logs in with.
     pub fn as_mirror_source(&self, attempt: usize) -> (MirrorSource, MirrorSecrets) {
         let (client_certificate, client_key) = self.tls().and_then(|tls| tls.client.clone()).unzip();
         let tls = if self.tls().is_some() {
@@ -80,12 +80,16 @@ impl crate::Profile {
     }
 }
 
-/// A mirror's lag: the sum of its topics' records, if all are known, and the most seconds. Writable topics have none.
+/// A mirror's lag in records and in seconds, over the topics that it still copies.
+///
+/// The records are the sum of all these topics, or `None` if the lag of one is unknown. The seconds are the highest known
+/// lag. Both are `None` if no topic is being copied.
 pub fn mirror_lag(mirror: &MirrorStatus) -> (Option<i64>, Option<u64>) {
-    let copies = mirror.topics.iter().filter(|topic| !topic.state.is_final() && topic.state != MirrorState::Skipped);
-    let seconds = copies.clone().filter_map(|topic| topic.lag_seconds).max();
+    let copied_topics =
+        mirror.topics.iter().filter(|topic| !topic.state.is_final() && topic.state != MirrorState::Skipped);
+    let seconds = copied_topics.clone().filter_map(|topic| topic.lag_seconds).max();
 
-    let known_lags: Option<Vec<i64>> = copies.map(|topic| topic.lag_records).collect();
+    let known_lags: Option<Vec<i64>> = copied_topics.map(|topic| topic.lag_records).collect();
     let records = known_lags.and_then(|lags| lags.into_iter().reduce(i64::saturating_add));
     (records, seconds)
 }

@@ -110,14 +110,17 @@ impl Admin {
 
     /// Gets one number per partition, such as an offset or a size. It first asks a bootstrap server about all partitions,
     /// and then asks the leaders about those led by other brokers. An unreachable leader fails only its own partitions.
+    ///
+    /// `request_for` makes the request about some of the partitions, and `decode` reads the numbers from its response.
     pub(super) async fn call_leaders<R: Request + Sync>(
         &self,
         api: Api,
         partitions: &[TopicPartition],
-        request: impl Fn(&[TopicPartition]) -> R,
+        request_for: impl Fn(&[TopicPartition]) -> R,
         decode: impl Fn(R::Response) -> Result<BTreeMap<TopicPartition, Result<i64>>>,
     ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
-        let mut results = decode(self.call(api, &request(partitions)).await?)?;
+        let response = self.call(api, &request_for(partitions)).await?;
+        let mut results = decode(response)?;
 
         let mut led_elsewhere = Vec::new();
         for partition in partitions {
@@ -129,10 +132,15 @@ impl Admin {
             }
         }
 
-        for (leader, partitions) in self.leaders(&led_elsewhere).await? {
-            match self.call_broker(&leader, api, &request(&partitions)).await.and_then(&decode) {
-                Ok(answered) => results.extend(answered),
-                Err(error) => results.extend(partitions.into_iter().map(|partition| (partition, Err(error.clone())))),
+        for (leader, led_partitions) in self.leaders(&led_elsewhere).await? {
+            let response = self.call_broker(&leader, api, &request_for(&led_partitions)).await;
+            match response.and_then(&decode) {
+                Ok(leader_results) => results.extend(leader_results),
+                Err(error) => {
+                    for partition in led_partitions {
+                        results.insert(partition, Err(error.clone()));
+                    }
+                }
             }
         }
         Ok(results)
@@ -241,20 +249,20 @@ impl Admin {
 
     /// How far the group is behind in every partition that it has committed. Records that are deleted do not count.
     pub async fn group_lag(&self, group: &str) -> Result<Vec<Lag>> {
-        let mut committed = BTreeMap::new();
-        for (partition, offset) in self.committed_offsets(group).await? {
-            committed.insert(partition, offset?.offset);
+        let mut committed_offsets = BTreeMap::new();
+        for (partition, commit) in self.committed_offsets(group).await? {
+            committed_offsets.insert(partition, commit?.offset);
         }
 
-        let partitions: Vec<TopicPartition> = committed.keys().cloned().collect();
+        let partitions: Vec<TopicPartition> = committed_offsets.keys().cloned().collect();
         // Read the start offsets first, so that none can be greater than its end offset.
-        let mut starts = self.list_offsets(&partitions, OffsetSpec::Earliest).await?;
-        let mut ends = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
+        let mut start_offsets = self.list_offsets(&partitions, OffsetSpec::Earliest).await?;
+        let mut end_offsets = self.list_offsets(&partitions, OffsetSpec::Latest).await?;
 
         let mut lags = Vec::new();
-        for (partition, committed) in committed {
-            let start = starts.remove(&partition).and_then(Result::ok).unwrap_or(0);
-            let end = ends.remove(&partition).and_then(Result::ok);
+        for (partition, committed) in committed_offsets {
+            let start = start_offsets.remove(&partition).and_then(Result::ok).unwrap_or(0);
+            let end = end_offsets.remove(&partition).and_then(Result::ok);
             let next_to_read = committed.max(start);
             let lag = end.map(|end| (end - next_to_read).max(0));
             lags.push(Lag { partition, committed, end, lag });

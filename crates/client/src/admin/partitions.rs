@@ -15,29 +15,35 @@ use super::offsets::{TopicPartition, by_topic};
 use crate::ErrorCode;
 use crate::error::{Result, check_code, error_code};
 
-/// Deleting up to an offset twice is the same as deleting once.
+/// It may be retried like a read, because deleting up to an offset twice is the same as deleting once.
 const DELETE: Api = Api::read("DeleteRecords", 0, 2);
 const DESCRIBE_LOG_DIRS: Api = Api::read("DescribeLogDirs", 1, 4);
+/// The reasons for which a broker answers DeleteRecords with a policy violation.
 const PROTECTED: &str = "the topic is compacted, mirrored, internal, or that of the schema registry";
 
 impl Admin {
     /// Deletes the records before an offset of each partition. Returns the first offsets that are left.
     pub async fn delete_records(
         &self,
-        before: &BTreeMap<TopicPartition, i64>,
+        new_start_offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
-        let partitions: Vec<TopicPartition> = before.keys().cloned().collect();
-        self.call_leaders(DELETE, &partitions, |partitions| self.delete_request(partitions, before), first_offsets)
-            .await
+        let partitions: Vec<TopicPartition> = new_start_offsets.keys().cloned().collect();
+        self.call_leaders(
+            DELETE,
+            &partitions,
+            |partitions| self.delete_request(partitions, new_start_offsets),
+            first_offsets,
+        )
+        .await
     }
 
     fn delete_request(
         &self,
         partitions: &[TopicPartition],
-        before: &BTreeMap<TopicPartition, i64>,
+        new_start_offsets: &BTreeMap<TopicPartition, i64>,
     ) -> DeleteRecordsRequest {
         let topics = by_topic(partitions, |key| {
-            DeleteRecordsPartition::default().with_partition_index(key.partition).with_offset(before[key])
+            DeleteRecordsPartition::default().with_partition_index(key.partition).with_offset(new_start_offsets[key])
         });
         let topics = topics.into_iter().map(|(name, partitions)| {
             DeleteRecordsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
@@ -56,6 +62,7 @@ impl Admin {
         self.request_sizes(partitions).await
     }
 
+    /// Like [`Self::partition_sizes`], but without checking the user's rights first.
     pub(super) async fn request_sizes(
         &self,
         partitions: &[TopicPartition],
@@ -77,11 +84,11 @@ fn first_offsets(response: DeleteRecordsResponse) -> Result<BTreeMap<TopicPartit
     for topic in response.topics {
         for deleted in topic.partitions {
             let partition = TopicPartition::new(&topic.name, deleted.partition_index);
-            // The response has no field for a message.
+            // The response has no field for a message, so the client supplies the explanation.
             let is_protected = error_code(deleted.error_code) == ErrorCode::PolicyViolation;
             let message = if is_protected { Some(PROTECTED.into()) } else { None };
-            let checked = check_code(deleted.error_code, message);
-            offsets.insert(partition, checked.map(|()| deleted.low_watermark));
+            let first_offset = check_code(deleted.error_code, message).map(|()| deleted.low_watermark);
+            offsets.insert(partition, first_offset);
         }
     }
     Ok(offsets)

@@ -18,7 +18,9 @@ pub struct PartitionProgress {
     pub partition: TopicPartition,
     /// `None` if the partition is assigned and has no committed offset. Then all its records count as lag.
     pub committed: Option<i64>,
+    /// The partition's end offset, if it could be read.
     pub end: Option<i64>,
+    /// The number of unread records, if it is known.
     pub lag: Option<i64>,
     /// The age of the oldest unread record.
     pub lag_seconds: Option<u64>,
@@ -35,51 +37,59 @@ impl PartitionProgress {
 impl Admin {
     /// The progress in each of the group's partitions, sorted. [`Self::add_backlogs`] fills in `lag_seconds` and `lost`.
     pub async fn group_progress(&self, group: &Group) -> Result<Vec<PartitionProgress>> {
-        let mut assigned = BTreeSet::new();
+        // Starts with all assigned partitions. Those with a committed offset are removed below.
+        let mut uncommitted_partitions = match group.kind() {
+            GroupKind::Share => BTreeSet::new(),
+            GroupKind::Consumer => assigned_partitions(group),
+        };
         let lags = match group.kind() {
             GroupKind::Share => self.share_group_lag(&group.group).await?,
-            GroupKind::Consumer => {
-                for topic in group.members.iter().flat_map(|member| &member.assignment) {
-                    for &partition in &topic.partitions {
-                        assigned.insert(TopicPartition::new(&topic.topic, partition));
-                    }
-                }
-                self.group_lag(&group.group).await?
-            }
+            GroupKind::Consumer => self.group_lag(&group.group).await?,
         };
 
-        let mut rows = Vec::new();
+        let mut progress = Vec::new();
         for Lag { partition, committed, end, lag } in lags {
-            assigned.remove(&partition);
-            rows.push(PartitionProgress::new(partition, Some(committed), end, lag));
+            uncommitted_partitions.remove(&partition);
+            progress.push(PartitionProgress::new(partition, Some(committed), end, lag));
         }
 
-        let uncommitted = Vec::from_iter(assigned);
-        let mut starts = self.list_offsets(&uncommitted, OffsetSpec::Earliest).await?;
-        for (partition, end) in self.list_offsets(&uncommitted, OffsetSpec::Latest).await? {
+        let uncommitted_partitions = Vec::from_iter(uncommitted_partitions);
+        progress.extend(self.progress_without_commits(&uncommitted_partitions).await?);
+
+        progress.sort_by(|a, b| a.partition.cmp(&b.partition));
+        Ok(progress)
+    }
+
+    /// The progress in partitions for which a group has committed nothing: the whole log counts as lag.
+    async fn progress_without_commits(&self, partitions: &[TopicPartition]) -> Result<Vec<PartitionProgress>> {
+        let mut start_offsets = self.list_offsets(partitions, OffsetSpec::Earliest).await?;
+        let end_offsets = self.list_offsets(partitions, OffsetSpec::Latest).await?;
+
+        let mut progress = Vec::new();
+        for (partition, end) in end_offsets {
             // If the user cannot see the topic, the group's commits there are hidden too. Do not report them as missing.
             if end.as_ref().is_err_and(|error| error.is_denied() || error.is_not_found()) {
                 continue;
             }
+
             let end = end.ok();
-            let lag = match (starts.remove(&partition), end) {
+            let lag = match (start_offsets.remove(&partition), end) {
                 (Some(Ok(start)), Some(end)) => Some(end - start),
                 _ => None,
             };
-            rows.push(PartitionProgress::new(partition, None, end, lag));
+            let committed = None;
+            progress.push(PartitionProgress::new(partition, committed, end, lag));
         }
-
-        rows.sort_by(|a, b| a.partition.cmp(&b.partition));
-        Ok(rows)
+        Ok(progress)
     }
 
-    /// Sets `lag_seconds` and `lost`. Apache Kafka and earlier releases tell neither.
-    pub async fn add_backlogs(&self, rows: &mut [PartitionProgress]) -> Result<()> {
-        for rows in rows.chunks_mut(BacklogQuery::MAX_POSITIONS) {
-            let positions = rows.iter().map(|row| ReadPosition {
-                topic: row.partition.topic.clone(),
-                partition: row.partition.partition,
-                offset: row.committed.unwrap_or(0),
+    /// Sets `lag_seconds` and `lost`. They stay `None` with Apache Kafka and earlier releases, which lack the request.
+    pub async fn add_backlogs(&self, partitions: &mut [PartitionProgress]) -> Result<()> {
+        for chunk in partitions.chunks_mut(BacklogQuery::MAX_POSITIONS) {
+            let positions = chunk.iter().map(|progress| ReadPosition {
+                topic: progress.partition.topic.clone(),
+                partition: progress.partition.partition,
+                offset: progress.committed.unwrap_or(0),
             });
             let query = BacklogQuery { positions: positions.collect() };
             let backlogs = match self.command(BACKLOGS, &query).await {
@@ -87,10 +97,10 @@ impl Admin {
                 backlogs => backlogs?,
             };
 
-            for (row, backlog) in rows.iter_mut().zip(backlogs) {
+            for (progress, backlog) in chunk.iter_mut().zip(backlogs) {
                 let Some(backlog) = backlog else { continue };
-                row.lag_seconds = backlog.seconds;
-                row.lost = match row.committed {
+                progress.lag_seconds = backlog.seconds;
+                progress.lost = match progress.committed {
                     Some(offset) if offset >= 0 => Some((backlog.log_start - offset).max(0)),
                     _ => None,
                 };
@@ -98,4 +108,15 @@ impl Admin {
         }
         Ok(())
     }
+}
+
+/// The partitions that are assigned to any member of the group.
+fn assigned_partitions(group: &Group) -> BTreeSet<TopicPartition> {
+    let mut partitions = BTreeSet::new();
+    for topic in group.members.iter().flat_map(|member| &member.assignment) {
+        for &partition in &topic.partitions {
+            partitions.insert(TopicPartition::new(&topic.topic, partition));
+        }
+    }
+    partitions
 }

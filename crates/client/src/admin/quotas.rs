@@ -45,7 +45,7 @@ impl QuotaEntity {
     fn from_parts(parts: impl Iterator<Item = (StrBytes, Option<StrBytes>)>) -> Option<Self> {
         let mut entity = Self::default();
         for (kind, name) in parts {
-            let place = match kind.as_str() {
+            let field = match kind.as_str() {
                 Self::USER => &mut entity.user,
                 Self::CLIENT_ID => &mut entity.client_id,
                 Self::IP => &mut entity.ip,
@@ -54,13 +54,14 @@ impl QuotaEntity {
                     return None;
                 }
             };
-            *place = Some(name.map_or(QuotaName::Default, |name| QuotaName::Named(name.to_string())));
+            *field = Some(name.map_or(QuotaName::Default, |name| QuotaName::Named(name.to_string())));
         }
         Some(entity)
     }
 }
 
 impl QuotaName {
+    /// The name, or `None` for the default.
     fn named(&self) -> Option<&str> {
         match self {
             Self::Default => None,
@@ -71,8 +72,8 @@ impl QuotaName {
 
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (kind, name)) in self.parts().enumerate() {
-            let comma = if at == 0 { "" } else { "," };
+        for (index, (kind, name)) in self.parts().enumerate() {
+            let comma = if index == 0 { "" } else { "," };
             write!(f, "{comma}{kind}={}", name.unwrap_or("<default>"))?;
         }
         Ok(())

@@ -1,4 +1,6 @@
-//! Whether partitions may be read. krafka's consumer repeats its requests when a broker refuses, and does not report the refusal.
+//! Checks whether partitions may be read, with a Fetch request that returns no records.
+//!
+//! The check is needed because the consumer of the library krafka does not report a refusal: it repeats its request.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +41,7 @@ impl Admin {
             for fetched in topic.partitions {
                 let partition = TopicPartition::new(&topic.topic, fetched.partition_index);
                 let result = match error_code(fetched.error_code) {
-                    // The leader may be another broker than the one that was asked; permissions are checked first.
+                    // A broker checks permissions before the offset and the leadership, so these errors mean that access is allowed.
                     ErrorCode::OffsetOutOfRange | ErrorCode::NotLeaderOrFollower => Ok(()),
                     _ => check_code(fetched.error_code, None),
                 };

@@ -2,6 +2,12 @@
 //!
 //! A *limit* is a config that bounds the life of records, such as `retention.ms`. A *reset* is a change that removes a
 //! value, so that a default applies. A config's *synonyms* are Kafka's list of its values at all levels, by precedence.
+//!
+//! The steps for each affected topic:
+//!
+//! 1. Compute its limits before and after the change (`limits_after`).
+//! 2. Keep the limits that the change lowers (`RecordLoss::new`). Without any, the topic loses nothing.
+//! 3. Count its records, and those that are already beyond the lowered limits (`Admin::count_records`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +15,9 @@ use std::fmt;
 use time::OffsetDateTime;
 
 use super::client::Admin;
-use super::configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, DESCRIBE_BATCH_SIZE};
+use super::configs::{
+    Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, DESCRIBE_BATCH_SIZE,
+};
 use super::offsets::{OffsetSpec, TopicPartition};
 use super::topics::Topic;
 use crate::error::Result;
@@ -20,6 +28,7 @@ pub(crate) const CLEANUP_CONFIGS: [(&str, &str); 3] =
 /// The configs for how long compaction spares replaced records and tombstones, with Kafka's defaults. Those of the
 /// brokers have `log.cleaner.` before the name.
 const COMPACTION_CONFIGS: [(&str, &str); 2] = [("min.compaction.lag.ms", "0"), ("delete.retention.ms", "86400000")];
+/// How many topics get a warning of their own. The others are summed up in one line.
 const LISTED_TOPICS: usize = 20;
 
 type Changes = Vec<(String, ConfigChange)>;
@@ -36,6 +45,7 @@ pub struct CombinedChanges {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordLoss {
     pub topic: String,
+    /// The number of records in the topic.
     records: i64,
     /// The number of records that are already beyond the new retention.
     expired: i64,
@@ -72,7 +82,8 @@ fn limits_after(
         Some(value_after(entry, topic_change, default_change).unwrap_or_else(|| builtin.to_owned()))
     };
 
-    let [(policy_name, builtin_policy), retention_ms, retention_bytes] = CLEANUP_CONFIGS;
+    let [cleanup_policy, retention_ms, retention_bytes] = CLEANUP_CONFIGS;
+    let (policy_name, builtin_policy) = cleanup_policy;
     let policies = value_of(policy_name, builtin_policy).unwrap_or_default();
 
     let mut limits = Limits::new();
@@ -111,7 +122,12 @@ fn value_after(
         return entry.value.clone();
     }
 
-    // From here on the topic has no value of its own. It inherits the first synonym that the changes leave in place.
+    inherited_value(entry, default_change)
+}
+
+/// The value that a topic without one of its own inherits from the brokers. `None` stands for Kafka's default.
+fn inherited_value(entry: &ConfigEntry, default_change: Option<&ConfigChange>) -> Option<String> {
+    // Find the first synonym that the changes leave in place.
     let synonym = entry.synonyms.iter().find(|synonym| match synonym.source {
         ConfigSource::Topic => false,
         ConfigSource::AllBrokers => default_change.is_none(),
@@ -126,7 +142,11 @@ fn value_after(
         return Some(value.clone());
     }
 
-    let synonym = synonym?;
+    value_in_topic_unit(synonym?)
+}
+
+/// A synonym's value in the unit of the topic's config. Brokers may have their retention in hours or minutes.
+fn value_in_topic_unit(synonym: &ConfigSynonym) -> Option<String> {
     let value = synonym.value.as_deref()?;
     let unit_ms = match synonym.name.as_str() {
         "log.retention.hours" => 3_600_000,
@@ -138,10 +158,11 @@ fn value_after(
 
 /// The new limits that are lower than the old ones, or where there were none.
 fn lowered(old: &Limits, mut new: Limits) -> Limits {
-    new.retain(|name, limit| old.get(name).is_none_or(|old| *limit < *old));
+    new.retain(|name, new_limit| old.get(name).is_none_or(|old_limit| *new_limit < *old_limit));
     new
 }
 
+/// Whether these are the limits of a compacted topic: only such a topic has the limits of compaction.
 fn compacts(limits: &Limits) -> bool {
     COMPACTION_CONFIGS.iter().any(|(name, _)| limits.contains_key(name))
 }
@@ -161,19 +182,21 @@ impl RecordLoss {
     /// The effect of the changes on a topic, before its records are counted.
     fn new(topic: &str, entries: &[ConfigEntry], changes: &CombinedChanges) -> Self {
         let topic_changes = changes.topics.get(topic).cloned().unwrap_or_default();
-        let before = limits_after(entries, &[], &[]);
-        let after = limits_after(entries, &topic_changes, &changes.defaults);
-        let after_sets_only =
-            limits_after(entries, &without_resets(&topic_changes), &without_resets(&changes.defaults));
+        let no_changes = Changes::new();
+        let old_limits = limits_after(entries, &no_changes, &no_changes);
+        let new_limits = limits_after(entries, &topic_changes, &changes.defaults);
+        let lowered_limits = lowered(&old_limits, new_limits);
 
-        let lowered_limits = lowered(&before, after);
-        let lowered_by_resets = lowered(&after_sets_only, lowered_limits.clone());
+        // A reset is the cause if a limit would be higher had the resets been left out.
+        let limits_without_resets =
+            limits_after(entries, &without_resets(&topic_changes), &without_resets(&changes.defaults));
+        let lowered_by_resets = lowered(&limits_without_resets, lowered_limits.clone());
 
         Self {
             topic: topic.to_owned(),
             records: 0,
             expired: 0,
-            enables_compaction: compacts(&lowered_limits) && !compacts(&before),
+            enables_compaction: compacts(&lowered_limits) && !compacts(&old_limits),
             is_by_reset: !lowered_by_resets.is_empty(),
             lowered: lowered_limits,
         }
@@ -184,7 +207,7 @@ impl RecordLoss {
         self.is_by_reset && self.records > 0
     }
 
-    /// The lowered ones of these configs, with their new values.
+    /// Lists those of `configs` that the change lowers, as in `retention.ms=1000 and retention.bytes=5`. `None` if there are none.
     fn lowered_text(&self, configs: &[(&str, &str)]) -> Option<String> {
         let mut settings = Vec::new();
         for (name, _) in configs {
@@ -255,7 +278,11 @@ impl Admin {
     }
 
     /// Like [`Self::record_losses`], for an alteration that is made together with other changes.
-    pub async fn combined_losses(&self, alteration: &Alteration, mut all: CombinedChanges) -> Result<Vec<RecordLoss>> {
+    pub async fn combined_losses(
+        &self,
+        alteration: &Alteration,
+        mut all_changes: CombinedChanges,
+    ) -> Result<Vec<RecordLoss>> {
         let Alteration { resource, changes } = alteration;
         if !changes.iter().any(|(key, _)| is_cleanup_config(key)) {
             return Ok(Vec::new());
@@ -264,60 +291,75 @@ impl Admin {
         let topics: Vec<_> = match resource {
             ConfigResource::Group(_) => return Ok(Vec::new()),
             ConfigResource::Topic(name) => {
-                all.topics.insert(name.clone(), changes.clone());
+                all_changes.topics.insert(name.clone(), changes.clone());
                 // A topic that cannot be described, such as one that does not exist yet, is left out.
                 self.describe_topics(&[name]).await?.into_values().flatten().collect()
             }
             ConfigResource::Broker(_) => {
-                // Only the first change of a key is used, so this alteration overrides the other changes.
-                all.defaults = [changes.clone(), all.defaults].concat();
+                // `limits_after` uses the first change of a key. Put this alteration first, so that it overrides the others.
+                all_changes.defaults = [changes.clone(), all_changes.defaults].concat();
                 self.list_topics().await?
             }
         };
 
-        let report_empty_topics = matches!(resource, ConfigResource::Topic(_));
         let mut losses = Vec::new();
-        for topics in topics.chunks(DESCRIBE_BATCH_SIZE) {
-            let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
-            let mut described: BTreeMap<_, _> = self.describe_configs(&resources).await?.into_iter().collect();
-            for (topic, resource) in topics.iter().zip(&resources).filter(|(topic, _)| !topic.internal) {
-                let entries = match described.remove(resource) {
-                    Some(Ok(entries)) => entries,
-                    // It was deleted between the two requests.
-                    Some(Err(error)) if error.is_not_found() => continue,
-                    Some(Err(error)) => return Err(error),
-                    None => Vec::new(),
-                };
-
-                let mut loss = RecordLoss::new(&topic.name, &entries, &all);
-                if loss.lowered.is_empty() {
-                    continue;
-                }
-                match self.count_records(topic, &mut loss).await {
-                    Err(error) if error.is_not_found() => continue,
-                    counted => counted?,
-                }
-                if loss.records > 0 || report_empty_topics {
-                    losses.push(loss);
-                }
-            }
+        for batch in topics.chunks(DESCRIBE_BATCH_SIZE) {
+            losses.extend(self.losses_of_topics(batch, &all_changes).await?);
         }
 
+        // An empty topic is reported only if the alteration names it.
+        if matches!(resource, ConfigResource::Broker(_)) {
+            losses.retain(|loss| loss.records > 0);
+        }
         losses.sort_by_key(|loss| -loss.expired);
+        Ok(losses)
+    }
+
+    /// The losses of those topics whose limits the changes lower. Leaves out internal topics, and topics that are deleted
+    /// between the requests.
+    async fn losses_of_topics(&self, topics: &[Topic], changes: &CombinedChanges) -> Result<Vec<RecordLoss>> {
+        let resources: Vec<_> = topics.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
+        let mut configs: BTreeMap<_, _> = self.describe_configs(&resources).await?.into_iter().collect();
+
+        let mut losses = Vec::new();
+        for (topic, resource) in topics.iter().zip(&resources) {
+            if topic.internal {
+                continue;
+            }
+            let entries = match configs.remove(resource) {
+                Some(Ok(entries)) => entries,
+                Some(Err(error)) if error.is_not_found() => continue,
+                Some(Err(error)) => return Err(error),
+                None => Vec::new(),
+            };
+
+            let mut loss = RecordLoss::new(&topic.name, &entries, changes);
+            if loss.lowered.is_empty() {
+                continue;
+            }
+            match self.count_records(topic, &mut loss).await {
+                Ok(()) => losses.push(loss),
+                Err(error) if error.is_not_found() => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(losses)
     }
 
     /// The warning about adding partitions to a compacted topic. `None` if the topic is empty, is not compacted after
     /// `changes`, or cannot be described.
     pub async fn moved_keys_warning(&self, name: &str, changes: &[(String, ConfigChange)]) -> Option<String> {
-        let (_, entries) = self.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await.ok()?.pop()?;
-        if !compacts(&limits_after(&entries.ok()?, changes, &[])) {
+        let mut configs = self.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await.ok()?;
+        let (_resource, entries) = configs.pop()?;
+        let no_default_changes = Changes::new();
+        let new_limits = limits_after(&entries.ok()?, changes, &no_default_changes);
+        if !compacts(&new_limits) {
             return None;
         }
 
-        let topic = self.describe_topics(&[name]).await.ok()?.remove(name)?.ok()?;
-        let mut count = RecordLoss::new(name, &[], &CombinedChanges::default());
-        if self.count_records(&topic, &mut count).await.is_ok() && count.records == 0 {
+        let mut topics = self.describe_topics(&[name]).await.ok()?;
+        let topic = topics.remove(name)?.ok()?;
+        if self.is_known_to_be_empty(&topic).await {
             return None;
         }
         Some(format!(
@@ -326,31 +368,46 @@ impl Admin {
         ))
     }
 
+    /// Whether a topic has no records. False if they cannot be counted.
+    async fn is_known_to_be_empty(&self, topic: &Topic) -> bool {
+        // A loss without configs and changes lowers no limit, so only the total is counted.
+        let mut count = RecordLoss::new(&topic.name, &[], &CombinedChanges::default());
+        let result = self.count_records(topic, &mut count).await;
+        result.is_ok() && count.records == 0
+    }
+
+    /// One offset of each partition, sorted by partition. Fails if any partition fails.
+    async fn offsets_in_order(&self, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<Vec<i64>> {
+        self.list_offsets(partitions, spec).await?.into_values().collect()
+    }
+
     /// Adds the records of a topic to `loss`, and those of them that are beyond its lowered limits.
     async fn count_records(&self, topic: &Topic, loss: &mut RecordLoss) -> Result<()> {
-        let partitions: &Vec<_> =
-            &topic.partitions.iter().map(|described| TopicPartition::new(&topic.name, described.index)).collect();
+        let partitions: Vec<_> =
+            topic.partitions.iter().map(|partition| TopicPartition::new(&topic.name, partition.index)).collect();
         let max_ms = loss.lowered.get("retention.ms").copied();
         let max_bytes = loss.lowered.get("retention.bytes").copied();
 
-        let offsets = async |spec| self.list_offsets(partitions, spec).await?.into_values().collect::<Result<Vec<_>>>();
-        let starts = offsets(OffsetSpec::Earliest).await?;
+        let start_offsets = self.offsets_in_order(&partitions, OffsetSpec::Earliest).await?;
         // The time is rounded up to the end of the current second.
         let now_ms = OffsetDateTime::now_utc().unix_timestamp() * 1000 + 999;
         let starts_after_expiry = match max_ms {
-            Some(max_ms) => offsets(OffsetSpec::AtTime(now_ms.saturating_sub(max_ms).max(0))).await?,
-            None => starts.clone(),
+            Some(max_ms) => {
+                let oldest_kept_ms = now_ms.saturating_sub(max_ms).max(0);
+                self.offsets_in_order(&partitions, OffsetSpec::AtTime(oldest_kept_ms)).await?
+            }
+            None => start_offsets.clone(),
         };
-        let ends = offsets(OffsetSpec::Latest).await?;
+        let end_offsets = self.offsets_in_order(&partitions, OffsetSpec::Latest).await?;
 
         let mut sizes: Vec<i64> = Vec::new();
         if max_bytes.is_some() {
-            let by_partition = self.request_sizes(partitions).await?;
+            let by_partition = self.request_sizes(&partitions).await?;
             sizes = by_partition.into_values().collect::<Result<Vec<_>>>()?;
         }
 
         // Each of the lists has one entry per partition, in the same order.
-        let bounds = starts.into_iter().zip(ends).map(|(start, end)| start..end);
+        let bounds = start_offsets.into_iter().zip(end_offsets).map(|(start, end)| start..end);
         for (index, (log, start_after_expiry)) in bounds.zip(starts_after_expiry).enumerate() {
             let records = log.end - log.start;
             let expired_by_time = start_after_expiry - log.start;

@@ -8,14 +8,18 @@ use super::cluster::DESCRIBE;
 use super::topics::{METADATA, metadata_request};
 use crate::error::Result;
 
+/// The bit set of authorized operations from a broker that does not report them.
+const NOT_REPORTED: i32 = i32::MIN;
+
 impl Admin {
-    /// Without Describe on the cluster, this is false for all operations.
+    /// Whether the caller may do an operation on the cluster. Without Describe on it, this is false for all operations.
     pub async fn may_on_cluster(&self, operation: AclOperation) -> Result<bool> {
         let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
         let response = self.call(DESCRIBE, &request).await?;
         Ok(allows(response.cluster_authorized_operations, operation))
     }
 
+    /// Those of the named topics that the caller may not delete.
     pub async fn undeletable_topics(&self, names: &[&str]) -> Result<Vec<String>> {
         let request = metadata_request(Some(names)).with_include_topic_authorized_operations(true);
         let mut topics = self.call(METADATA, &request).await?.topics;
@@ -25,8 +29,8 @@ impl Admin {
     }
 }
 
-/// Checks a bit set of authorized operations. `i32::MIN` means that the broker does not report them, so only the
-/// request itself can show a denial.
+/// Checks a bit set of authorized operations, in which an operation's code is the index of its bit. If the broker does not
+/// report the set, everything counts as allowed, and a denial shows only when the real request is sent.
 fn allows(operations: i32, operation: AclOperation) -> bool {
-    operations == i32::MIN || operations & (1 << operation.code()) != 0
+    operations == NOT_REPORTED || operations & (1 << operation.code()) != 0
 }

@@ -1,4 +1,5 @@
-//! Rotation of the cluster's authority and of the first users' passwords. The brokers store both and replace them on request.
+//! Rotation of the cluster's certificate authority, and of the passwords of the users `admin` and `terraform`. The brokers
+//! store these secrets, and replace them on request.
 
 use lockgate_common::extensions::{AuthorityProgress, AuthorityStep, ROTATION_TAG, Rotation};
 use lockgate_common::pem;
@@ -46,7 +47,8 @@ impl Admin {
 
     /// Gives `admin` or `terraform` a new password, and writes it where their credentials are read.
     pub async fn rotate_password(&self, user: &str) -> Result<()> {
-        self.rotate(&Rotation::Password(user.to_owned())).await.map(drop)
+        self.rotate(&Rotation::Password(user.to_owned())).await?;
+        Ok(())
     }
 
     async fn rotate(&self, rotation: &Rotation) -> Result<bytes::Bytes> {

@@ -54,8 +54,9 @@ impl Admin {
 
     /// The group's start offsets. A partition is missing until the group first fetches from it, or its offset is set.
     pub async fn share_group_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Result<ShareOffset>>> {
-        let all = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
-        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![all]);
+        let all_topics =
+            DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id(group)).with_topics(None);
+        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![all_topics]);
         let code = |response: &DescribeShareGroupOffsetsResponse| response.groups.first().map(|group| group.error_code);
         let response = self.call_for_group(group, DESCRIBE_OFFSETS, &request, code).await?;
 

@@ -1,8 +1,11 @@
 //! Requests that only Lockgate has: the status of a cluster's brokers and shards, draining a broker, and other commands for the
 //! cluster.
 //!
-//! They are sent in tagged fields of DescribeCluster and ElectLeaders. Other brokers ignore these fields, and their responses
-//! do not have them.
+//! Each is sent in a tagged field of one of Kafka's requests, DescribeCluster or ElectLeaders. The tag says which request it
+//! is. The answer is always in the response's field `LOCKGATE_TAG`. Other brokers ignore unknown tags, so a response without
+//! that field means that the request is not supported.
+//!
+//! An `Api` here has the versions of the Kafka request that carries the field.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
@@ -36,15 +39,17 @@ impl Admin {
     pub async fn drain_broker(&self, broker: i32, drain: bool) -> Result<()> {
         let mut field = broker.to_be_bytes().to_vec();
         field.push(u8::from(drain));
-        self.send_in_elect_leaders(DRAIN, LOCKGATE_TAG, field.into()).await.map(drop)
+        self.send_in_elect_leaders(DRAIN, LOCKGATE_TAG, field.into()).await?;
+        Ok(())
     }
 
     /// Declares an unreachable broker lost, along with the writes that were only in its memory.
     pub async fn forget_broker(&self, address: &str) -> Result<()> {
-        self.send_in_elect_leaders(FORGET, FORGET_TAG, address.to_owned().into()).await.map(drop)
+        self.send_in_elect_leaders(FORGET, FORGET_TAG, address.to_owned().into()).await?;
+        Ok(())
     }
 
-    /// Ends the hold on the features of the brokers' release. Returns the names of those that were held.
+    /// Lets the cluster switch on the new features of the brokers' release. Returns the names of those that were held back.
     pub async fn finalize_upgrade(&self) -> Result<Vec<String>> {
         self.command(Api::read("finalizing an upgrade", 0, 1), &FinalizeRequest {}).await
     }
@@ -64,11 +69,11 @@ impl Admin {
         let request = ElectLeadersRequest::default().with_timeout_ms(0).with_unknown_tagged_field(tag, field);
         let mut response = self.call(api, &request).await?;
 
-        let field = response.unknown_tagged_fields.remove(&LOCKGATE_TAG);
+        let answer = response.unknown_tagged_fields.remove(&LOCKGATE_TAG);
         // In an error response, the tagged field holds the error message.
-        let message = field.as_ref().map(|field| String::from_utf8_lossy(field).into_owned().into());
+        let message = answer.as_ref().map(|answer| String::from_utf8_lossy(answer).into_owned().into());
         check_code(response.error_code, message)?;
-        self.require_field(api, field).await
+        self.require_field(api, answer).await
     }
 
     /// Sends a request to one broker of a Lockgate cluster. It is wrapped in DescribeCluster, and the bootstrap server forwards it.
@@ -84,6 +89,7 @@ impl Admin {
             .encode_body(&mut field, version)
             .map_err(|error| Error::Settings(format!("The request {} cannot be sent: {error}.", api.name)))?;
 
+        // The outer DescribeCluster has its own versions, but takes its name and its retry rule from the inner request.
         let carrier = Api { versions: DESCRIBE.versions, ..api };
         let body = self.send_query(carrier, RELAY_TAG, field.freeze()).await?;
         Ok(RawResponse { connection, version, body })
@@ -97,6 +103,7 @@ impl Admin {
         self.require_field(api, response.unknown_tagged_fields.remove(&LOCKGATE_TAG)).await
     }
 
+    /// Sends a command as JSON in DescribeCluster, and decodes the JSON of the answer.
     pub(super) async fn command<C: Command>(&self, api: Api, command: &C) -> Result<C::Response> {
         let response = self.send_query(api, C::TAG, serde_json::json!(command).to_string().into()).await?;
         self.decode_json(api, &response).await
@@ -109,7 +116,7 @@ impl Admin {
         self.decode_json(CONSOLE, &response).await
     }
 
-    /// Sends a request to the broker's schema registry. A repeated one changes nothing more.
+    /// Sends a request to the broker's schema registry. It may be retried like a read, because a repetition has no further effect.
     pub(crate) async fn query_registry(&self, request: Bytes) -> Result<Bytes> {
         self.send_query(Api::read("for the schema registry", 0, 1), REGISTRY_TAG, request).await
     }

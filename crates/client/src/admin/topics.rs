@@ -100,7 +100,7 @@ const CREATE: Api = Api::write("CreateTopics", 2, 7);
 const DELETE: Api = Api::write("DeleteTopics", 1, 5);
 const CREATE_PARTITIONS: Api = Api::write("CreatePartitions", 0, 3);
 
-/// Asks for the named topics, or for all.
+/// Asks for the named topics, or for all if `names` is `None`.
 pub(super) fn metadata_request(names: Option<&[&str]>) -> MetadataRequest {
     let topics = names.map(|names| {
         names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name)))).collect()
@@ -224,6 +224,7 @@ impl NewTopic {
     }
 }
 
+/// `None` if the response has no name for the topic.
 fn decode_topic(described: MetadataResponseTopic) -> Option<Topic> {
     let mut partitions: Vec<Partition> = described.partitions.iter().map(decode_partition).collect();
     partitions.sort_by_key(|partition| partition.index);

@@ -53,6 +53,7 @@ pub struct Transaction {
     pub topics: Vec<TopicPartitions>,
 }
 
+/// Whether a transaction in this state is still running, or is being committed or aborted.
 fn is_open(state: &str) -> bool {
     state == "Ongoing" || state.starts_with("Prepare")
 }
@@ -84,8 +85,9 @@ pub struct PartitionProducer {
 }
 
 const LIST: Api = Api::read("ListTransactions", 0, 2);
-/// First versions with the filters. Older ones cannot contain them, so the response would not be filtered.
+/// The first version of ListTransactions with the filter by duration.
 const LIST_BY_DURATION: i16 = 1;
+/// The first version of ListTransactions with the filter by a pattern of ids.
 const LIST_BY_PATTERN: i16 = 2;
 const NO_DURATION_FILTER: i64 = -1;
 const DESCRIBE: Api = Api::read("DescribeTransactions", 0, 0);
@@ -101,6 +103,7 @@ impl Admin {
             .with_duration_filter(filter.longer_than_ms.unwrap_or(NO_DURATION_FILTER))
             .with_transactional_id_pattern(filter.id_pattern.as_deref().map(str_bytes));
 
+        // Require a version that has the filters in use. With an older one, the response would not be filtered.
         let min = match filter {
             TransactionFilter { id_pattern: Some(_), .. } => LIST_BY_PATTERN,
             TransactionFilter { longer_than_ms: Some(_), .. } => LIST_BY_DURATION,
@@ -236,6 +239,7 @@ fn only_partition(response: DescribeProducersResponse) -> Result<PartitionRespon
     partitions.next().ok_or_else(|| missing(ErrorCode::UnknownTopicOrPartition))
 }
 
+/// The error for an item that the response omits.
 fn missing(code: ErrorCode) -> Error {
     BrokerError { code, message: None }.into()
 }

@@ -18,7 +18,7 @@ use crate::error::{Error, Result, check_code};
 use crate::scram::ScramMechanism;
 use lockgate_common::Secret;
 
-/// What Kafka's own tools use.
+/// The number of hash iterations that Kafka's own tools use. It is also the lowest that is accepted.
 pub const DEFAULT_ITERATIONS: i32 = 4096;
 /// Kafka's upper bound on the iterations, which a client has to compute at each login.
 const MAX_ITERATIONS: i32 = 16_384;
@@ -47,7 +47,7 @@ fn decode_credentials(infos: &[CredentialInfo]) -> Vec<ScramCredential> {
     credentials
 }
 
-/// What a broker tells of a credential.
+/// The part of a credential that a broker reports. It never reports the salt or the hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ScramCredential {
     pub mechanism: ScramMechanism,
@@ -93,25 +93,27 @@ impl Admin {
         &self,
         users: Option<&[&str]>,
     ) -> Result<BTreeMap<String, Result<Vec<ScramCredential>>>> {
-        if users.is_some_and(|users| users.is_empty()) {
-            return Ok(BTreeMap::new());
-        }
-
-        // Brokers refuse a request that names a user twice.
-        let users: BTreeSet<&str> = users.unwrap_or_default().iter().copied().collect();
-        // An empty list means all users. So does null, but Apache Kafka never answers that if the caller may not see them.
-        let users = users.into_iter().map(|user| UserName::default().with_name(str_bytes(user))).collect();
-        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users));
+        let unique_names: BTreeSet<&str> = match users {
+            Some([]) => return Ok(BTreeMap::new()),
+            // Brokers refuse a request that names a user twice.
+            Some(names) => names.iter().copied().collect(),
+            // In the request, an empty list means all users. A null list would too, but Apache Kafka never answers a null
+            // list from a caller who may not describe users.
+            None => BTreeSet::new(),
+        };
+        let user_names = unique_names.into_iter().map(|user| UserName::default().with_name(str_bytes(user))).collect();
+        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(user_names));
 
         let response = self.call(DESCRIBE, &request).await?;
         check_code(response.error_code, response.error_message)?;
 
-        let mut described = BTreeMap::new();
+        let mut credentials_by_user = BTreeMap::new();
         for result in response.results {
-            let checked = check_code(result.error_code, result.error_message);
-            described.insert(result.user.to_string(), checked.map(|()| decode_credentials(&result.credential_infos)));
+            let credentials = check_code(result.error_code, result.error_message)
+                .map(|()| decode_credentials(&result.credential_infos));
+            credentials_by_user.insert(result.user.to_string(), credentials);
         }
-        Ok(described)
+        Ok(credentials_by_user)
     }
 
     /// Sets passwords and deletes credentials. Each user's result is the first error, if any. Apache Kafka takes only one
@@ -132,9 +134,11 @@ impl Admin {
     /// and returns `DuplicateResource`. Apache Kafka has no such condition, and replaces the password.
     pub async fn create_users(&self, upserts: Vec<ScramUpsert>) -> Result<BTreeMap<String, Result<()>>> {
         if !self.is_lockgate().await? {
-            return self.alter_users(upserts, &[]).await;
+            let no_deletions = &[];
+            return self.alter_users(upserts, no_deletions).await;
         }
 
+        // The empty tagged field tells Lockgate not to replace an existing credential.
         let upsertions = encode_upserts(upserts).await?.into_iter();
         let creations =
             upsertions.map(|upsertion| upsertion.with_unknown_tagged_field(LOCKGATE_TAG, bytes::Bytes::new()));
@@ -142,6 +146,7 @@ impl Admin {
         self.send_alterations(vec![request]).await
     }
 
+    /// Sends the requests in order. Each user's result is the first error, if any.
     async fn send_alterations(
         &self,
         requests: Vec<AlterUserScramCredentialsRequest>,
@@ -150,9 +155,9 @@ impl Admin {
         for request in requests {
             let response = self.call(ALTER, &request).await?;
             for result in response.results {
-                let earlier = results.entry(result.user.to_string()).or_insert(Ok(()));
-                if earlier.is_ok() {
-                    *earlier = check_code(result.error_code, result.error_message);
+                let user_result = results.entry(result.user.to_string()).or_insert(Ok(()));
+                if user_result.is_ok() {
+                    *user_result = check_code(result.error_code, result.error_message);
                 }
             }
         }

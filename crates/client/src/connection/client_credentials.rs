@@ -48,7 +48,7 @@ pub struct ClientCredentials {
     client_id: String,
     client_secret: Secret,
     scope: Option<String>,
-    /// Whether the issuer has last accepted id and secret in form encoding.
+    /// Whether the id and the secret were form-encoded in the last request that the issuer accepted.
     is_encoded: AtomicBool,
 }
 
@@ -113,19 +113,20 @@ impl ClientCredentials {
     async fn request(&self) -> Result<Token, String> {
         let plain = BasicAuth { id: self.client_id.clone(), secret: self.client_secret.expose().to_owned() };
         let encoded = BasicAuth { id: form_encoded(&plain.id), secret: form_encoded(&plain.secret) };
-        let is_encoded = self.is_encoded.load(Ordering::Relaxed);
-        let (first, second) = if is_encoded { (encoded, plain) } else { (plain, encoded) };
+        let encoded_worked_last = self.is_encoded.load(Ordering::Relaxed);
+        let (first_auth, second_auth) = if encoded_worked_last { (encoded, plain) } else { (plain, encoded) };
 
-        let (status, body) = self.post(&first).await?;
+        let (status, body) = self.post(&first_auth).await?;
         let first_result = parse_response(status, &body);
         // Every error status counts as a refusal: some issuers answer 500 to a `%` that they cannot decode.
-        if status.is_success() || first == second {
+        if status.is_success() || first_auth == second_auth {
             return first_result;
         }
 
-        let (status, body) = self.post(&second).await?;
+        let (status, body) = self.post(&second_auth).await?;
         let Ok(second_token) = parse_response(status, &body) else { return first_result };
-        self.is_encoded.store(!is_encoded, Ordering::Relaxed);
+        // The other form has worked, so the next request tries it first.
+        self.is_encoded.store(!encoded_worked_last, Ordering::Relaxed);
         Ok(second_token)
     }
 
@@ -157,9 +158,9 @@ impl TokenSource for ClientCredentials {
 
     fn fetch(&self) -> BoxFuture<'_, Result<Token>> {
         Box::pin(async move {
-            // The query may contain a secret.
-            let place = self.url[..url::Position::AfterPath].to_owned();
-            self.request().await.map_err(|reason| no_token(place, reason))
+            // Errors show the URL without its query, which may contain a secret.
+            let origin = self.url[..url::Position::AfterPath].to_owned();
+            self.request().await.map_err(|reason| no_token(origin, reason))
         })
     }
 }
@@ -173,7 +174,7 @@ fn no_tls() -> Result<rustls::ClientConfig, rustls::Error> {
         .with_no_client_auth())
 }
 
-/// No error quotes the text, which may contain a secret.
+/// Parses and checks the endpoint's URL. No error quotes the URL, which may contain a secret.
 fn parse_url(text: &str, is_allowed: AddressFilter) -> Result<Url, String> {
     let url = Url::parse(text).map_err(|error| format!("it is not a valid URL ({error})"))?;
     if !url.username().is_empty() || url.password().is_some() {
@@ -232,13 +233,14 @@ fn root_cause(error: reqwest::Error) -> String {
     cause.to_string()
 }
 
+/// Resolves a host name to those of its addresses that the filter allows.
 struct FilteringResolver(AddressFilter);
 
 impl Resolve for FilteringResolver {
     fn resolve(&self, name: Name) -> Resolving {
         let is_allowed = self.0;
         Box::pin(async move {
-            // The client replaces the port.
+            // The lookup needs a port. Any will do, because the HTTP client replaces it with that of the URL.
             let addresses = tcp::resolve(&format!("{}:0", name.as_str()), is_allowed).await?;
             Ok(Box::new(addresses.into_iter()) as Addrs)
         })

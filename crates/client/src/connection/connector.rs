@@ -39,23 +39,27 @@ impl Connector {
         };
 
         Box::pin(async move {
-            let error = match BrokerConnection::connect(server, settings).await {
-                Ok(inner) => return Ok(Connection { inner, limits: self.limits }),
-                Err(error) => error,
-            };
-
-            let unreachable = |reason| Error::Unreachable { tried: vec![(server.to_owned(), reason)] };
-            let user = self.login.as_ref().map(|login| (login.user(), login.mechanism()));
-            let context = ErrorContext { server, operation: "the connection", user, timeout: self.connect_timeout };
-            Err(match error {
-                // What a TLS port says to a client without TLS is not a Kafka response.
-                ConnectionError::Malformed(reason) => {
-                    unreachable(format!("malformed response ({reason}); the port may expect TLS, or not be Kafka's"))
-                }
-                ConnectionError::Io(error) => unreachable(error.to_string()),
-                error => context.connection_error(error),
-            })
+            match BrokerConnection::connect(server, settings).await {
+                Ok(inner) => Ok(Connection { inner, limits: self.limits }),
+                Err(error) => Err(self.connect_error(server, error)),
+            }
         })
+    }
+
+    /// Explains to the user why a connection could not be opened.
+    fn connect_error(&self, server: &str, error: ConnectionError) -> Error {
+        let unreachable = |reason| Error::Unreachable { tried: vec![(server.to_owned(), reason)] };
+        let user = self.login.as_ref().map(|login| (login.user(), login.mechanism()));
+        let context = ErrorContext { server, operation: "the connection", user, timeout: self.connect_timeout };
+
+        match error {
+            // What a TLS port says to a client without TLS is not a Kafka response.
+            ConnectionError::Malformed(reason) => {
+                unreachable(format!("malformed response ({reason}); the port may expect TLS, or not be Kafka's"))
+            }
+            ConnectionError::Io(error) => unreachable(error.to_string()),
+            error => context.connection_error(error),
+        }
     }
 }
 
@@ -81,7 +85,7 @@ impl Connection {
         self.inner.negotiate_version(R::KEY, versions)
     }
 
-    /// Has the following responses wait for the budget before they are read.
+    /// From now on, a response that is longer than expected is read only once the budget has room for it.
     pub fn set_budget(&mut self, budget: ResponseBudget) {
         self.inner.stream.get_mut().budget = Some(budget);
     }

@@ -9,8 +9,13 @@
 //!   asks for bytes next, the number was the length of a byte string, and the codec gets the whole string. Otherwise a varint
 //!   was the length of an array, which is an error, and a 32-bit number is hidden in a second pass.
 //!
-//! If any number was hidden, a last pass decodes the message with its real values. A *position* is counted from the end of
-//! the message: it is the number of bytes that remain.
+//! The message is decoded up to three times:
+//!
+//! 1. The first pass hides and defers. If it hid nothing and deferred only lengths of strings, its result is correct.
+//! 2. The second pass runs only if some deferred 32-bit numbers were not lengths of strings. It hides those.
+//! 3. The last pass runs once all lengths are known to be valid, and gives the codec the real values.
+//!
+//! A *position* is counted from the end of the message: it is the number of bytes that remain.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +30,13 @@ const MAX_TAG: u64 = (1 << 14) - 1;
 const MAX_VARINT_BYTES: usize = 5;
 /// The bit that is set in each byte of a varint but the last.
 const CONTINUATION_BIT: u8 = 0x80;
+/// What the codec gets for a hidden number. It accepts this as a value, but not as a length.
+const HIDDEN_NUMBER: i32 = i32::MIN;
+/// The varint for an empty compact array or string, whose varint is its length plus one.
+const EMPTY_COMPACT_LENGTH: u8 = 1;
+
+/// Runs the codec on a buffer, and keeps the decoded message for the caller.
+type DecodeFn<'a> = dyn FnMut(&mut LengthCheckedBuf) -> anyhow::Result<()> + 'a;
 
 /// Bounds the memory of a decoded response, in which an element of a few bytes may take a hundred.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +67,7 @@ pub enum DecodeError {
 
 /// Decodes a message of the given version within limits.
 pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLimits) -> Result<T, DecodeError> {
+    // Each pass overwrites the message of the pass before.
     let mut message = None;
     run_passes(bytes, limits, &mut |buffer| {
         message = Some(T::decode(buffer, version)?);
@@ -65,32 +78,35 @@ pub fn decode_within<T: Decodable>(version: i16, bytes: Bytes, limits: DecodeLim
 
 /// Decodes a message in up to three passes. Even the last pass uses a [`LengthCheckedBuf`], because the codec is compiled
 /// once for each type of buffer.
-fn run_passes(
-    bytes: Bytes,
-    limits: DecodeLimits,
-    decode: &mut dyn FnMut(&mut LengthCheckedBuf) -> anyhow::Result<()>,
-) -> Result<(), DecodeError> {
-    let mut pass = |mut buffer: LengthCheckedBuf| {
-        let decoded = decode(&mut buffer);
-        if buffer.exceeds_limits() {
-            return Err(DecodeError::TooManyElements);
-        }
-        decoded.map_err(DecodeError::Codec)?;
-        Ok(buffer)
-    };
+fn run_passes(bytes: Bytes, limits: DecodeLimits, decode: &mut DecodeFn<'_>) -> Result<(), DecodeError> {
+    let mut first_pass = LengthCheckedBuf::new(bytes.clone(), limits);
+    run_pass(&mut first_pass, decode)?;
 
-    let first_pass = pass(LengthCheckedBuf::new(bytes.clone(), limits))?;
-    if first_pass.deferred_numbers > first_pass.long_strings.len() {
-        // Some deferred numbers were not lengths of strings. The second pass fails if one is the length of an array.
-        let known_strings = Some(first_pass.long_strings);
-        pass(LengthCheckedBuf { known_strings, ..LengthCheckedBuf::new(bytes.clone(), limits) })?;
-    } else if !first_pass.has_hidden_values {
+    let deferred_only_strings = first_pass.deferred_numbers <= first_pass.long_strings.len();
+    if deferred_only_strings && !first_pass.has_hidden_values {
         return Ok(());
     }
 
+    if !deferred_only_strings {
+        // Hide the other deferred numbers. The pass fails if one of them is the length of an array.
+        let mut second_pass = LengthCheckedBuf::new(bytes.clone(), limits);
+        second_pass.known_strings = Some(first_pass.long_strings);
+        run_pass(&mut second_pass, decode)?;
+    }
+
     // All lengths are valid, so the last pass may see the real values.
-    pass(LengthCheckedBuf { hides_values: false, ..LengthCheckedBuf::new(bytes, DecodeLimits::NONE) })?;
-    Ok(())
+    let mut last_pass = LengthCheckedBuf::new(bytes, DecodeLimits::NONE);
+    last_pass.hides_values = false;
+    run_pass(&mut last_pass, decode)
+}
+
+/// Decodes the message once. An exceeded limit is reported in place of the codec's error, which it may have caused.
+fn run_pass(buffer: &mut LengthCheckedBuf, decode: &mut DecodeFn<'_>) -> Result<(), DecodeError> {
+    let result = decode(buffer);
+    if buffer.exceeds_limits() {
+        return Err(DecodeError::TooManyElements);
+    }
+    result.map_err(DecodeError::Codec)
 }
 
 /// Refuses lengths beyond the end of the message, and arrays beyond the limit.
@@ -101,6 +117,7 @@ struct LengthCheckedBuf {
     fields: usize,
     /// False in the last pass, when all lengths are known to be valid.
     hides_values: bool,
+    /// Whether this pass has hidden a number, so that its message has a wrong value.
     has_hidden_values: bool,
     /// The number that was just deferred, until the codec's next read shows what it was.
     deferred: Option<DeferredLength>,
@@ -140,31 +157,43 @@ impl LengthCheckedBuf {
     }
 
     fn exceeds_limits(&self) -> bool {
-        self.has_long_array || self.deferred.is_some_and(|length| length.is_varint) || self.fields > self.limits.fields
+        // A varint that is still deferred was not followed by a read of bytes, so it was the length of an array.
+        let ends_with_long_array = self.deferred.is_some_and(|length| length.is_varint);
+        self.has_long_array || ends_with_long_array || self.fields > self.limits.fields
     }
 
     fn too_long(&self, length: u64) -> TryGetError {
         TryGetError { requested: usize::try_from(length).unwrap_or(usize::MAX), available: self.bytes.len() }
     }
 
+    /// The error that stops the codec where there is no length to report. A buffer can only fail with "not enough bytes".
+    fn refusal(&self) -> TryGetError {
+        self.too_long(u64::MAX)
+    }
+
+    /// Begins the read of a field: counts it, and clears the number that was deferred before it. Fails if a limit is exceeded.
     fn count_field(&mut self) -> Result<(), TryGetError> {
         self.fields += 1;
+
         // If the codec did not ask for the bytes of a deferred varint, that was the length of an array.
-        let unclaimed = self.deferred.take();
-        if unclaimed.is_some_and(|length| length.is_varint) {
+        let previous_length = self.deferred.take();
+        if previous_length.is_some_and(|length| length.is_varint) {
             self.has_long_array = true;
         }
-        if self.exceeds_limits() { Err(self.too_long(u64::MAX)) } else { Ok(()) }
+
+        if self.exceeds_limits() { Err(self.refusal()) } else { Ok(()) }
     }
 
     /// The value and the size of the varint that begins here.
     fn peek_varint(&self) -> Option<(u64, usize)> {
-        let last = self.bytes.iter().take(MAX_VARINT_BYTES).position(|byte| byte & CONTINUATION_BIT == 0)?;
+        let last_index = self.bytes.iter().take(MAX_VARINT_BYTES).position(|byte| byte & CONTINUATION_BIT == 0)?;
+
+        // Each byte has seven bits of the value, and the last byte has the highest ones.
         let mut value = 0;
-        for byte in self.bytes[..=last].iter().rev() {
+        for byte in self.bytes[..=last_index].iter().rev() {
             value = value << 7 | u64::from(byte & !CONTINUATION_BIT);
         }
-        Some((value, last + 1))
+        Some((value, last_index + 1))
     }
 }
 
@@ -181,9 +210,12 @@ impl Buf for LengthCheckedBuf {
         self.bytes.advance(count);
     }
 
+    /// Returns a 32-bit number as it is if it would be harmless as the length of an array. Defers or hides any other.
     fn try_get_i32(&mut self) -> Result<i32, TryGetError> {
         self.count_field()?;
         let value = self.bytes.try_get_i32()?;
+
+        // The codec reserves nothing for a negative number.
         let length = usize::try_from(value).unwrap_or(0);
         let position = self.bytes.len();
         let fits_message = length <= position;
@@ -192,7 +224,11 @@ impl Buf for LengthCheckedBuf {
             return Ok(value);
         }
 
-        let may_be_string = self.known_strings.as_ref().is_none_or(|known| known.contains(&position));
+        let may_be_string = match &self.known_strings {
+            Some(string_positions) => string_positions.contains(&position),
+            // This is the first pass, which finds out where the strings are.
+            None => true,
+        };
         if fits_message && may_be_string {
             self.deferred = Some(DeferredLength { position, rest: length, is_varint: false });
             self.deferred_numbers += 1;
@@ -200,32 +236,31 @@ impl Buf for LengthCheckedBuf {
         }
 
         self.has_hidden_values = true;
-        Ok(i32::MIN)
+        Ok(HIDDEN_NUMBER)
     }
 
     /// Checks varints, which the codec reads byte by byte; only booleans are read this way too. The check runs again for
     /// each later byte of a varint, and passes, because the remaining bytes form a smaller varint.
     fn try_get_u8(&mut self) -> Result<u8, TryGetError> {
         self.count_field()?;
-        let (value, size) = self.peek_varint().ok_or_else(|| self.too_long(u64::MAX))?;
+        let (value, varint_size) = self.peek_varint().ok_or_else(|| self.refusal())?;
         if value <= MAX_TAG {
             return self.bytes.try_get_u8();
         }
 
         // The length of a compact array or string is its varint less one.
-        let position = self.bytes.len() - size;
-        let rest = match usize::try_from(value - 1) {
+        let position = self.bytes.len() - varint_size;
+        let length = match usize::try_from(value - 1) {
             Ok(length) if length <= position => length,
             _ => return Err(self.too_long(value - 1)),
         };
-        if rest <= self.limits.elements {
+        if length <= self.limits.elements {
             return self.bytes.try_get_u8();
         }
 
-        self.bytes.advance(size);
-        self.deferred = Some(DeferredLength { position, rest, is_varint: true });
-        // The varint 1 is a length of zero.
-        Ok(1)
+        self.bytes.advance(varint_size);
+        self.deferred = Some(DeferredLength { position, rest: length, is_varint: true });
+        Ok(EMPTY_COMPACT_LENGTH)
     }
 }
 
@@ -241,13 +276,14 @@ impl ByteBuf for LengthCheckedBuf {
     /// If the length just before was deferred, the codec asks for zero bytes here, and gets the whole string.
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
         let position = self.bytes.len();
-        let deferred = self.deferred.take_if(|length| length.position == position);
-        if deferred.is_some_and(|length| !length.is_varint) {
+        let deferred_length = self.deferred.take_if(|length| length.position == position);
+        if deferred_length.is_some_and(|length| !length.is_varint) {
             self.long_strings.insert(position);
         }
 
         self.count_field().map_err(|_| NotEnoughBytesError)?;
-        self.bytes.try_get_bytes(size + deferred.map_or(0, |length| length.rest))
+        let deferred_bytes = deferred_length.map_or(0, |length| length.rest);
+        self.bytes.try_get_bytes(size + deferred_bytes)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::tunnel::{SharedSshSession, TunnelError};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE: usize = 64 << 20;
 
-/// The status and the body of the response of `host:port`.
+/// Sends a request to `host:port` on a new connection. Returns the status and the body of the response.
 pub(crate) async fn send(
     server: &str,
     tls: Option<&TlsCredentials>,
@@ -26,24 +26,30 @@ pub(crate) async fn send(
     if let Some(tls) = tls {
         let context = ErrorContext { server, operation: &what, user: None, timeout: CONNECT_TIMEOUT };
         socket = match tls.connect(server, socket).await {
-            Ok(secured) => Box::new(secured),
+            Ok(tls_socket) => Box::new(tls_socket),
             Err(ConnectionError::Io(error)) => return Err(unreachable(server, error.to_string())),
             Err(error) => return Err(context.connection_error(error)),
         };
     }
 
-    let exchange = async {
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
-        tokio::spawn(connection);
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE).collect().await?.to_bytes();
-        Ok((head.status.as_u16(), body))
-    };
-    exchange.await.map_err(|error: Box<dyn std::error::Error + Send + Sync>| Error::Connection {
+    exchange(socket, request).await.map_err(|error| Error::Connection {
         what,
         server: server.to_owned(),
         reason: error.to_string(),
     })
+}
+
+async fn exchange(
+    socket: Box<dyn Socket>,
+    request: hyper::Request<Full<Bytes>>,
+) -> Result<(u16, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
+    // This task does the socket's I/O for `sender`.
+    tokio::spawn(connection);
+
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, MAX_RESPONSE).collect().await?.to_bytes();
+    Ok((head.status.as_u16(), body))
 }
 
 async fn open_socket(server: &str, ssh: Option<&SharedSshSession>) -> Result<Box<dyn Socket>> {
@@ -55,7 +61,8 @@ async fn open_socket(server: &str, ssh: Option<&SharedSshSession>) -> Result<Box
         };
     }
 
-    match tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(server, |_| true)).await {
+    let allow_any_address = |_| true;
+    match tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(server, allow_any_address)).await {
         Ok(Ok(socket)) => Ok(Box::new(socket)),
         Ok(Err(error)) => Err(unreachable(server, error.to_string())),
         Err(_) => Err(unreachable(server, format!("no answer within {CONNECT_TIMEOUT:?}"))),

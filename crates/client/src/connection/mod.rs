@@ -58,7 +58,7 @@ const USABLE_LIFETIME: f64 = 0.9;
 /// Why a connection cannot be opened or used.
 #[derive(Debug)]
 pub(crate) enum ConnectionError {
-    /// The connection had ended before, so that the request was not sent.
+    /// The request was not sent, because the connection was already closed.
     NotSent,
     Io(io::Error),
     Timeout,
@@ -167,8 +167,8 @@ impl BrokerConnection {
     }
 
     /// The newest version of a request that both sides speak.
-    pub(crate) fn negotiate_version(&self, key: i16, spoken: VersionRange) -> Option<i16> {
-        let common = self.versions.get(&key)?.intersect(&spoken);
+    pub(crate) fn negotiate_version(&self, key: i16, client_versions: VersionRange) -> Option<i16> {
+        let common = self.versions.get(&key)?.intersect(&client_versions);
         if common.is_empty() { None } else { Some(common.max) }
     }
 
@@ -179,7 +179,7 @@ impl BrokerConnection {
         }
         match self.stream.try_lock() {
             Ok(mut stream) => stream.is_open(),
-            // A locked stream is waiting for a response.
+            // Another caller is using the stream, so it cannot be probed. `send` checks it again.
             Err(_) => true,
         }
     }
@@ -210,19 +210,14 @@ pub(crate) fn open_socket<'a>(
     Box::pin(async move {
         // Get the token or ticket before connecting: a token command or a KDC may take longer than a broker waits for a login.
         let proof = match settings.login {
-            Some(login) => Some(
-                login.proof(tls::host(server)).await.map_err(|error| ConnectionError::Credential(Box::new(error)))?,
-            ),
+            Some(login) => {
+                let proof = login.proof(tls::host(server)).await;
+                Some(proof.map_err(|error| ConnectionError::Credential(Box::new(error)))?)
+            }
             None => None,
         };
 
-        let socket: Box<dyn Socket> = if let Some(InProcessBroker(open)) = settings.in_process {
-            Box::new(open())
-        } else if let Some(ssh) = settings.ssh {
-            Box::new(ssh.open_tcp(server, settings.connect_timeout).await.map_err(ConnectionError::Tunnel)?)
-        } else {
-            Box::new(timeout(settings.connect_timeout, tcp::connect(server, settings.is_allowed)).await??)
-        };
+        let socket = open_plain_socket(server, settings).await?;
 
         // A server that accepts connections and then says nothing must not hold us up for ever.
         let deadline = Instant::now() + settings.connect_timeout;
@@ -240,6 +235,20 @@ pub(crate) fn open_socket<'a>(
         }
         Ok(OpenSocket { socket: stream.into_socket(), lifetime })
     })
+}
+
+/// Opens the byte stream below TLS: in memory, through the SSH host, or with TCP.
+async fn open_plain_socket(server: &str, settings: ConnectionSettings<'_>) -> Result<Box<dyn Socket>, ConnectionError> {
+    if let Some(InProcessBroker(open)) = settings.in_process {
+        return Ok(Box::new(open()));
+    }
+    if let Some(ssh) = settings.ssh {
+        let channel = ssh.open_tcp(server, settings.connect_timeout).await.map_err(ConnectionError::Tunnel)?;
+        return Ok(Box::new(channel));
+    }
+
+    let socket = timeout(settings.connect_timeout, tcp::connect(server, settings.is_allowed)).await??;
+    Ok(Box::new(socket))
 }
 
 /// Asks which versions the broker speaks. A broker that does not know this request's version answers in version 0
@@ -268,12 +277,13 @@ async fn fetch_versions(
         if code == 0 {
             return Ok(response);
         }
-        if !is_unsupported || version == 0 {
+        let may_try_older_version = is_unsupported && version > 0;
+        if !may_try_older_version {
             return Err(ConnectionError::Malformed(format!("ApiVersions failed with the error {code}")));
         }
 
         // Try the broker's newest version of ApiVersions. Going down by at least one makes the loop end.
-        let supported = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
-        version = supported.map_or(0, |api| api.max_version).clamp(0, version - 1);
+        let broker_versions = response.api_keys.iter().find(|api| api.api_key == ApiVersionsRequest::KEY);
+        version = broker_versions.map_or(0, |api| api.max_version).clamp(0, version - 1);
     }
 }

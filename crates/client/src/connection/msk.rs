@@ -36,20 +36,20 @@ impl MskLogin {
     }
 
     pub(super) async fn message(&self, host: &str) -> Result<SignedMessage> {
-        let failed = |error: lockgate_bucket::SetupError| Error::Credential {
-            what: "keys",
-            origin: "AWS".to_owned(),
-            reason: error.to_string(),
-        };
-        let region = self.0.region(region_of(host)).map_err(failed)?;
-        let keys = self.0.keys(&region).await.map_err(failed)?;
+        let Self(key_source) = self;
+        let region = key_source.region(region_of(host)).map_err(no_keys)?;
+        let keys = key_source.keys(&region).await.map_err(no_keys)?;
 
         let now = OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::milliseconds(SystemClock.now_ms()));
         Ok(SignedMessage { json: sign(&keys, &region, host, &timestamp(now)), session_token: keys.session_token })
     }
 }
 
-/// The region in the name of an MSK broker.
+fn no_keys(error: lockgate_bucket::SetupError) -> Error {
+    Error::Credential { what: "keys", origin: "AWS".to_owned(), reason: error.to_string() }
+}
+
+/// The region in the name of an MSK broker, which ends like `.kafka.eu-west-1.amazonaws.com`.
 fn region_of(host: &str) -> Option<&str> {
     let name = [".amazonaws.com", ".amazonaws.com.cn"].iter().find_map(|domain| host.strip_suffix(*domain))?;
     let mut labels = name.rsplit('.');
@@ -63,6 +63,7 @@ fn timestamp(time: OffsetDateTime) -> String {
     format!("{:04}{:02}{:02}T{hour:02}{minute:02}{second:02}Z", time.year(), u8::from(time.month()), time.day())
 }
 
+/// Returns the login's JSON: the parameters of the presigned request and its signature, with names in lower case.
 fn sign(keys: &AwsKeys, region: &str, host: &str, timestamp: &str) -> String {
     let date = timestamp.split('T').next().unwrap_or_default();
     let scope = [date, region, SERVICE, "aws4_request"];
@@ -79,26 +80,25 @@ fn sign(keys: &AwsKeys, region: &str, host: &str, timestamp: &str) -> String {
         parameters.insert("X-Amz-Security-Token", token.expose());
     }
 
-    // AWS calls these the canonical request and the string to sign.
     let query: Vec<_> =
         parameters.iter().map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ENCODED))).collect();
-    let request = format!("GET\n/\n{}\nhost:{host}\n\nhost\n{}", query.join("&"), sha256_hex(""));
-    let text = format!("{ALGORITHM}\n{timestamp}\n{}\n{}", scope.join("/"), sha256_hex(&request));
+    let canonical_request = format!("GET\n/\n{}\nhost:{host}\n\nhost\n{}", query.join("&"), sha256_hex(""));
+    let string_to_sign = format!("{ALGORITHM}\n{timestamp}\n{}\n{}", scope.join("/"), sha256_hex(&canonical_request));
 
     // The signing key is derived from the secret and each part of the scope.
     let mut key = format!("AWS4{}", keys.secret.expose()).into_bytes();
     for part in scope {
         key = hmac_sha256(&key, part);
     }
-    let signature = hex(&hmac_sha256(&key, &text));
+    let signature = hex(&hmac_sha256(&key, &string_to_sign));
 
-    let unsigned = [
+    let unsigned_fields = [
         ("X-Amz-Signature", signature.as_str()),
         ("Host", host),
         ("Version", MESSAGE_VERSION),
         ("User-Agent", concat!("lockgate/", env!("CARGO_PKG_VERSION"))),
     ];
-    let fields = parameters.into_iter().chain(unsigned).map(|(name, value)| (name.to_ascii_lowercase(), value));
+    let fields = parameters.into_iter().chain(unsigned_fields).map(|(name, value)| (name.to_ascii_lowercase(), value));
     fields.collect::<serde_json::Value>().to_string()
 }
 

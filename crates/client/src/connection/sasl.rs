@@ -44,7 +44,7 @@ pub(super) enum Proof<'a> {
 }
 
 impl Login {
-    /// Kafka's name.
+    /// Kafka's name of the SASL mechanism.
     pub fn mechanism(&self) -> &'static str {
         match self {
             Self::Password(credential) => credential.mechanism.name(),
@@ -71,8 +71,8 @@ impl Login {
             Self::Token(login) => Proof::Token(login, login.token(Instant::now()).await?),
             Self::Msk(login) => Proof::Signature(login.message(host).await?),
             Self::Kerberos(login) => {
-                let (exchange, first) = login.start(host).await?;
-                Proof::Ticket(exchange, first)
+                let (exchange, first_message) = login.start(host).await?;
+                Proof::Ticket(exchange, first_message)
             }
         })
     }
@@ -84,43 +84,42 @@ pub(super) async fn authenticate(
     mechanism: &'static str,
     proof: Proof<'_>,
 ) -> Result<Option<Duration>, ConnectionError> {
-    let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
-    let response = stream.exchange(HANDSHAKE_VERSION, &handshake).await?;
-    if response.error_code != 0 {
-        let offered: Vec<_> = response.mechanisms.iter().map(StrBytes::as_str).collect();
-        let reason = if response.error_code == ErrorCode::IllegalSaslState.code() {
-            LISTENER_WITHOUT_SASL.to_owned()
-        } else if offered.is_empty() {
-            code_name(error_code(response.error_code))
-        } else {
-            format!("the server offers only {}", offered.join(", "))
-        };
-        return Err(ConnectionError::Authentication(reason));
-    }
+    choose_mechanism(stream, mechanism).await?;
 
     let last_response = match proof {
         Proof::Password(credential) => match credential.mechanism {
-            SaslMechanism::Plain => {
-                let message = format!("\0{}\0{}", credential.username, credential.password.expose());
-                send_message(stream, message).await.map_err(|error| without_secret(error, &credential.password))?
-            }
+            SaslMechanism::Plain => exchange_plain(stream, credential).await?,
             SaslMechanism::ScramSha256 => exchange_scram(stream, ScramMechanism::Sha256, credential).await?,
             SaslMechanism::ScramSha512 => exchange_scram(stream, ScramMechanism::Sha512, credential).await?,
         },
         Proof::Token(login, token) => exchange_token(stream, login, token).await?,
-        Proof::Signature(SignedMessage { json, session_token }) => {
-            send_message(stream, json).await.map_err(|error| match &session_token {
-                Some(token) => without_secret(error, token),
-                None => error,
-            })?
-        }
-        Proof::Ticket(exchange, first) => exchange_ticket(stream, exchange, first).await?,
+        Proof::Signature(message) => exchange_signature(stream, message).await?,
+        Proof::Ticket(exchange, first_message) => exchange_ticket(stream, exchange, first_message).await?,
     };
 
     match u64::try_from(last_response.session_lifetime_ms) {
         Ok(0) | Err(_) => Ok(None),
         Ok(millis) => Ok(Some(Duration::from_millis(millis))),
     }
+}
+
+/// Does the SASL handshake, which tells the broker the mechanism. Fails if the broker does not offer it.
+async fn choose_mechanism(stream: &mut MessageStream, mechanism: &'static str) -> Result<(), ConnectionError> {
+    let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
+    let response = stream.exchange(HANDSHAKE_VERSION, &handshake).await?;
+    if response.error_code == 0 {
+        return Ok(());
+    }
+
+    let offered: Vec<_> = response.mechanisms.iter().map(StrBytes::as_str).collect();
+    let reason = if response.error_code == ErrorCode::IllegalSaslState.code() {
+        LISTENER_WITHOUT_SASL.to_owned()
+    } else if offered.is_empty() {
+        code_name(error_code(response.error_code))
+    } else {
+        format!("the server offers only {}", offered.join(", "))
+    };
+    Err(ConnectionError::Authentication(reason))
 }
 
 /// Replaces a reason that contains the secret, because a server that refuses a secret may quote it.
@@ -133,6 +132,25 @@ fn without_secret(error: ConnectionError, secret: &Secret) -> ConnectionError {
     }
 }
 
+async fn exchange_plain(
+    stream: &mut MessageStream,
+    credential: &Credential,
+) -> Result<SaslAuthenticateResponse, ConnectionError> {
+    let message = format!("\0{}\0{}", credential.username, credential.password.expose());
+    send_message(stream, message).await.map_err(|error| without_secret(error, &credential.password))
+}
+
+async fn exchange_signature(
+    stream: &mut MessageStream,
+    message: SignedMessage,
+) -> Result<SaslAuthenticateResponse, ConnectionError> {
+    let SignedMessage { json, session_token } = message;
+    send_message(stream, json).await.map_err(|error| match &session_token {
+        Some(token) => without_secret(error, token),
+        None => error,
+    })
+}
+
 async fn exchange_token(
     stream: &mut MessageStream,
     login: &TokenLogin,
@@ -140,7 +158,8 @@ async fn exchange_token(
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
     let error = match send_message(stream, login.first_message(&token)).await {
         Ok(response) if response.auth_bytes.is_empty() => return Ok(response),
-        // A challenge is a refusal. RFC 7628 has the client confirm it, and only then does the server log the failure.
+        // A response with content is a refusal. RFC 7628 has the client confirm it with `\x01`, and only then does the
+        // server log the failure.
         Ok(response) => {
             let _ = send_message(stream, "\x01".to_owned()).await;
             ConnectionError::Authentication(String::from_utf8_lossy(&response.auth_bytes).into_owned())
@@ -182,9 +201,9 @@ async fn exchange_scram(
         .map_err(|_| failed("the login was interrupted"))?
         .map_err(failed)?;
 
-    let last = send_message(stream, proof.final_message).await?;
-    proof.verifier.verify(&last.auth_bytes).map_err(failed)?;
-    Ok(last)
+    let last_response = send_message(stream, proof.final_message).await?;
+    proof.verifier.verify(&last_response.auth_bytes).map_err(failed)?;
+    Ok(last_response)
 }
 
 async fn send_message(

@@ -1,4 +1,8 @@
 //! Requests and responses on a byte stream, one after the other.
+//!
+//! Each message is a *frame*: a 32-bit length, a header and a body. An *exchange* writes a request and reads its response.
+//! A response may have a *throttle time*, for which the client pauses before its next request. The length of a response is
+//! not trusted: it is limited, and memory is reserved only as the bytes arrive.
 
 use std::io;
 use std::sync::Arc;
@@ -113,7 +117,14 @@ impl MessageStream {
 
     /// Whether a request can be sent. A server sends nothing between requests, so a readable socket is taken as closed.
     pub(super) fn is_open(&mut self) -> bool {
-        !self.in_exchange && self.socket.read(&mut [0]).now_or_never().is_none()
+        if self.in_exchange {
+            return false;
+        }
+
+        // Poll a read once, without waiting. On an open and idle connection it is not ready, and consumes nothing.
+        let mut probe = [0];
+        let is_readable = self.socket.read(&mut probe).now_or_never().is_some();
+        !is_readable
     }
 
     /// Waits out the throttle time of the last response. The broker reads no request before that.
@@ -149,7 +160,8 @@ impl MessageStream {
 
             let mut response = self.read_frame().await?;
             // A Lockgate broker that refuses the connection answers the first request with a text.
-            if self.correlation_id == 1 && response.starts_with(BrokerProblem::REFUSAL.as_bytes()) {
+            let is_first_request = self.correlation_id == 1;
+            if is_first_request && response.starts_with(BrokerProblem::REFUSAL.as_bytes()) {
                 response.truncate(MAX_HEADER);
                 return Err(io::Error::other(response.escape_ascii().to_string()).into());
             }
@@ -177,7 +189,8 @@ impl MessageStream {
         if let Some(budget) = self.budget.clone()
             && length > budget.expected
         {
-            self.excess = budget.excess.acquire_many_owned((length - budget.expected) as u32).await.ok();
+            let excess_bytes = (length - budget.expected) as u32;
+            self.excess = budget.excess.acquire_many_owned(excess_bytes).await.ok();
         }
 
         let mut frame = Vec::new();
@@ -189,8 +202,11 @@ impl MessageStream {
                 let capacity = (2 * most_received).max(MIN_RESERVED).min(length);
                 frame.reserve_exact(capacity - frame.len());
             }
-            let missing = length - frame.len();
-            if self.socket.read_buf(&mut (&mut frame).limit(missing)).await? == 0 {
+
+            let missing_bytes = length - frame.len();
+            let mut rest_of_frame = (&mut frame).limit(missing_bytes);
+            let bytes_read = self.socket.read_buf(&mut rest_of_frame).await?;
+            if bytes_read == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
         }
@@ -221,51 +237,53 @@ fn encode_frame(version: i16, correlation_id: i32, request: &dyn AnyRequest) -> 
     Ok(frame)
 }
 
+/// Decodes the header and removes it from `frame`, which leaves the body. The codec sees at most [`MAX_HEADER`] bytes.
 fn decode_header(version: i16, frame: &mut Bytes) -> Result<ResponseHeader, ConnectionError> {
     use kafka_protocol::protocol::Decodable;
-    let length = frame.len().min(MAX_HEADER);
-    let mut start = frame.slice(..length);
-    let header = ResponseHeader::decode(&mut start, version)
+
+    let prefix_length = frame.len().min(MAX_HEADER);
+    let mut unread_prefix = frame.slice(..prefix_length);
+    let header = ResponseHeader::decode(&mut unread_prefix, version)
         .map_err(|error| ConnectionError::Malformed(error.to_string().trim().to_owned()))?;
-    frame.advance(length - start.len());
+
+    let header_length = prefix_length - unread_prefix.len();
+    frame.advance(header_length);
     Ok(header)
 }
 
-/// The pause that a response asks for, mostly in its first field.
-fn throttle_time(key: i16, version: i16, mut response: &[u8]) -> Duration {
-    // Find the first version of the response that has a throttle time, and move to that field.
-    let first_version = match ApiKey::from_code(key) {
-        Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::WriteTxnMarkers)
-        | None => {
-            return Duration::ZERO;
-        }
-        // Here it is the last field, in the versions without tagged fields.
-        Some(ApiKey::Produce) => {
-            response = &response[response.len().saturating_sub(4)..];
-            1
-        }
-        // Here the error code comes first.
-        Some(ApiKey::OffsetDelete) => {
-            response = response.get(2..).unwrap_or_default();
-            0
-        }
-        Some(ApiKey::Metadata | ApiKey::OffsetCommit | ApiKey::OffsetFetch) => 3,
-        Some(ApiKey::ListOffsets | ApiKey::CreateTopics) => 2,
-        Some(
-            ApiKey::Fetch
-            | ApiKey::FindCoordinator
-            | ApiKey::DescribeGroups
-            | ApiKey::ListGroups
-            | ApiKey::DeleteTopics,
-        ) => 1,
-        Some(_) => 0,
-    };
-    if version < first_version {
+/// The pause that a response asks for, read without decoding the response. Zero if it has no such field.
+fn throttle_time(key: i16, version: i16, response: &[u8]) -> Duration {
+    let Some(api) = ApiKey::from_code(key) else { return Duration::ZERO };
+    if !has_throttle_time(api, version) {
         return Duration::ZERO;
     }
 
-    let millis = response.first_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes));
+    let field_offset = match api {
+        // The last field, in the versions without tagged fields.
+        ApiKey::Produce => response.len().saturating_sub(size_of::<i32>()),
+        // The field after the error code.
+        ApiKey::OffsetDelete => size_of::<i16>(),
+        _ => 0,
+    };
+    let field = response.get(field_offset..).unwrap_or_default();
+    let millis = field.first_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes));
     Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(MAX_THROTTLE)
+}
+
+/// Whether this version of a response has a throttle time at a fixed place.
+fn has_throttle_time(api: ApiKey, version: i16) -> bool {
+    match api {
+        ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate | ApiKey::WriteTxnMarkers => false,
+        ApiKey::Metadata | ApiKey::OffsetCommit | ApiKey::OffsetFetch => version >= 3,
+        ApiKey::ListOffsets | ApiKey::CreateTopics => version >= 2,
+        ApiKey::Produce
+        | ApiKey::Fetch
+        | ApiKey::FindCoordinator
+        | ApiKey::DescribeGroups
+        | ApiKey::ListGroups
+        | ApiKey::DeleteTopics => version >= 1,
+        _ => version >= 0,
+    }
 }
 
 #[cfg(test)]

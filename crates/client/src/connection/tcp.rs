@@ -18,7 +18,7 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 /// Whether a connection to an address may be opened. It gets resolved addresses, so that no host name can bypass it.
 pub type AddressFilter = fn(IpAddr) -> bool;
 
-/// The allowed addresses of `host:port`. Fails if it has only others.
+/// The allowed addresses of `host:port`. Fails if the filter refuses all of its addresses.
 pub(super) async fn resolve(server: &str, is_allowed: AddressFilter) -> io::Result<Vec<SocketAddr>> {
     let (allowed, refused): (Vec<_>, Vec<_>) = lookup_host(server).await?.partition(|address| is_allowed(address.ip()));
     match refused.first() {
@@ -34,22 +34,26 @@ pub(super) async fn resolve(server: &str, is_allowed: AddressFilter) -> io::Resu
 pub(super) async fn connect(server: &str, is_allowed: AddressFilter) -> io::Result<TcpStream> {
     let mut addresses = resolve(server, is_allowed).await?.into_iter();
     let mut attempts = FuturesUnordered::new();
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
 
     loop {
         if let Some(address) = addresses.next() {
             attempts.push(TcpStream::connect(address));
         }
-        match timeout(ATTEMPT_DELAY, attempts.next()).await {
-            Ok(Some(Ok(socket))) => {
+        let Ok(finished_attempt) = timeout(ATTEMPT_DELAY, attempts.next()).await else {
+            // The running attempts are slow, so the next address joins them.
+            continue;
+        };
+
+        match finished_attempt {
+            Some(Ok(socket)) => {
                 socket.set_nodelay(true)?;
                 SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
                 return Ok(socket);
             }
-            Ok(Some(Err(error))) => failure = error,
-            Ok(None) => return Err(failure),
-            // The attempts are slow, so the next address joins them.
-            Err(_) => {}
+            Some(Err(error)) => last_error = error,
+            // No attempt is running, and no address is left.
+            None => return Err(last_error),
         }
     }
 }

@@ -25,15 +25,22 @@ pub struct TlsCredentials {
 
 /// The authorities that this machine trusts, as PEM text.
 pub fn system_authorities() -> Option<String> {
-    let mut usable = RootCertStore::empty();
-    let mut found = rustls_native_certs::load_native_certs().certs;
-    found.retain(|certificate| usable.add(certificate.clone()).is_ok());
-    if found.is_empty() { None } else { Some(pem::certificate_text(&found)) }
+    // The store only serves to find out which certificates rustls accepts.
+    let mut trial_store = RootCertStore::empty();
+    let mut usable_certificates = Vec::new();
+    for certificate in rustls_native_certs::load_native_certs().certs {
+        let result = trial_store.add(certificate.clone());
+        if result.is_ok() {
+            usable_certificates.push(certificate);
+        }
+    }
+
+    if usable_certificates.is_empty() { None } else { Some(pem::certificate_text(&usable_certificates)) }
 }
 
 fn tls_error(error: rustls::Error) -> String {
     let mut reason = error.to_string();
-    // rustls has no variant for it.
+    // rustls has no variant for this error, so it is recognized by its text.
     if reason.contains("UnsupportedCertVersion") {
         reason = "the client certificate is X.509 version 1; sign it again with \
                   `openssl x509 -req -extfile <(echo extendedKeyUsage=clientAuth)`"
@@ -45,7 +52,10 @@ fn tls_error(error: rustls::Error) -> String {
 impl TlsCredentials {
     /// Fails if a certificate or the key cannot be used, or the two do not belong together.
     pub fn check(&self) -> crate::Result<()> {
-        self.client_config().map(drop).map_err(crate::Error::Settings)
+        match self.client_config() {
+            Ok(_) => Ok(()),
+            Err(reason) => Err(crate::Error::Settings(reason)),
+        }
     }
 
     pub(super) fn client_config(&self) -> Result<ClientConfig, String> {

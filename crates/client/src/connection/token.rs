@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 /// The fraction of its lifetime after which a token is renewed. It is below [`super::USABLE_LIFETIME`], so a connection
 /// that is replaced gets a new token.
 const RENEW_AFTER: f64 = 0.8;
-/// A token is kept no longer, even if its issuer says that it is valid for longer.
+/// The longest time for which a token is kept, whatever lifetime its issuer reports.
 const MAX_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Debug)]
@@ -56,9 +56,10 @@ impl TokenLogin {
     /// Fetches nothing yet. Fails if an extension cannot be sent.
     pub fn new(source: impl TokenSource + 'static, extensions: BTreeMap<String, String>) -> Result<Self> {
         for (name, value) in &extensions {
-            let is_name = !name.is_empty() && name != "auth" && name.bytes().all(|byte| byte.is_ascii_alphabetic());
-            let is_value = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
-            if !is_name || !is_value {
+            let is_valid_name =
+                !name.is_empty() && name != "auth" && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+            let is_valid_value = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+            if !is_valid_name || !is_valid_value {
                 return Err(Error::Settings(format!(
                     "The SASL extension {name:?} needs a name of ASCII letters other than \"auth\", and a value of \
                      printable ASCII."
@@ -99,7 +100,8 @@ impl TokenLogin {
 
     async fn fetch(&self) -> Result<Token> {
         let token = self.source.fetch().await?;
-        // Other characters could add fields to the message.
+
+        // Allow only printable ASCII: a `\x01` in the token would add fields to the login message.
         let text = token.value.expose();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Error::Settings("The token is empty, or is not one word of printable ASCII.".to_owned()));
@@ -107,9 +109,12 @@ impl TokenLogin {
         Ok(token)
     }
 
-    /// Forgets a token that a server has refused.
+    /// Forgets a token that a server has refused, unless another caller has already replaced it.
     pub(super) async fn discard(&self, token: &Secret) {
-        self.cached.lock().await.take_if(|cached| cached.value == *token);
+        let mut cache = self.cached.lock().await;
+        if cache.as_ref().is_some_and(|cached_token| cached_token.value == *token) {
+            *cache = None;
+        }
     }
 
     /// The client's first message in RFC 7628: the GS2 header `n,,`, then `key=value` fields that are separated by `\x01`.

@@ -23,7 +23,7 @@ pub(crate) struct TokenFile(PathBuf);
 
 impl TokenFile {
     pub(crate) fn new(path: PathBuf) -> Result<Self> {
-        // Every other message would name the path, and so show the token.
+        // Catch a token that was given in place of a path. The error for a missing file would quote it.
         if path.to_string_lossy().starts_with(JWT_START) {
             return Err(Error::Settings("The SASL setting token_file holds a token: give a file's path.".to_owned()));
         }
@@ -34,10 +34,14 @@ impl TokenFile {
 impl TokenSource for TokenFile {
     fn fetch(&self) -> BoxFuture<'_, Result<Token>> {
         Box::pin(async move {
-            let path = self.0.clone();
-            let read = tokio::task::spawn_blocking(move || text::read(&path)).await;
-            let text = read.map_err(std::io::Error::other).flatten();
-            let text = text.map_err(|error| no_token(format!("the file {}", self.0.display()), error.to_string()))?;
+            let Self(path) = self;
+            let owned_path = path.clone();
+            let task_result = tokio::task::spawn_blocking(move || text::read(&owned_path)).await;
+            let read_result = task_result.map_err(std::io::Error::other).flatten();
+            let text =
+                read_result.map_err(|error| no_token(format!("the file {}", path.display()), error.to_string()))?;
+
+            // A token with a lifetime of zero is not reused.
             Ok(Token { value: text.trim().into(), lifetime: Duration::ZERO })
         })
     }
@@ -56,6 +60,7 @@ impl TokenSource for TokenCommand {
     }
 }
 
+/// Tokens of the identity that a cloud gives this program.
 #[derive(Debug)]
 pub(crate) struct CloudTokens {
     pub(crate) identity: CloudIdentity,
@@ -80,6 +85,7 @@ pub(super) fn no_token(origin: impl Into<String>, reason: impl ToString) -> Erro
     Error::Credential { what: "token", origin: origin.into(), reason: reason.to_string() }
 }
 
+/// Makes a token with the lifetime that its text states, or with a lifetime of zero if it states none.
 fn with_lifetime(text: &Secret) -> Token {
     let value = text.expose().trim();
     Token { value: value.into(), lifetime: remaining_lifetime(value, SystemClock.now_ms()).unwrap_or_default() }
@@ -93,6 +99,7 @@ pub fn remaining_lifetime(token: &str, now_ms: i64) -> Option<Duration> {
         exp: f64,
     }
 
+    // The token is `header.claims.signature`, and `exp` is in seconds since 1970.
     let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let Claims { exp } = serde_json::from_slice(&claims).ok()?;
     Duration::try_from_secs_f64(exp - now_ms as f64 / 1000.0).ok()

@@ -18,45 +18,46 @@ const ANY: &str = "*";
 const CLUSTER: &str = "kafka-cluster";
 
 pub async fn export_acls(admin: &Admin) -> Result<ExportFile> {
-    let mut page = ExportFile::new(FILE, "the ACLs");
+    let mut export = ExportFile::new(FILE, "the ACLs");
     let listed = admin.list_acls_of_all_kinds(&AclFilter::default()).await;
-    let Some((acls, unknown)) = page.value_or_note("the ACLs", listed)? else { return Ok(page) };
+    let Some((acls, unknown)) = export.value_or_note("the ACLs", listed)? else { return Ok(export) };
 
     for acl in &unknown {
-        page.left_out.push(format!("an ACL of a kind that the provider does not support: {acl}."));
+        export.left_out.push(format!("an ACL of a kind that the provider does not support: {acl}."));
     }
-    fill(&mut page, acls);
-    Ok(page)
+    fill(&mut export, acls);
+    Ok(export)
 }
 
-fn fill(page: &mut ExportFile, acls: Vec<Acl>) {
+/// Adds one resource for each scope (all parts of an ACL but the operation), or a note if it cannot be exported.
+fn fill(export: &mut ExportFile, acls: Vec<Acl>) {
     let mut scopes: BTreeMap<AclScope, BTreeSet<AclOperation>> = BTreeMap::new();
     for acl in acls {
         scopes.entry(AclScope::from(&acl)).or_default().insert(acl.operation);
     }
 
-    let mut supported = BTreeMap::new();
+    let mut supported_scopes = BTreeMap::new();
     for (scope, operations) in scopes {
         if let Some(problem) = export_problem(&scope) {
-            page.left_out.push(format!("ACLs of {:?} on {:?}: {problem}.", scope.principal, scope.resource_name));
+            export.left_out.push(format!("ACLs of {:?} on {:?}: {problem}.", scope.principal, scope.resource_name));
         } else {
-            supported.insert(scope, operations);
+            supported_scopes.insert(scope, operations);
         }
     }
 
-    let texts: Vec<_> = supported.keys().map(label_text).collect();
-    for ((scope, operations), label) in supported.into_iter().zip(labels(&texts)) {
+    let label_texts: Vec<_> = supported_scopes.keys().map(label_text).collect();
+    for ((scope, operations), label) in supported_scopes.into_iter().zip(labels(&label_texts)) {
         let id = scope.import_id(&operations);
         let block = HclBlock::resource(KIND, &label, attributes(scope, &operations));
-        page.blocks.push(ExportedResource { kind: KIND, label, id, block });
+        export.blocks.push(ExportedResource { kind: KIND, label, id, block });
     }
 }
 
 /// Why the provider does not support ACLs with this scope.
 fn export_problem(scope: &AclScope) -> Option<&'static str> {
     let AclScope { principal, resource_name, host, .. } = scope;
-    let named = principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty());
-    if !named {
+    let has_type_and_name = principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty());
+    if !has_type_and_name {
         Some("the principal has no type and name")
     } else if resource_name.is_empty() || host.is_empty() {
         Some("the name or the host is empty")
@@ -93,9 +94,9 @@ fn attributes(scope: AclScope, operations: &BTreeSet<AclOperation>) -> Vec<(&'st
 
 /// Text for the resource's label: `alice topic orders`, `everyone deny group app prefixed`.
 fn label_text(scope: &AclScope) -> String {
-    let name = |name: &str, all: &str| if name == ANY { all.to_owned() } else { name.to_owned() };
     let mut words = match scope.principal.split_once(':') {
-        Some(("User", user)) => vec![name(user, "everyone")],
+        Some(("User", ANY)) => vec!["everyone".to_owned()],
+        Some(("User", user)) => vec![user.to_owned()],
         _ => vec![scope.principal.clone()],
     };
     if scope.host != ANY {
@@ -118,7 +119,8 @@ fn label_text(scope: &AclScope) -> String {
 
     // There is only one cluster, so its name is omitted.
     if scope.resource_type != AclResourceType::Cluster {
-        words.push(name(&scope.resource_name, "any"));
+        let name = if scope.resource_name == ANY { "any" } else { &scope.resource_name };
+        words.push(name.to_owned());
     }
     if scope.pattern_type == AclPatternType::Prefixed {
         words.push("prefixed".to_owned());

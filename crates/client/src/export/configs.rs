@@ -8,33 +8,34 @@ use crate::admin::{ConfigEntry, ConfigResource, ConfigSource, DESCRIBE_BATCH_SIZ
 use crate::{Admin, Result};
 
 pub async fn export_configs(admin: &Admin) -> Result<ExportFile> {
-    let mut page =
+    let mut export =
         ExportFile::new("configs.tf", "the configs that were set at run time for all brokers and for groups");
     let groups = admin.list_configured_groups().await;
-    let groups = page.value_or_note("the configs of groups", groups)?.unwrap_or_default();
+    let groups = export.value_or_note("the configs of groups", groups)?.unwrap_or_default();
 
-    let mut labels = labels(&groups).into_iter();
-    let mut all: Vec<_> = groups.into_iter().map(ConfigResource::Group).collect();
-    all.push(ConfigResource::Broker(None));
+    let mut group_labels = labels(&groups).into_iter();
+    let mut resources: Vec<_> = groups.into_iter().map(ConfigResource::Group).collect();
+    let all_brokers = ConfigResource::Broker(None);
+    resources.push(all_brokers);
 
-    for resources in all.chunks(DESCRIBE_BATCH_SIZE) {
-        let mut described = admin.describe_config_values(resources).await?;
-        // The labels are in the order of the request.
-        described.sort_by_key(|(resource, _)| resources.iter().position(|asked| asked == resource));
+    for batch in resources.chunks(DESCRIBE_BATCH_SIZE) {
+        let mut configs = admin.describe_config_values(batch).await?;
+        // Put the response into the order of the request, so that each group meets its own label.
+        configs.sort_by_key(|(resource, _)| batch.iter().position(|requested| requested == resource));
 
-        for (resource, entries) in described {
-            let group_label = if matches!(resource, ConfigResource::Group(_)) { labels.next() } else { None };
-            if let Some(entries) = page.value_or_note(&format!("the configs of {resource}"), entries)? {
-                add_resource(&mut page, &resource, group_label, entries);
+        for (resource, entries) in configs {
+            let group_label = if matches!(resource, ConfigResource::Group(_)) { group_labels.next() } else { None };
+            if let Some(entries) = export.value_or_note(&format!("the configs of {resource}"), entries)? {
+                add_resource(&mut export, &resource, group_label, entries);
             }
         }
     }
-    Ok(page)
+    Ok(export)
 }
 
-/// Adds the resource for a group or for all brokers, if it has configs of its own.
+/// Adds the resource for a group or for all brokers, if it has configs of its own. Only a group has a `group_label`.
 fn add_resource(
-    page: &mut ExportFile,
+    export: &mut ExportFile,
     resource: &ConfigResource,
     group_label: Option<String>,
     entries: Vec<ConfigEntry>,
@@ -44,9 +45,9 @@ fn add_resource(
         _ => ("lockgate_cluster_config", ConfigSource::AllBrokers, "cluster"),
     };
 
-    let config = own_configs(resource, source, entries, &mut page.left_out);
+    let config = own_configs(resource, source, entries, &mut export.left_out);
     if !is_nfc(id) {
-        page.left_out.push(format!("the configs of {resource}: Terraform would change the name (NFC)."));
+        export.left_out.push(format!("the configs of {resource}: Terraform would change the name (NFC)."));
         return;
     }
     if config.is_empty() {
@@ -61,5 +62,5 @@ fn add_resource(
 
     let label = group_label.unwrap_or_else(|| id.to_owned());
     let block = HclBlock::resource(kind, &label, attributes);
-    page.blocks.push(ExportedResource { kind, label, id: id.to_owned(), block });
+    export.blocks.push(ExportedResource { kind, label, id: id.to_owned(), block });
 }

@@ -28,27 +28,28 @@ variable "mirror_client_keys" {
 "#;
 
 pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
-    let mut page = ExportFile::new("mirrors.tf", "the mirrors that still read their sources");
+    let mut export = ExportFile::new("mirrors.tf", "the mirrors that still read their sources");
     if !admin.is_lockgate().await? {
-        return Ok(page);
+        return Ok(export);
     }
 
     let mut resources = Vec::new();
-    for mirror in page.value_or_note("the mirrors", admin.list_mirrors().await)?.unwrap_or_default() {
+    for mirror in export.value_or_note("the mirrors", admin.list_mirrors().await)?.unwrap_or_default() {
         if matches!(mirror.state, MirrorState::Mirroring | MirrorState::Paused) {
             resources.push((mirror.name.clone(), attributes(&mirror)));
         } else {
             let state = mirror.state.name();
-            page.left_out.push(format!("mirror {}: it is {state}, and a new one would copy again.", mirror.name));
+            export.left_out.push(format!("mirror {}: it is {state}, and a new one would copy again.", mirror.name));
         }
     }
 
-    page.preamble = Some(PREAMBLE);
-    page.add_resources("lockgate_mirror", resources, &["topics", "tls", "deletion_protection"]);
-    for mirror in &mut page.blocks {
+    export.preamble = Some(PREAMBLE);
+    let kept_when_empty = ["topics", "tls", "deletion_protection"];
+    export.add_resources("lockgate_mirror", resources, &kept_when_empty);
+    for mirror in &mut export.blocks {
         add_secrets(&mut mirror.block.attributes, &mirror.id);
     }
-    Ok(page)
+    Ok(export)
 }
 
 /// The mirror's settings under the provider's names. Attributes that are null are not written.
@@ -66,7 +67,7 @@ fn attributes(MirrorStatus { name, spec, .. }: &MirrorStatus) -> Value {
     if let Some(sasl) = &source.sasl {
         let login = &mut attributes["source"]["sasl"];
         login["token_endpoint_ca_pem"] = login["token_endpoint_ca_certificate"].take();
-        // An import has no value for the provider's default.
+        // Omit the provider's default, to match the imported state, which has no value for it.
         let default_mechanism = if sasl.token_endpoint.is_some() { "OAUTHBEARER" } else { "SCRAM-SHA-512" };
         if sasl.mechanism == default_mechanism {
             login["mechanism"] = Value::Null;
@@ -80,6 +81,7 @@ fn rfc3339(time_ms: i64) -> Option<String> {
     time.format(&Rfc3339).ok()
 }
 
+/// Adds the password to `source.sasl` and the client key to `source.tls`, as lookups in the variables of [`PREAMBLE`].
 fn add_secrets(attributes: &mut [(String, HclExpression)], mirror: &str) {
     for (name, value) in attributes {
         let HclExpression::Object(inner) = value else { continue };

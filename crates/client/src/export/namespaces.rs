@@ -7,16 +7,17 @@ use crate::admin::NamespaceRequest;
 use crate::{Admin, Result};
 
 pub async fn export_namespaces(admin: &Admin) -> Result<ExportFile> {
-    let mut page = ExportFile::new("namespaces.tf", "the namespaces that the user may describe");
+    let mut export = ExportFile::new("namespaces.tf", "the namespaces that the user may describe");
     if !admin.is_lockgate().await? {
-        return Ok(page);
+        return Ok(export);
     }
 
-    let listed = admin.namespaces(&NamespaceRequest::List { prefix: None, with_violations: false }).await;
-    let listed = page.value_or_note("the namespaces", listed)?.unwrap_or_default();
+    let response = admin.namespaces(&NamespaceRequest::List { prefix: None, with_violations: false }).await;
+    let statuses = export.value_or_note("the namespaces", response)?.unwrap_or_default();
 
-    // The resource's attributes have the names of the fields.
-    let resources = listed.iter().map(|status| (status.namespace.prefix.clone(), json!(status.namespace)));
-    page.add_resources("lockgate_namespace", resources.collect(), &["owners"]);
-    Ok(page)
+    // A namespace's JSON serves as it is, because the resource's attributes have the names of its fields.
+    let resources = statuses.iter().map(|status| (status.namespace.prefix.clone(), json!(status.namespace)));
+    let kept_when_empty = ["owners"];
+    export.add_resources("lockgate_namespace", resources.collect(), &kept_when_empty);
+    Ok(export)
 }

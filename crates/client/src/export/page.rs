@@ -28,7 +28,9 @@ pub struct ExportFile {
 
 /// A resource with its import id.
 pub struct ExportedResource {
+    /// The resource type, such as `lockgate_topic`.
     pub kind: &'static str,
+    /// The resource's name in Terraform's address `kind.label`.
     pub label: String,
     pub id: String,
     pub block: HclBlock,
@@ -59,15 +61,21 @@ impl ExportFile {
         Self { file, about, left_out: Vec::new(), preamble: None, blocks: Vec::new(), attachments: Vec::new() }
     }
 
-    /// Adds resources by their ids and attributes. It omits values that are empty or false, except those named in `kept`.
-    pub(super) fn add_resources(&mut self, kind: &'static str, resources: Vec<(String, Value)>, kept: &[&str]) {
+    /// Adds resources by their import ids and attributes. It omits values that are empty or false, except those named in
+    /// `kept_when_empty`.
+    pub(super) fn add_resources(
+        &mut self,
+        kind: &'static str,
+        resources: Vec<(String, Value)>,
+        kept_when_empty: &[&str],
+    ) {
         let ids: Vec<_> = resources.iter().map(|(id, _)| id.clone()).collect();
         for ((id, attributes), label) in resources.into_iter().zip(labels(&ids)) {
             // Terraform normalizes all strings to Unicode's form NFC, so it cannot manage an object with other strings.
-            match expression(&attributes, kept) {
-                HclExpression::Object(mut ordered) if is_nfc(&attributes.to_string()) => {
-                    ordered.sort_by_key(|(name, value)| AttributeOrder::of(name, value));
-                    let block = HclBlock { attributes: ordered, ..HclBlock::resource(kind, &label, Vec::new()) };
+            match expression(&attributes, kept_when_empty) {
+                HclExpression::Object(mut hcl_attributes) if is_nfc(&attributes.to_string()) => {
+                    hcl_attributes.sort_by_key(|(name, value)| AttributeOrder::of(name, value));
+                    let block = HclBlock { attributes: hcl_attributes, ..HclBlock::resource(kind, &label, Vec::new()) };
                     self.blocks.push(ExportedResource { kind, label, id, block });
                 }
                 _ => self.left_out.push(format!("{id}: Terraform would change a text (NFC).")),
@@ -77,8 +85,8 @@ impl ExportFile {
 
     /// Unwraps the result of a request. If the user may not read the value or the cluster does not support it, adds a note
     /// and returns `None`. Other errors end the export, which would be incomplete.
-    pub(super) fn value_or_note<T>(&mut self, what: &str, asked: Result<T>) -> Result<Option<T>> {
-        match asked {
+    pub(super) fn value_or_note<T>(&mut self, what: &str, result: Result<T>) -> Result<Option<T>> {
+        match result {
             Ok(value) => Ok(Some(value)),
             Err(error) if may_be_omitted(&error) => {
                 self.left_out.push(format!("{what}: {error}"));
@@ -89,27 +97,33 @@ impl ExportFile {
     }
 }
 
-fn expression(value: &Value, kept: &[&str]) -> HclExpression {
+/// Converts JSON to HCL.
+fn expression(value: &Value, kept_when_empty: &[&str]) -> HclExpression {
     match value {
         Value::String(text) => HclExpression::Text(text.clone()),
         Value::Array(texts) => HclExpression::Texts(texts.iter().filter_map(Value::as_str).map(Into::into).collect()),
         Value::Object(entries) => {
-            let attributes = entries.iter().filter_map(|(name, value)| attribute(name, value, kept));
+            let attributes = entries.iter().filter_map(|(name, value)| attribute(name, value, kept_when_empty));
             HclExpression::Object(attributes.collect())
         }
         _ => HclExpression::Bare(value.to_string()),
     }
 }
 
-/// Converts an entry of an object. Returns `None` if it is null, or empty and not named in `kept`.
-fn attribute(name: &str, value: &Value, kept: &[&str]) -> Option<(String, HclExpression)> {
-    let expression = expression(value, kept);
+/// Converts an entry of an object. Returns `None` if it is null, or empty and not named in `kept_when_empty`.
+fn attribute(name: &str, value: &Value, kept_when_empty: &[&str]) -> Option<(String, HclExpression)> {
+    if value.is_null() {
+        return None;
+    }
+
+    let expression = expression(value, kept_when_empty);
     let is_empty = match &expression {
         HclExpression::Object(attributes) => attributes.is_empty(),
         HclExpression::Texts(texts) => texts.is_empty(),
+        // An empty string is written like any other, except for a mirror's `topic_prefix`, where it means no prefix.
         _ => value == false || (value == "" && name == "topic_prefix"),
     };
-    if value.is_null() || (is_empty && !kept.contains(&name)) {
+    if is_empty && !kept_when_empty.contains(&name) {
         return None;
     }
 

@@ -33,21 +33,29 @@ const RATES: [(&str, RateRange); 5] = [
 ];
 
 pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
-    let mut page = ExportFile::new(FILE, "the quotas");
+    let mut export = ExportFile::new(FILE, "the quotas");
     let strict = false;
     let listed = admin.list_quotas(&QuotaEntity::default(), strict).await;
-    let Some(quotas) = page.value_or_note("the quotas", listed)? else { return Ok(page) };
-    fill(&mut page, quotas);
-    Ok(page)
+    let Some(quotas) = export.value_or_note("the quotas", listed)? else { return Ok(export) };
+    fill(&mut export, quotas);
+    Ok(export)
 }
 
-fn fill(page: &mut ExportFile, quotas: Vec<Quota>) {
-    let quotas: Vec<_> = quotas.into_iter().filter(|quota| is_supported(quota, &mut page.left_out)).collect();
-    let texts: Vec<_> = quotas.iter().map(|quota| label_text(&quota.entity)).collect();
-    for (quota, label) in quotas.into_iter().zip(labels(&texts)) {
+/// Adds a resource for each quota that the provider supports, and notes about the rest.
+fn fill(export: &mut ExportFile, quotas: Vec<Quota>) {
+    let mut supported_quotas = Vec::new();
+    for quota in quotas {
+        let may_export = is_supported(&quota, &mut export.left_out);
+        if may_export {
+            supported_quotas.push(quota);
+        }
+    }
+
+    let label_texts: Vec<_> = supported_quotas.iter().map(|quota| label_text(&quota.entity)).collect();
+    for (quota, label) in supported_quotas.into_iter().zip(labels(&label_texts)) {
         let id = import_id(&quota.entity);
         let block = HclBlock::resource(KIND, &label, attributes(&quota));
-        page.blocks.push(ExportedResource { kind: KIND, label, id, block });
+        export.blocks.push(ExportedResource { kind: KIND, label, id, block });
     }
 }
 
@@ -81,9 +89,8 @@ fn text(name: &QuotaName) -> &str {
     }
 }
 
-/// Whether the provider supports the quota. Adds notes about what it does not support.
-fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
-    let entity = &quota.entity;
+/// Why the provider does not support this entity. `None` if it does.
+fn entity_problem(entity: &QuotaEntity) -> Option<&'static str> {
     for EntityPart { attribute, name, .. } in parts(entity) {
         let QuotaName::Named(name) = name else { continue };
         let problem = if name == DEFAULT {
@@ -97,6 +104,16 @@ fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
         } else {
             continue;
         };
+        return Some(problem);
+    }
+    None
+}
+
+/// Whether the provider supports a quota's entity and at least one of its rates. Adds a note to `left_out` for each
+/// thing that it does not support.
+fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
+    let entity = &quota.entity;
+    if let Some(problem) = entity_problem(entity) {
         left_out.push(format!("the quota of {entity}: {problem}."));
         return false;
     }
@@ -108,7 +125,7 @@ fn is_supported(quota: &Quota, left_out: &mut Vec<String>) -> bool {
             left_out.push(format!("{key} = {rate} of the quota of {entity}: {problem}."));
             continue;
         };
-        // An import includes all rates that the provider supports, so an invalid value prevents it.
+        // An import reads every rate that the provider knows, so one invalid value rules out the whole quota.
         if !is_valid_rate(*rate, *range) {
             left_out.push(format!("the quota of {entity}: the provider does not accept {key} = {rate}."));
             return false;

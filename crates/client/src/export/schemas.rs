@@ -12,36 +12,49 @@ use super::page::{ExportFile, ExportedResource};
 use crate::Result;
 
 const KIND: &str = "lockgate_schema";
+/// In place of a subject, this names the settings of the whole registry.
+const WHOLE_REGISTRY: &str = "";
+
+/// The labels of the exported resources, by subject and version.
+type LabelsByVersion<'a> = HashMap<(&'a str, i32), &'a str>;
 
 /// `None` if the cluster has no registry.
 pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
-    let subjects = match registry.subjects(false).await {
+    let include_deleted = false;
+    let subjects = match registry.subjects(include_deleted).await {
         Err(Error::Unsupported { .. } | Error::Registry(RegistryError { error_code: RegistryError::OFF, .. })) => {
             return Ok(None);
         }
         subjects => subjects?,
     };
 
-    let mut page = ExportFile::new("schemas.tf", "the latest versions of the subjects that the user may read");
-    if let Some(level) = registry.compatibility("").await?
+    let mut export = ExportFile::new("schemas.tf", "the latest versions of the subjects that the user may read");
+    if let Some(level) = registry.compatibility(WHOLE_REGISTRY).await?
         && level != CompatibilityLevel::default()
     {
-        page.left_out
+        export
+            .left_out
             .push(format!("the compatibility level of the whole registry, {}; set it with PUT /config.", level.name()));
     }
 
     let mut schemas = Vec::new();
     for (subject, label) in subjects.iter().zip(labels(&subjects)) {
-        match optional(registry.version(subject, None).await)? {
+        let latest_version = None;
+        match optional(registry.version(subject, latest_version).await)? {
             Some(schema) if is_nfc(subject) && is_nfc(&schema.definition.schema) => schemas.push((schema, label)),
-            Some(_) => page.left_out.push(format!("subject {subject}: Terraform would change its name or text (NFC).")),
+            Some(_) => {
+                export.left_out.push(format!("subject {subject}: Terraform would change its name or text (NFC)."))
+            }
             // It was deleted after the list was read.
             None => {}
         }
     }
 
-    let exported =
-        schemas.iter().map(|(schema, label)| ((schema.subject.as_str(), schema.version), label.as_str())).collect();
+    let mut labels_by_version = LabelsByVersion::new();
+    for (schema, label) in &schemas {
+        labels_by_version.insert((schema.subject.as_str(), schema.version), label.as_str());
+    }
+
     for (RegisteredSchema { subject, definition, .. }, label) in &schemas {
         let file = format!("schemas/{label}.{}", definition.schema_type.extension());
         let mut attributes = vec![
@@ -54,20 +67,21 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
         }
         if !definition.references.is_empty() {
             let references: Vec<_> =
-                definition.references.iter().map(|reference| reference_object(reference, &exported)).collect();
+                definition.references.iter().map(|reference| reference_object(reference, &labels_by_version)).collect();
             attributes.push(("references", HclExpression::Bare(format!("[{}]", references.join(", ")))));
         }
 
         let block = HclBlock::resource(KIND, label, attributes);
-        page.blocks.push(ExportedResource { kind: KIND, label: label.clone(), id: subject.clone(), block });
-        page.attachments.push((file, definition.schema.clone()));
+        export.blocks.push(ExportedResource { kind: KIND, label: label.clone(), id: subject.clone(), block });
+        export.attachments.push((file, definition.schema.clone()));
     }
-    Ok(Some(page))
+    Ok(Some(export))
 }
 
-/// Names the resource of the referenced version if there is one, so that Terraform creates that first.
-fn reference_object(reference: &SchemaReference, exported: &HashMap<(&str, i32), &str>) -> String {
-    let version = match exported.get(&(reference.subject.as_str(), reference.version)) {
+/// A reference as an HCL object. If the referenced version is exported too, the object takes the version from that
+/// resource, so that Terraform creates it first.
+fn reference_object(reference: &SchemaReference, labels_by_version: &LabelsByVersion<'_>) -> String {
+    let version = match labels_by_version.get(&(reference.subject.as_str(), reference.version)) {
         Some(label) => format!("{KIND}.{label}.version"),
         None => reference.version.to_string(),
     };

@@ -19,41 +19,42 @@ const SCHEMAS_TOPIC: &str = "_schemas";
 type Configs = BTreeMap<String, Vec<ConfigEntry>>;
 
 pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
-    let mut page =
+    let mut export =
         ExportFile::new(FILE, "the topics that the user may describe, with the configs that are set on them");
     let listed = admin.list_topics().await;
-    let Some(topics) = page.value_or_note("the topics", listed)? else { return Ok(page) };
+    let Some(topics) = export.value_or_note("the topics", listed)? else { return Ok(export) };
 
     let (internal, mut topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| topic.internal);
     if !internal.is_empty() {
         let names: Vec<_> = internal.into_iter().map(|topic| topic.name).collect();
-        page.left_out.push(format!("internal topics, which every cluster creates itself: {}.", names.join(", ")));
+        export.left_out.push(format!("internal topics, which every cluster creates itself: {}.", names.join(", ")));
     }
     if let Some(index) = topics.iter().position(|topic| topic.name == SCHEMAS_TOPIC) {
         topics.remove(index);
-        page.left_out.push(format!("topic {SCHEMAS_TOPIC}, which belongs to the schema registry."));
+        export.left_out.push(format!("topic {SCHEMAS_TOPIC}, which belongs to the schema registry."));
     }
 
-    let configs = describe_configs(admin, &topics, &mut page).await?;
-    page.left_out.extend(file_defaults(&configs));
-    fill(&mut page, topics, configs);
-    Ok(page)
+    let configs = describe_configs(admin, &topics, &mut export).await?;
+    export.left_out.extend(file_defaults(&configs));
+    fill(&mut export, topics, configs);
+    Ok(export)
 }
 
 /// Notes about the cleanup that topics inherit from the brokers' config files, and would not have in another cluster.
 fn file_defaults(configs: &Configs) -> Vec<String> {
-    let mut topics = BTreeMap::<_, usize>::new();
+    let mut topic_counts = BTreeMap::<_, usize>::new();
     for entry in configs.values().flatten() {
         let is_exported = matches!(entry.source, ConfigSource::Topic | ConfigSource::AllBrokers);
         let changes_cleanup =
             CLEANUP_CONFIGS.iter().any(|(name, default)| *name == entry.name && !entry.has_value(default));
         if changes_cleanup && !is_exported {
-            *topics.entry((&entry.name, entry.value.as_deref().unwrap_or_default())).or_default() += 1;
+            let value = entry.value.as_deref().unwrap_or_default();
+            *topic_counts.entry((&entry.name, value)).or_default() += 1;
         }
     }
 
     let mut notes = Vec::new();
-    for ((name, value), count) in topics {
+    for ((name, value), count) in topic_counts {
         notes.push(format!(
             "{name}={value}, which {count} topics inherit from the brokers' config; set log.{name} in another cluster."
         ));
@@ -61,17 +62,18 @@ fn file_defaults(configs: &Configs) -> Vec<String> {
     notes
 }
 
-async fn describe_configs(admin: &Admin, topics: &[Topic], page: &mut ExportFile) -> Result<Configs> {
+/// Reads the topics' configs. A topic whose configs may not be read gets an empty list and a note. A deleted one is omitted.
+async fn describe_configs(admin: &Admin, topics: &[Topic], export: &mut ExportFile) -> Result<Configs> {
     let mut configs = Configs::new();
-    for some in topics.chunks(DESCRIBE_BATCH_SIZE) {
-        let resources: Vec<_> = some.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
+    for batch in topics.chunks(DESCRIBE_BATCH_SIZE) {
+        let resources: Vec<_> = batch.iter().map(|topic| ConfigResource::Topic(topic.name.clone())).collect();
         for (resource, described) in admin.describe_config_values(&resources).await? {
             let ConfigResource::Topic(name) = &resource else { continue };
             match described {
                 // The topic was deleted after the list was read.
                 Err(error) if error.is_not_found() => {}
                 described => {
-                    let entries = page.value_or_note(&format!("the configs of {resource}"), described)?;
+                    let entries = export.value_or_note(&format!("the configs of {resource}"), described)?;
                     configs.insert(name.clone(), entries.unwrap_or_default());
                 }
             }
@@ -80,14 +82,15 @@ async fn describe_configs(admin: &Admin, topics: &[Topic], page: &mut ExportFile
     Ok(configs)
 }
 
-fn fill(page: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
+/// Adds a resource for each topic. A topic that `configs` lacks has been deleted, and is skipped.
+fn fill(export: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
     topics.retain(|topic| configs.contains_key(&topic.name));
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
 
     for (topic, label) in topics.into_iter().zip(labels(&names)) {
         let entries = configs.remove(&topic.name).unwrap_or_default();
         let config =
-            own_configs(&ConfigResource::Topic(topic.name.clone()), ConfigSource::Topic, entries, &mut page.left_out);
+            own_configs(&ConfigResource::Topic(topic.name.clone()), ConfigSource::Topic, entries, &mut export.left_out);
 
         let mut attributes = vec![
             ("name", HclExpression::Text(topic.name.clone())),
@@ -99,20 +102,21 @@ fn fill(page: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
         }
 
         let block = HclBlock::resource(KIND, &label, attributes);
-        page.blocks.push(ExportedResource { kind: KIND, label, id: topic.name, block });
+        export.blocks.push(ExportedResource { kind: KIND, label, id: topic.name, block });
     }
 }
 
-/// The configs that are set on the resource itself, and so have this source.
+/// The configs that are set on the resource itself, which are those with this `source`. Adds a note to `left_out` for each
+/// one that cannot be exported.
 pub(super) fn own_configs(
     resource: &ConfigResource,
     source: ConfigSource,
     entries: Vec<ConfigEntry>,
     left_out: &mut Vec<String>,
 ) -> Vec<(String, HclExpression)> {
-    let own = entries.into_iter().filter(|entry| entry.source == source && !entry.read_only);
+    let own_entries = entries.into_iter().filter(|entry| entry.source == source && !entry.read_only);
     let mut settings = Vec::new();
-    for ConfigEntry { name, value, .. } in own {
+    for ConfigEntry { name, value, .. } in own_entries {
         match value {
             Some(value) if is_nfc(&value) => settings.push((quoted(&name), HclExpression::Text(value))),
             Some(_) => left_out.push(format!("{name} of {resource}: Terraform would change the value (NFC).")),

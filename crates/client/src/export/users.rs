@@ -30,14 +30,15 @@ struct UserCredentials {
     user: String,
     mechanisms: BTreeSet<ScramMechanism>,
     iterations: i32,
-    /// Whether these are all credentials of the user.
+    /// Whether the resource stands for the whole user. Otherwise it has one mechanism, which its label and import id name.
     complete: bool,
 }
 
 pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
-    let mut page = ExportFile::new(FILE, "the users that log in with a SCRAM password");
-    let described = admin.describe_users(None).await;
-    let Some(users) = page.value_or_note("the users", described)? else { return Ok(page) };
+    let mut export = ExportFile::new(FILE, "the users that log in with a SCRAM password");
+    let all_users = None;
+    let response = admin.describe_users(all_users).await;
+    let Some(users) = export.value_or_note("the users", response)? else { return Ok(export) };
 
     let (built_in, users): (Vec<_>, Vec<_>) = if admin.is_lockgate().await? {
         users.into_iter().partition(|(user, _)| FIRST_USERS.contains(&user.as_str()))
@@ -46,31 +47,32 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     };
     if !built_in.is_empty() {
         let names = built_in.into_iter().map(|(user, _)| user).collect::<Vec<_>>().join(" and ");
-        page.left_out.push(format!(
+        export.left_out.push(format!(
             "{names}: the cluster creates and needs these users itself, and Terraform would delete them along with this file."
         ));
     }
 
-    let mut known = Vec::new();
+    let mut readable_users = Vec::new();
     for (user, credentials) in users {
         // Without permission, Apache Kafka returns one error without a user name.
         let what = if user.is_empty() { "the users".to_owned() } else { format!("the user {user:?}") };
-        if let Some(credentials) = page.value_or_note(&what, credentials)? {
-            known.push((user, credentials));
+        if let Some(credentials) = export.value_or_note(&what, credentials)? {
+            readable_users.push((user, credentials));
         }
     }
-    fill(&mut page, known);
-    Ok(page)
+    fill(&mut export, readable_users);
+    Ok(export)
 }
 
-fn fill(page: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
-    page.preamble = Some(PREAMBLE);
+/// Adds the resources of each user, or a note if the user cannot be exported.
+fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
+    export.preamble = Some(PREAMBLE);
     let mut exported = Vec::new();
     for (user, credentials) in users {
         if is_nfc(&user) {
             exported.extend(group_credentials(&user, &credentials));
         } else {
-            page.left_out.push(format!("the user {user:?}: Terraform would change the name (NFC)."));
+            export.left_out.push(format!("the user {user:?}: Terraform would change the name (NFC)."));
         }
     }
 
@@ -78,11 +80,12 @@ fn fill(page: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
     for (credentials, label) in exported.into_iter().zip(labels(&texts)) {
         let id = import_id(&credentials);
         let block = HclBlock::resource(KIND, &label, attributes(credentials));
-        page.blocks.push(ExportedResource { kind: KIND, label, id, block });
+        export.blocks.push(ExportedResource { kind: KIND, label, id, block });
     }
 }
 
 impl UserCredentials {
+    /// `credentials` must not be empty, and must all have the same number of iterations.
     fn new(user: &str, credentials: &[ScramCredential], complete: bool) -> Self {
         Self {
             user: user.to_owned(),

@@ -157,8 +157,9 @@ impl SaslSettings {
 
         // If these settings name at most a user and a matching mechanism, the environment supplies all the rest.
         let other_settings = Self { mechanism: None, username: None, ..self.clone() };
+        let has_no_other_settings = other_settings == Self::default();
         let is_same_mechanism = self.mechanism.is_none_or(|own| own == env.mechanism());
-        if other_settings == Self::default() && is_same_mechanism {
+        if has_no_other_settings && is_same_mechanism {
             return Self { mechanism: self.mechanism.or(env.mechanism), username, ..env };
         }
 
@@ -166,6 +167,7 @@ impl SaslSettings {
         let takes_env_password = match self.mechanism() {
             // With a token endpoint, the environment's password is an OAuth client secret, which must not go to a broker.
             LoginMechanism::Password(_) => env.token_endpoint.is_none(),
+            // These mechanisms use a password only as the client secret for a token endpoint.
             LoginMechanism::OauthBearer | LoginMechanism::AwsMskIam | LoginMechanism::Gssapi => {
                 self.token_endpoint.is_some()
             }
@@ -310,6 +312,7 @@ impl SaslSettings {
     }
 }
 
+/// Fails if the setting `name` is set. The caller has found that `needed`, which that setting depends on, is missing.
 fn refuse_if_set<T>(value: &Option<T>, name: &str, needed: &str) -> Result<()> {
     if value.is_some() { Err(unused(name, needed)) } else { Ok(()) }
 }

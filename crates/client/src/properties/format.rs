@@ -35,17 +35,18 @@ pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String
             continue;
         }
 
-        let mut logical = line.to_owned();
-        while is_continued(&logical) {
-            logical.pop();
-            let Some((next, _)) = lines.next() else { break };
-            logical.push_str(next.trim_start_matches(BLANKS));
+        // A logical line is a line joined with its continuation lines, without the backslashes that announce them.
+        let mut logical_line = line.to_owned();
+        while is_continued(&logical_line) {
+            logical_line.pop();
+            let Some((next_line, _)) = lines.next() else { break };
+            logical_line.push_str(next_line.trim_start_matches(BLANKS));
         }
-        if logical.is_empty() {
+        if logical_line.is_empty() {
             continue;
         }
 
-        let (key, value) = split(&logical);
+        let (key, value) = split(&logical_line);
         // Java takes a line without a separator as a key without a value. Here that needs a dot, as Kafka's keys have.
         if value.is_none() && !key.contains('.') {
             return Err(format!("line {number} is not of the form key=value"));
@@ -55,12 +56,15 @@ pub(super) fn parse_pairs(text: &str) -> Result<BTreeMap<String, String>, String
             unescape(text)
                 .ok_or_else(|| format!("line {number} has a \\u without the four hexadecimal digits of a character"))
         };
-        // Kafka trims values, too.
-        pairs.insert(unescaped(key)?, unescaped(value.unwrap_or_default())?.trim().to_owned());
+        let key = unescaped(key)?;
+        let value = unescaped(value.unwrap_or_default())?;
+        // Java keeps blanks at the end of a value, but Kafka trims them.
+        pairs.insert(key, value.trim().to_owned());
     }
     Ok(pairs)
 }
 
+/// The key and the value of a line with one of librdkafka's keys. `None` for any other line.
 fn parse_literal(line: &str) -> Option<(&str, &str)> {
     let (key, value) = line.split_once('=')?;
     if LIBRDKAFKA_KEYS.contains(&key.trim()) { Some((key.trim(), value.trim())) } else { None }

@@ -9,21 +9,22 @@ pub(super) fn parse_options(jaas: &str) -> Result<BTreeMap<&str, String>, &'stat
     let mut rest = jaas.trim_start();
     while !rest.is_empty() && !rest.starts_with(';') {
         let end = rest.find(|letter: char| letter.is_whitespace() || matches!(letter, '=' | ';')).unwrap_or(rest.len());
-        let (name, after) = rest.split_at(end);
-        let after = after.trim_start();
+        let (name, after_name) = rest.split_at(end);
+        let after_name = after_name.trim_start();
 
-        let Some(value) = after.strip_prefix('=') else {
-            // The module's class and `required` come first.
+        let Some(after_equals) = after_name.strip_prefix('=') else {
+            // Words without `=` are skipped before the first option: they are the module's class and `required`. After an
+            // option, such a word is the rest of a value that needed quotes.
             if !options.is_empty() || name.is_empty() {
                 return Err("has a value that contains a space or quote: put the value between double quotes");
             }
-            rest = after;
+            rest = after_name;
             continue;
         };
 
-        let (value, after) = parse_value(value.trim_start())?;
+        let (value, after_value) = parse_value(after_equals.trim_start())?;
         options.insert(name, value);
-        rest = after.trim_start();
+        rest = after_value.trim_start();
     }
     Ok(options)
 }

@@ -1,4 +1,7 @@
 //! Reads and writes the connection settings in the `client.properties` of Java clients and the config files of librdkafka.
+//!
+//! Reading a setting *takes* its key out of `UnreadKeys`. The keys that remain at the end are reported as unused. Where a
+//! setting has two keys, the first is Java's and the second librdkafka's.
 
 mod format;
 mod jaas;
@@ -40,17 +43,17 @@ pub struct Properties {
 pub fn load(path: &Path) -> Result<Properties> {
     const WHAT: &str = "properties file";
     let text = text::read_java(path).map_err(|error| Error::of_file(WHAT, path, &error))?;
-    let mut read =
+    let mut properties =
         parse(&text).map_err(|reason| Error::Unusable { what: WHAT, place: path.display().to_string(), reason })?;
 
-    if let Some(tls) = &mut read.settings.tls
+    if let Some(tls) = &mut properties.settings.tls
         && tls.ca_pem.is_none()
         && tls.ca_file.is_none()
     {
         // Without a CA, the system's authorities are trusted, as in Java and librdkafka.
         tls.ca_pem = system_authorities();
     }
-    Ok(read)
+    Ok(properties)
 }
 
 /// Parses the text of a file. Errors never quote a secret.
@@ -85,7 +88,7 @@ pub fn parse(text: &str) -> Result<Properties, String> {
 }
 
 fn tls_settings(keys: &mut UnreadKeys) -> Result<TlsSettings, String> {
-    // Host names are always verified, so this setting is not reported as unused.
+    // Host names are always verified. Take the key that asks for this, so that it is not reported as unused.
     keys.take_if("ssl.endpoint.identification.algorithm", "https");
 
     let trust_store = pem_store(keys, "ssl.truststore", "keytool -list -rfc -keystore STORE > ca.pem")?;
@@ -164,6 +167,7 @@ impl UnreadKeys {
         has_value
     }
 
+    /// Lists the remaining keys for a message. `None` if there are none.
     fn unused(self) -> Option<String> {
         // The end of a password that was broken into two lines looks like a key, too. So only Kafka's own names are shown.
         let (names, others): (Vec<_>, Vec<_>) = self.0.into_keys().partition(|key| is_kafka_key(key));
@@ -179,10 +183,10 @@ impl UnreadKeys {
 }
 
 fn is_kafka_key(key: &str) -> bool {
-    let plain =
+    let has_key_characters =
         key.bytes().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || b".-_".contains(&letter));
     let first_word = key.split('.').next().unwrap_or_default();
-    plain && key.len() <= MAX_SHOWN_KEY_BYTES && KEY_PREFIXES.split(' ').any(|word| word == first_word)
+    has_key_characters && key.len() <= MAX_SHOWN_KEY_BYTES && KEY_PREFIXES.split(' ').any(|word| word == first_word)
 }
 
 /// Cuts a key after a word such as `password`. In a line without a separator, the secret becomes a part of the key.

@@ -11,6 +11,7 @@ impl ErrorContext<'_> {
         let what = self.operation.to_owned();
 
         match error {
+            // krafka uses `Auth` both for a refused login and for a failed TLS handshake.
             KrafkaError::Auth { message, source: None } if self.user.is_some() => {
                 self.authentication_error(login_failure_reason(message))
             }
@@ -18,7 +19,7 @@ impl ErrorContext<'_> {
             KrafkaError::Network(io) if io.to_string().contains("alert") => tls_error(server, &io.to_string()),
             KrafkaError::Network(io) => Error::Connection { what, server, reason: io.to_string() },
             KrafkaError::Timeout { .. } => Error::Timeout { what, server, after: self.timeout },
-            // krafka drops the broker's message, which names the mirror.
+            // krafka drops the broker's message with the cause, so name both likely causes.
             KrafkaError::Broker { code: code @ krafka::error::ErrorCode::PolicyViolation, .. } => {
                 let message = format!(
                     "refused while {what}; if a mirror fills the topic, promote it first; or {NAMESPACE_LIMIT}"

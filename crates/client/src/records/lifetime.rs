@@ -1,6 +1,6 @@
-//! Tells a krafka client when the login that this process has made for it expires.
+//! Tells krafka, the library of producers and consumers, when a login expires that the local proxy has made in its place.
 //!
-//! Only a SASL exchange can carry that time, so krafka makes one with this process, with a dummy password. It then
+//! Only a SASL exchange can carry that time, so krafka makes one with the proxy, with a dummy password. krafka then
 //! replaces the connection in time, and loses no request.
 
 use std::io;
@@ -18,17 +18,19 @@ const MAX_REQUEST: u32 = 1 << 10;
 /// Every request has an API key, a version and a correlation id (bytes).
 const MIN_REQUEST: u32 = 8;
 
-/// The security settings of such a client.
+/// krafka's security settings when the proxy logs in for it: no TLS, and the dummy password.
 pub(crate) fn relayed_security() -> AuthConfig {
     AuthConfig::sasl_plain("relay", "relay")
 }
 
+/// Accepts krafka's dummy login, and reports the lifetime of the real one. In the protocol, 0 means no limit.
 pub(super) async fn tell_lifetime(client: &mut TcpStream, lifetime: Option<Duration>) -> io::Result<()> {
     let millis = lifetime.map_or(0, |lifetime| i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX));
     respond(client, &SaslHandshakeResponse::default()).await?;
     respond(client, &SaslAuthenticateResponse::default().with_session_lifetime_ms(millis)).await
 }
 
+/// Reads one request, and sends `response` whatever its body says.
 async fn respond<R: Encodable + HeaderVersion>(client: &mut TcpStream, response: &R) -> io::Result<()> {
     let length = client.read_u32().await?;
     if !(MIN_REQUEST..=MAX_REQUEST).contains(&length) {

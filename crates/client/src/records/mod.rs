@@ -43,8 +43,8 @@ impl Admin {
             return Ok(None);
         }
 
-        let started = self.shared.socks.get_or_try_init(|| SocksServer::start(profile.clone())).await;
-        started.map(Some).map_err(|error| Error::Failed {
+        let server = self.shared.socks.get_or_try_init(|| SocksServer::start(profile.clone())).await;
+        server.map(Some).map_err(|error| Error::Failed {
             what: "opening a port of this machine for the connections to brokers".to_owned(),
             reason: error.to_string(),
         })
@@ -52,12 +52,12 @@ impl Admin {
 
     /// Converts an error of krafka's clients; `operation` was being done.
     pub fn krafka_error(&self, operation: &str, error: &KrafkaError) -> Error {
-        let is_connection = matches!(
+        let is_connection_error = matches!(
             error,
             KrafkaError::Network(_) | KrafkaError::Timeout { .. } | KrafkaError::DeliveryTimeout { .. }
         );
-        // The proxy knows why a connection failed, but cannot tell krafka.
-        if is_connection
+        // Prefer the proxy's error: it knows why a connection failed, but cannot tell krafka.
+        if is_connection_error
             && let Some(socks) = self.shared.socks.get()
             && let Some(failure) = socks.last_failure()
         {
@@ -73,7 +73,7 @@ impl Admin {
 }
 
 impl Profile {
-    /// The security settings of the attempt for krafka's producers and consumers.
+    /// The security settings for krafka's producers and consumers. `attempt` is the index of the login to use.
     pub(crate) fn security(&self, attempt: usize) -> AuthConfig {
         if self.relayed_login().is_some() {
             return relayed_security();

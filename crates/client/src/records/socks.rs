@@ -2,6 +2,9 @@
 //!
 //! krafka, the library of producers and consumers, cannot be given an open socket, but it can use a proxy. This proxy gives
 //! it SSH tunnels and *relayed logins*, for which the proxy does TLS and SASL with the broker in krafka's place.
+//!
+//! A client logs in to the proxy and names a broker. The proxy connects to that broker, replies, and then copies bytes in
+//! both directions.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -27,7 +30,7 @@ const USERNAME: &str = "lockgate";
 const PASSWORD_LETTERS: usize = 32;
 /// The limit for a client's first messages. It is on the same machine.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
-/// The size of an SSH packet (bytes).
+/// The size of the copy buffer for each direction, which is that of an SSH packet (bytes).
 const BUFFER: usize = 32 << 10;
 
 const SOCKS_VERSION: u8 = 5;
@@ -55,7 +58,9 @@ enum SocksReply {
 pub(crate) struct SocksServer {
     address: SocketAddr,
     password: Secret,
+    /// The task that accepts clients.
     accepting: JoinHandle<()>,
+    /// The error of the latest connection to a broker. `None` if that connection succeeded.
     failure: Arc<Mutex<Option<Error>>>,
 }
 
@@ -74,7 +79,7 @@ impl SocksServer {
         ProxyConfig::with_credentials(self.address.to_string(), USERNAME, self.password.expose())
     }
 
-    /// Why the last connection failed, unless one has succeeded since. SOCKS has only a number for that.
+    /// Why the last connection failed, unless one has succeeded since. The SOCKS reply gives the client only a code.
     pub(crate) fn last_failure(&self) -> Option<Error> {
         self.failure.lock().expect("the lock is not poisoned").clone()
     }
@@ -117,38 +122,42 @@ async fn accept_clients(listener: TcpListener, tunnel: SocksTunnel) {
 impl SocksTunnel {
     async fn serve(&self, mut client: TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
-        let Some(server) = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await?? else {
-            return Ok(());
-        };
+        let request = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await??;
+        let Some(server) = request else { return Ok(()) };
 
+        let connection = self.connect_to_broker(&server).await;
+        *self.failure.lock().expect("the lock is not poisoned") = connection.as_ref().err().cloned();
+
+        match connection {
+            Ok(OpenSocket { socket: mut broker, lifetime }) => {
+                reply(&mut client, SocksReply::Succeeded).await?;
+                if self.profile.relayed_login().is_some() {
+                    timeout(GREETING_TIMEOUT, tell_lifetime(&mut client, lifetime)).await??;
+                }
+                copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER, BUFFER).await?;
+                Ok(())
+            }
+            Err(Error::Unreachable { .. }) => reply(&mut client, SocksReply::HostUnreachable).await,
+            Err(_) => reply(&mut client, SocksReply::GeneralFailure).await,
+        }
+    }
+
+    async fn connect_to_broker(&self, server: &str) -> Result<OpenSocket, Error> {
+        let first_login = 0;
+        let mut settings = self.profile.connection_settings(first_login);
         // Unless the login is relayed, krafka does TLS and SASL itself.
-        let mut settings = self.profile.connection_settings(0);
-        let is_relayed = self.profile.relayed_login().is_some();
-        if !is_relayed {
+        if self.profile.relayed_login().is_none() {
             settings.tls = None;
             settings.login = None;
         }
 
         let context = ErrorContext {
-            server: &server,
+            server,
             operation: "the connection",
-            user: self.profile.user(0),
+            user: self.profile.user(first_login),
             timeout: settings.connect_timeout,
         };
-        let connected = open_socket(&server, settings).await.map_err(|error| context.connection_error(error));
-        *self.failure.lock().expect("the lock is not poisoned") = connected.as_ref().err().cloned();
-
-        match connected {
-            Ok(OpenSocket { socket: mut broker, lifetime }) => {
-                reply(&mut client, SocksReply::Succeeded).await?;
-                if is_relayed {
-                    timeout(GREETING_TIMEOUT, tell_lifetime(&mut client, lifetime)).await??;
-                }
-                copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER, BUFFER).await.map(drop)
-            }
-            Err(Error::Unreachable { .. }) => reply(&mut client, SocksReply::HostUnreachable).await,
-            Err(_) => reply(&mut client, SocksReply::GeneralFailure).await,
-        }
+        open_socket(server, settings).await.map_err(|error| context.connection_error(error))
     }
 }
 
@@ -161,7 +170,8 @@ async fn read_request(
     if client.read_u8().await? != SOCKS_VERSION {
         return Err(invalid("a greeting of another protocol"));
     }
-    if !read_bytes(client).await?.contains(&PASSWORD_METHOD) {
+    let methods = read_bytes(client).await?;
+    if !methods.contains(&PASSWORD_METHOD) {
         client.write_all(&[SOCKS_VERSION, NO_METHOD]).await?;
         return Ok(None);
     }

@@ -86,7 +86,7 @@ fn escaped(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-/// The path of a subject. An empty name would turn it into another route.
+/// The path of a subject below `route`. An empty name is refused, because the path would then be another route.
 fn path(route: &str, subject: &str) -> Result<String> {
     if subject.is_empty() {
         Err(Error::Settings("The name of the subject is empty.".to_owned()))
@@ -223,15 +223,18 @@ impl Registry {
             Some(level) => json!({"compatibility": level}),
             // The API deletes only a whole config. It returns that config, so the other settings can be put back.
             None => {
-                let mut others: Map<_, _> = optional(self.call("DELETE", &path, None).await)?.unwrap_or_default();
-                others.remove("compatibilityLevel");
-                if others.is_empty() {
+                let deleted_config = optional(self.call("DELETE", &path, None).await)?;
+                let mut other_settings: Map<_, _> = deleted_config.unwrap_or_default();
+                other_settings.remove("compatibilityLevel");
+                if other_settings.is_empty() {
                     return Ok(());
                 }
-                others.into()
+                other_settings.into()
             }
         };
-        self.call::<Value>("PUT", &path, Some(config)).await.map(drop)
+
+        self.call::<Value>("PUT", &path, Some(config)).await?;
+        Ok(())
     }
 
     /// A warning if a version is not the latest one of its subject.

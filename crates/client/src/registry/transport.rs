@@ -41,6 +41,7 @@ impl Transport {
     pub(super) async fn send(&self, method: &str, target: &str, body: String) -> Result<(u16, Bytes)> {
         match self {
             Self::Broker(admin) => {
+                // The broker's answer is the HTTP status in two bytes, followed by the body.
                 let mut field = admin.query_registry(format!("{method} {target} {body}").into()).await?;
                 let status = field.try_get_u16().unwrap_or_default();
                 Ok((status, field))

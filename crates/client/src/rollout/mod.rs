@@ -59,6 +59,7 @@ impl fmt::Display for Timeout {
     }
 }
 
+/// Why [`wait`] has failed. `missing` is a sentence about what the cluster still lacks to reach the target.
 #[derive(Debug, thiserror::Error)]
 pub enum RolloutError {
     /// The status cannot be read, and waiting does not help.
@@ -113,6 +114,7 @@ struct Report {
 }
 
 impl Progress {
+    /// Updates the best numbers, and the time if one of them has improved.
     fn observe(&mut self, target: &Target, status: &ClusterStatus) {
         let outdated = target.outdated(status).count();
         let current = status.brokers.len() - outdated;
@@ -124,7 +126,8 @@ impl Progress {
     }
 }
 
-/// Returns the first status in which the target is reached.
+/// Polls the cluster, and returns the first status in which the target is reached. After any other status, it looks for
+/// a failed start that ends the rollout, checks the timeout, and tells the user what it waits for.
 pub async fn wait(
     cluster: &mut impl Observed,
     target: &Target,
@@ -137,6 +140,7 @@ pub async fn wait(
     let mut last_report: Option<Report> = None;
 
     loop {
+        // A sentence about why the target is not reached yet.
         let missing = match cluster.status().await {
             Ok(status) => {
                 let Some(missing) = target.missing(&status) else { return Ok(status) };
@@ -144,7 +148,7 @@ pub async fn wait(
                 last_status = Some(status);
                 missing
             }
-            // Once the cluster has answered, the settings are right, and an error may come from a broker that stops.
+            // After a first status, every error is retried: the settings are right, and a broker may just be stopping.
             Err(error) if error.is_transient() || last_status.is_some() => error.to_string(),
             Err(error) => return Err(error.into()),
         };

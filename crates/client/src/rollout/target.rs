@@ -1,4 +1,7 @@
 //! Compares a cluster's status with what its brokers should run.
+//!
+//! A *version* is a release of Lockgate, and a *revision* identifies a broker's settings. A broker is *outdated* if either
+//! differs from the target's. An *incarnation* is one run of a broker's process.
 
 use std::collections::BTreeSet;
 
@@ -30,15 +33,15 @@ pub enum WithoutRevision {
 impl Target {
     /// The brokers that still have to be replaced, draining ones included.
     pub fn outdated<'a>(&'a self, status: &'a ClusterStatus) -> impl Iterator<Item = &'a BrokerStatus> {
-        let is_reported = self.is_revision_running(status);
+        let is_revision_running = self.is_revision_running(status);
         status.brokers.iter().filter(move |broker| {
             let has_version = self.version.as_ref().is_none_or(|version| *version == broker.release);
-            !has_version || !self.has_revision(broker, is_reported)
+            !has_version || !self.has_revision(broker, is_revision_running)
         })
     }
 
-    /// Whether the broker counts as running the target's revision. `is_reported` says that some broker reports it.
-    fn has_revision(&self, broker: &BrokerStatus, is_reported: bool) -> bool {
+    /// Whether the broker counts as running the target's revision.
+    fn has_revision(&self, broker: &BrokerStatus, is_revision_running: bool) -> bool {
         if self.revision.is_none() {
             return true;
         }
@@ -49,7 +52,7 @@ impl Target {
         match &self.without_revision {
             WithoutRevision::Outdated => false,
             // New brokers evidently report their revision, so a broker without one is old.
-            WithoutRevision::CurrentExcept(_) if is_reported => false,
+            WithoutRevision::CurrentExcept(_) if is_revision_running => false,
             WithoutRevision::CurrentExcept(old_incarnations) => match &broker.incarnation {
                 Some(incarnation) => !old_incarnations.contains(incarnation),
                 None => true,
@@ -71,7 +74,8 @@ impl Target {
 
     /// Why the target is not reached, as a sentence; `None` if it is.
     pub fn missing(&self, status: &ClusterStatus) -> Option<String> {
-        // This reason comes first: a user who stopped that journal member to continue the rollout would lose records.
+        // A journal member is a broker that holds a shard's unflushed writes. Report it before the outdated brokers, or
+        // the user might stop it to continue the rollout, and lose those writes.
         if let Some(reason) = awaited_running_member(status) {
             return Some(reason);
         }
@@ -84,10 +88,10 @@ impl Target {
             return Some(format!("{count} of {all} brokers do not run {wanted}: {}.", outdated.join(", ")));
         }
 
-        let accepting = accepting(status);
-        let wanted = self.brokers;
-        if accepting < wanted {
-            let mut reason = format!("{accepting} brokers accept shards, but {wanted} are required.");
+        let accepting_brokers = accepting(status);
+        let required_brokers = self.brokers;
+        if accepting_brokers < required_brokers {
+            let mut reason = format!("{accepting_brokers} brokers accept shards, but {required_brokers} are required.");
             for broker in status.brokers.iter().filter(|broker| has_wrong_clock(broker)) {
                 reason += &format!(" Broker {} has a wrong clock ({:+} s).", broker.id, broker.clock_ahead_ms / 1_000);
             }
@@ -102,6 +106,7 @@ impl Target {
         self.outdated(status).next().is_some() || accepting(status) < self.brokers
     }
 
+    /// Whether the target has a revision, and some broker reports it.
     pub(super) fn is_revision_running(&self, status: &ClusterStatus) -> bool {
         self.revision.is_some() && status.brokers.iter().any(|broker| broker.revision == self.revision)
     }
@@ -146,6 +151,6 @@ fn balance_problem(status: &ClusterStatus) -> Option<String> {
     if status.balancer.as_ref().is_some_and(|balancer| balancer.bucket_is_slow) {
         return Some("the bucket is slow, so no shard moves for balance.".to_owned());
     }
-    // A controller of an earlier release does not report a slow bucket.
+    // A slow bucket is still a possible cause, because a controller of an earlier release does not report one.
     Some("a broker sends no heartbeats, a slow bucket holds moves back, or shard moves are pending.".to_owned())
 }

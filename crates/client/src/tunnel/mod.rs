@@ -56,6 +56,7 @@ impl SshTunnel {
             private_key_file,
             passphrase: settings.passphrase.or(env.settings.passphrase),
             host_key: match settings.host_key {
+                // `KnownHosts` is the default, so `own` has not chosen a host key.
                 HostKeyPolicy::KnownHosts if is_same_host => env.settings.host_key,
                 own => own,
             },
@@ -65,12 +66,13 @@ impl SshTunnel {
         Self { address: address.or(env.address), settings }.checked().map(Some)
     }
 
+    /// Returns the tunnel unchanged, unless its private key is given in a wrong way.
     fn checked(self) -> Result<Self> {
         let file = self.settings.private_key_file.as_ref();
         let problem = if self.settings.private_key.is_some() && file.is_some() {
             "The SSH private key is given both as text and as a file; keep one."
         } else if file.is_some_and(|file| file.to_string_lossy().contains("-----BEGIN")) {
-            // Messages name the path, and would show the key.
+            // Refuse this now, because the error for a missing file would quote the path, and so the key.
             "The setting for the file of the SSH private key holds the key itself: put the file's path there, or use \
              the setting that takes the text."
         } else {

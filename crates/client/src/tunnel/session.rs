@@ -103,13 +103,17 @@ impl SharedSshSession {
         Ok(session)
     }
 
-    async fn forget(&self, lost: &Arc<SshSession>) {
+    /// Drops a lost session, unless another caller has already replaced it.
+    async fn forget(&self, lost_session: &Arc<SshSession>) {
         let mut current = self.shared.current.lock().await;
-        current.take_if(|session| Arc::ptr_eq(session, lost));
+        if current.as_ref().is_some_and(|session| Arc::ptr_eq(session, lost_session)) {
+            *current = None;
+        }
     }
 }
 
 impl SessionState {
+    /// The settings for a new session. Under the default policy, they also trust the key of the cluster's own jump host.
     /// The jump host may have been replaced since the last connection, so its key is read each time.
     async fn settings(&self) -> SshSettings {
         let mut settings = self.settings.clone();

@@ -20,32 +20,40 @@ const PRINCIPAL_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
 /// The OID of names like `service@host`, 1.2.840.113554.1.2.1.4.
 const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
+// Major statuses.
 const COMPLETE: u32 = 0;
 const CONTINUE_NEEDED: u32 = 1;
+
+/// The usage of a client's credential: it initiates security contexts.
 const INITIATE: c_int = 1;
+
+// The kinds of status that `gss_display_status` explains.
 const MAJOR_STATUS: c_int = 1;
 const MINOR_STATUS: c_int = 2;
+
 const MUTUAL_FLAG: u32 = 2;
 const SEQUENCE_FLAG: u32 = 8;
 const INTEGRITY_FLAG: u32 = 32;
 /// The flags that RFC 4752 asks for. Credentials are not delegated.
 const FLAGS: u32 = MUTUAL_FLAG | SEQUENCE_FLAG | INTEGRITY_FLAG;
+
 const DEFAULT_LIFETIME: u32 = 0;
 const NO_ENCRYPTION: c_int = 0;
 const DEFAULT_PROTECTION: u32 = 0;
 
+/// An opaque pointer to a name, a credential or a context in the library. Null stands for none, or for the default.
 type Handle = *mut c_void;
-type Release = unsafe extern "C" fn(*mut u32, *mut Handle) -> u32;
+type Release = unsafe extern "C" fn(minor: *mut u32, handle: *mut Handle) -> u32;
 type AcquireFromStore = unsafe extern "C" fn(
-    *mut u32,
-    Handle,
-    u32,
-    *const OidSet,
-    c_int,
-    *const Store,
-    *mut Handle,
-    *mut Handle,
-    *mut u32,
+    minor: *mut u32,
+    name: Handle,
+    lifetime: u32,
+    mechanisms: *const OidSet,
+    usage: c_int,
+    store: *const Store,
+    credential: *mut Handle,
+    actual_mechanisms: *mut Handle,
+    actual_lifetime: *mut u32,
 ) -> u32;
 
 #[repr(C)]
@@ -89,38 +97,71 @@ struct Store {
     elements: *const [*const c_char; 2],
 }
 
+/// The library's functions, by their names without `gss_`.
 pub(super) struct Library {
-    import_name: unsafe extern "C" fn(*mut u32, *const Buffer, *const Oid, *mut Handle) -> u32,
-    acquire_cred:
-        unsafe extern "C" fn(*mut u32, Handle, u32, *const OidSet, c_int, *mut Handle, *mut Handle, *mut u32) -> u32,
+    import_name: unsafe extern "C" fn(minor: *mut u32, text: *const Buffer, kind: *const Oid, name: *mut Handle) -> u32,
+    acquire_cred: unsafe extern "C" fn(
+        minor: *mut u32,
+        name: Handle,
+        lifetime: u32,
+        mechanisms: *const OidSet,
+        usage: c_int,
+        credential: *mut Handle,
+        actual_mechanisms: *mut Handle,
+        actual_lifetime: *mut u32,
+    ) -> u32,
     /// An extension of MIT's.
     acquire_cred_from: Option<AcquireFromStore>,
     init_sec_context: InitContext,
-    wrap: unsafe extern "C" fn(*mut u32, Handle, c_int, u32, *const Buffer, *mut c_int, *mut Buffer) -> u32,
-    unwrap: unsafe extern "C" fn(*mut u32, Handle, *const Buffer, *mut Buffer, *mut c_int, *mut u32) -> u32,
-    display_status: unsafe extern "C" fn(*mut u32, u32, c_int, *const Oid, *mut u32, *mut Buffer) -> u32,
-    delete_sec_context: unsafe extern "C" fn(*mut u32, *mut Handle, *mut Buffer) -> u32,
-    release_buffer: unsafe extern "C" fn(*mut u32, *mut Buffer) -> u32,
+    wrap: unsafe extern "C" fn(
+        minor: *mut u32,
+        context: Handle,
+        encrypt: c_int,
+        protection: u32,
+        input: *const Buffer,
+        was_encrypted: *mut c_int,
+        output: *mut Buffer,
+    ) -> u32,
+    unwrap: unsafe extern "C" fn(
+        minor: *mut u32,
+        context: Handle,
+        input: *const Buffer,
+        output: *mut Buffer,
+        was_encrypted: *mut c_int,
+        protection: *mut u32,
+    ) -> u32,
+    display_status: unsafe extern "C" fn(
+        minor: *mut u32,
+        status: u32,
+        kind: c_int,
+        mechanism: *const Oid,
+        message_context: *mut u32,
+        text: *mut Buffer,
+    ) -> u32,
+    delete_sec_context: unsafe extern "C" fn(minor: *mut u32, context: *mut Handle, output: *mut Buffer) -> u32,
+    release_buffer: unsafe extern "C" fn(minor: *mut u32, buffer: *mut Buffer) -> u32,
     release_name: Release,
     release_cred: Release,
 }
 
 type InitContext = unsafe extern "C" fn(
-    *mut u32,
-    Handle,
-    *mut Handle,
-    Handle,
-    *const Oid,
-    u32,
-    u32,
-    *const c_void,
-    *const Buffer,
-    *mut Handle,
-    *mut Buffer,
-    *mut u32,
-    *mut u32,
+    minor: *mut u32,
+    credential: Handle,
+    context: *mut Handle,
+    service: Handle,
+    mechanism: *const Oid,
+    flags: u32,
+    lifetime: u32,
+    channel_bindings: *const c_void,
+    input: *const Buffer,
+    actual_mechanism: *mut Handle,
+    output: *mut Buffer,
+    actual_flags: *mut u32,
+    actual_lifetime: *mut u32,
 ) -> u32;
 
+/// Looks up a function in the library.
+///
 /// # Safety
 /// `library` comes from `dlopen`, and `F` is the type of a pointer to the function `name`.
 unsafe fn function<F>(library: Handle, name: &CStr) -> Result<F, GssError> {
@@ -145,6 +186,7 @@ impl Library {
         }
     }
 
+    /// Loads the first of these libraries that can be opened.
     pub(super) fn load(names: &[&CStr]) -> Result<Self, GssError> {
         // In a statically linked program, `dlsym` does not even find `dlopen`. Loading the library there would bring in a
         // second glibc, and crash.
@@ -154,8 +196,8 @@ impl Library {
         }
 
         // SAFETY: the names end with a zero. The library is never unloaded, so its functions stay valid.
-        let mut opened = names.iter().map(|name| unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW) });
-        let library = opened.find(|library| !library.is_null()).ok_or(GssError::NoLibrary)?;
+        let mut handles = names.iter().map(|name| unsafe { libc::dlopen(name.as_ptr(), libc::RTLD_NOW) });
+        let library = handles.find(|handle| !handle.is_null()).ok_or(GssError::NoLibrary)?;
 
         // SAFETY: the fields have the types that RFC 2744 and MIT's gssapi_ext.h give these functions.
         unsafe {
@@ -199,7 +241,7 @@ impl Library {
         // SAFETY: all pointers are to locals, or null where that is allowed.
         unsafe { (self.display_status)(&mut 0, status, kind, null(), &mut 0, &mut text) };
 
-        // It may contain text of the KDC or the broker.
+        // Remove control characters, because the text may quote the KDC or the broker.
         let text = String::from_utf8_lossy(&self.take(text)).replace(char::is_control, " ");
         Err(GssError::Status { major, text: text.trim().to_owned() })
     }
@@ -228,6 +270,8 @@ impl Context {
     /// `service` is `name@host`. Without `client`, the principal is that of the ticket cache, or the first of the keytab.
     pub(super) fn new(service: &str, client: Option<&str>, keytab: Option<&Keytab>) -> Result<Self, GssError> {
         let library = Library::get()?;
+
+        // Start with null handles, so that `drop` releases those that were obtained if a later step fails.
         let none = null_mut();
         let mut this =
             Self { library, client: none, service: none, credential: none, context: none, is_established: false };
@@ -249,12 +293,13 @@ impl Context {
         self.library.check(major, minor).map(|()| name)
     }
 
+    /// Sets `self.credential`, from the keytab or else from the user's ticket cache.
     fn acquire_credential(&mut self, keytab: Option<&Keytab>) -> Result<(), GssError> {
         let mut minor = 0;
         let mechanism = Oid::of(KERBEROS);
         let mechanisms = OidSet { count: 1, elements: &mechanism };
         let client = self.client;
-        let out = &raw mut self.credential;
+        let credential_out = &raw mut self.credential;
 
         let major = match keytab {
             // SAFETY: all pointers are to values that outlive the call, or null where that is allowed.
@@ -265,7 +310,7 @@ impl Context {
                     DEFAULT_LIFETIME,
                     &mechanisms,
                     INITIATE,
-                    out,
+                    credential_out,
                     null_mut(),
                     null_mut(),
                 )
@@ -283,7 +328,7 @@ impl Context {
                         &mechanisms,
                         INITIATE,
                         &store,
-                        out,
+                        credential_out,
                         null_mut(),
                         null_mut(),
                     )

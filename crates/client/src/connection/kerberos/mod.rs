@@ -1,4 +1,7 @@
 //! GSSAPI (RFC 4752): Kerberos, with tickets that the system's library reads from a cache or gets with a keytab.
+//!
+//! A login has three steps. The client gets a ticket for the broker, which may need the KDC (the Kerberos server). Both
+//! sides then exchange tokens until the security context is established. Last, they agree to use no security layer.
 
 mod library;
 
@@ -72,19 +75,16 @@ impl KerberosLogin {
     pub(super) async fn start(&self, host: &str) -> Result<(KerberosExchange, Vec<u8>)> {
         let service = format!("{}@{host}", self.service_name);
         let principal = self.principal.clone();
-        let path = self.keytab.clone();
+        let keytab_path = self.keytab.clone();
 
         let kdc_guard = self.kdc.clone().lock_owned().await;
-        let started = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             // The thread owns the guard, so the lock stays held even if this future is cancelled.
             let _kdc_guard = kdc_guard;
-            let keytab = path.map(|path| keytab(&path, principal.as_deref())).transpose()?;
-            let mut context = Context::new(&service, principal.as_deref(), keytab.as_ref())?;
-            let first = context.step(&[])?;
-            Ok::<_, GssError>((KerberosExchange { context }, first))
+            KerberosExchange::start(&service, principal.as_deref(), keytab_path.as_deref())
         });
 
-        match started.await {
+        match task.await {
             Ok(result) => result.map_err(|reason| self.ticket_error(host, &reason)),
             Err(error) => Err(self.ticket_error(host, &GssError::Io(error.into()))),
         }
@@ -102,15 +102,24 @@ impl KerberosLogin {
 
 /// Names a keytab for the library. Its tickets stay in memory, so that the user's own cache is neither read nor changed.
 fn keytab(path: &Path, principal: Option<&str>) -> Result<Keytab, GssError> {
-    // The library reports a keytab that it cannot read as missing credentials.
+    // Check that the file can be read. The library would only report missing credentials, without the cause.
     std::fs::File::open(path)?;
 
-    let with_path = |start: &str| CString::new([start.as_bytes(), path.as_os_str().as_bytes()].concat());
+    let with_path = |prefix: &str| CString::new([prefix.as_bytes(), path.as_os_str().as_bytes()].concat());
     let cache = with_path(&format!("MEMORY:lockgate {} ", principal.unwrap_or_default()))?;
     Ok(Keytab { name: with_path("FILE:")?, cache })
 }
 
 impl KerberosExchange {
+    /// Gets a ticket for `service`, and returns the exchange with its first message. Blocks while it waits for the KDC.
+    fn start(service: &str, principal: Option<&str>, keytab_path: Option<&Path>) -> Result<(Self, Vec<u8>), GssError> {
+        let keytab = keytab_path.map(|path| keytab(path, principal)).transpose()?;
+        let mut context = Context::new(service, principal, keytab.as_ref())?;
+        let no_server_token = &[];
+        let first_message = context.step(no_server_token)?;
+        Ok((Self { context }, first_message))
+    }
+
     /// Answers the server's challenge. Fails if the server does not prove that it has the service's key.
     pub(super) fn respond(&mut self, challenge: &[u8]) -> Result<KerberosStep, GssError> {
         if !self.context.is_established() {
