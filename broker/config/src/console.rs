@@ -52,8 +52,8 @@ impl ConsoleSettings {
         Some(url)
     }
 
-    pub(super) fn check(&self, found: &mut ConfigProblems) {
-        found.require(
+    pub(super) fn check(&self, problems: &mut ConfigProblems) {
+        problems.require(
             self.public_url.is_none() || self.public_url().is_some(),
             "console.public_url",
             "must be like https://ops.example.com/kafka: with https (http only on loopback), without user and query, and \
@@ -61,7 +61,7 @@ impl ConsoleSettings {
         );
 
         if let Some(name) = &self.cluster_name {
-            found.require(
+            problems.require(
                 (1..=MAX_CLUSTER_NAME_CHARS).contains(&name.chars().count()) && !name.contains(char::is_control),
                 "console.cluster_name",
                 format!("must be one line of 1 to {MAX_CLUSTER_NAME_CHARS} characters"),

@@ -43,50 +43,67 @@ const CONFIDENTIAL: [&str; 3] = ["mirror_credentials", "oauthbearer", "issuers"]
 
 /// Names of the settings that differ (`limits.connections`). A list is one setting.
 pub fn changed_settings(one: &Config, other: &Config) -> Vec<String> {
-    let flat = |config| {
-        let mut settings = BTreeMap::new();
-        flatten("", serde_json::to_value(config).unwrap_or_default(), &mut settings);
-        settings
-    };
-    differing_names(&flat(one), &flat(other))
+    differing_names(&flatten_config(one), &flatten_config(other))
 }
 
 /// The cluster-wide settings that do not have their defaults, and all retention times. Lists and confidential text are
 /// replaced by checksums.
 pub fn cluster_wide_settings(config: &Config) -> BTreeMap<String, String> {
     let mut config = config.clone();
-    config.topic_defaults.retain(|name, value| topic_config::find(name).is_none_or(|known| known.default != value));
+    // A topic default that repeats the built-in value is no difference.
+    config
+        .topic_defaults
+        .retain(|name, value| topic_config::find(name).is_none_or(|definition| definition.default != value));
 
-    let own = flatten_with_lists(&config);
-    let mut names = differing_names(&own, &flatten_with_lists(&Config::default()));
+    let values = flatten_with_lists(&config);
+    let default_values = flatten_with_lists(&Config::default());
+    let mut names = differing_names(&values, &default_values);
     names.extend(Retention::ALL.map(|retention| retention.setting().to_owned()));
 
     let mut settings = BTreeMap::new();
     for name in names {
-        let is_within = |part: &&str| name == *part || name.split('.').next() == Some(*part);
-        if PER_BROKER.iter().any(is_within) || PER_BROKER_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
-            continue;
+        if !is_per_broker(&name) {
+            let text = reported_text(&name, values.get(&name));
+            settings.insert(name, text);
         }
-
-        let text = match own.get(&name) {
-            None => "(not set)".to_owned(),
-            Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
-            Some(Value::String(text)) if !CONFIDENTIAL.iter().any(is_within) => text.clone(),
-            Some(value) => {
-                let digest = Sha256::digest(value.to_string());
-                let start = digest.first_chunk().expect("a digest has 32 bytes");
-                format!("{CHECKSUM_PREFIX}{:016x}", u64::from_be_bytes(*start))
-            }
-        };
-        settings.insert(name, text);
     }
     settings
 }
 
-/// All settings by full name, with those of each listener under its name and of each issuer under its position.
-fn flatten_with_lists(config: &Config) -> BTreeMap<String, Value> {
+fn is_per_broker(name: &str) -> bool {
+    is_listed(name, &PER_BROKER) || PER_BROKER_ENDINGS.iter().any(|ending| name.ends_with(ending))
+}
+
+/// Whether the list has this setting, or its top-level section.
+fn is_listed(name: &str, list: &[&str]) -> bool {
+    let section = name.split('.').next().unwrap_or(name);
+    list.contains(&name) || list.contains(&section)
+}
+
+/// A setting's value as other brokers get to see it.
+fn reported_text(name: &str, value: Option<&Value>) -> String {
+    match value {
+        None => "(not set)".to_owned(),
+        Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
+        Some(Value::String(text)) if !is_listed(name, &CONFIDENTIAL) => text.clone(),
+        Some(list_or_secret) => {
+            let digest = Sha256::digest(list_or_secret.to_string());
+            let start = digest.first_chunk().expect("a digest has 32 bytes");
+            format!("{CHECKSUM_PREFIX}{:016x}", u64::from_be_bytes(*start))
+        }
+    }
+}
+
+/// All settings that have a value, by full name. A list is one setting.
+fn flatten_config(config: &Config) -> BTreeMap<String, Value> {
     let mut settings = BTreeMap::new();
     flatten("", serde_json::to_value(config).unwrap_or_default(), &mut settings);
+    settings
+}
+
+/// Like [`flatten_config`], but splits listeners and issuers into their settings: `listeners.NAME.bind`, `issuers.0.prefix`.
+fn flatten_with_lists(config: &Config) -> BTreeMap<String, Value> {
+    let mut settings = flatten_config(config);
 
     for list in ["listeners", "issuers"] {
         let Some(Value::Array(sections)) = settings.remove(list) else { continue };
@@ -98,6 +115,7 @@ fn flatten_with_lists(config: &Config) -> BTreeMap<String, Value> {
     settings
 }
 
+/// Adds `value` to `settings` under `name`. The keys of a section are added as `name.key`. The top level has an empty name.
 fn flatten(name: &str, value: Value, settings: &mut BTreeMap<String, Value>) {
     match value {
         Value::Null => {}

@@ -1,10 +1,13 @@
 //! Overrides settings of the config file with environment variables.
+//!
+//! A variable's name is a *path* of keys with `__` between them: `LOCKGATE_LISTENERS__0__BIND` sets the *full key*
+//! `listeners.0.bind`. The *schema* is a table with every setting and a sample value, which shows the setting's type.
 
 use std::ffi::OsString;
 
 use toml::{Table, Value};
 
-use super::load::{ANY_NAME, SettingOrigins, TOPIC_DEFAULTS, join, section_of_list, suggest_key};
+use super::load::{ExpectedEntry, SettingOrigins, TOPIC_DEFAULTS, expected_entry, join, suggest_key};
 
 /// Prefix of variables that override settings: `LOCKGATE_LIMITS__CONNECTIONS` is `limits.connections`.
 pub(super) const ENV_PREFIX: &str = "LOCKGATE_";
@@ -12,11 +15,11 @@ pub(super) const ENV_PREFIX: &str = "LOCKGATE_";
 /// their own.
 const COMMAND_LINE_CLUSTER: &str = "LOCKGATE_CLUSTER";
 
-/// Writes the variables into `table`, which has the content of the file. `settings` has all known keys.
+/// Writes the variables into `table`, which has the content of the file, and notes in `origin` which keys they have set.
 pub(super) fn apply_environment(
     table: &mut Table,
     env: impl IntoIterator<Item = (OsString, OsString)>,
-    settings: &Table,
+    schema: &Table,
     origin: &mut SettingOrigins,
     problems: &mut Vec<String>,
 ) {
@@ -31,13 +34,13 @@ pub(super) fn apply_environment(
     for (name, value) in variables {
         let path: Vec<String> = name[ENV_PREFIX.len()..].split("__").map(str::to_ascii_lowercase).collect();
         // The command line's variables have the same prefix, so an unknown name without a section is no error.
-        let is_unknown_without_section = path.len() == 1 && !settings.contains_key(&path[0]);
+        let is_unknown_without_section = path.len() == 1 && !schema.contains_key(&path[0]);
         if is_unknown_without_section || name == COMMAND_LINE_CLUSTER {
             continue;
         }
 
         let result = match value.into_string() {
-            Ok(value) => set_from_variable(table, settings, &path, &value),
+            Ok(value) => set_from_variable(table, schema, &path, &value),
             Err(_) => Err("is not UTF-8".to_owned()),
         };
         match result {
@@ -49,86 +52,97 @@ pub(super) fn apply_environment(
     }
 }
 
-/// Sets the value at `path`, such as `["listeners", "0", "bind"]`, in the file's `table`. `settings` has all known keys.
-/// Returns the full key.
-fn set_from_variable(
+/// Sets the value at `path`, such as `["listeners", "0", "bind"]`, in the file's `table`. Returns the full key.
+fn set_from_variable(table: &mut Table, schema: &Table, path: &[String], text: &str) -> Result<String, String> {
+    match path {
+        [] => Err("does not name a setting".to_owned()),
+        [section, name] if section == TOPIC_DEFAULTS => set_topic_default(table, name, text),
+        [sections @ .., name] => set_setting(table, schema, sections, name, text),
+    }
+}
+
+/// Sets a key of `[topic_defaults]`, and returns its full key. The variable has `_` in place of the dots in the config's name.
+fn set_topic_default(table: &mut Table, name: &str, text: &str) -> Result<String, String> {
+    let name = name.replace('_', ".");
+    let section = table.entry(TOPIC_DEFAULTS).or_insert_with(|| Value::Table(Table::new()));
+    let section = section.as_table_mut().ok_or("`topic_defaults` is not a section in the file")?;
+    section.insert(name.clone(), Value::String(text.to_owned()));
+    Ok(join(TOPIC_DEFAULTS, &name))
+}
+
+/// Sets the key `name` in the section that the path `sections` leads to, and returns its full key.
+fn set_setting(
     mut table: &mut Table,
-    mut settings: &Table,
-    path: &[String],
+    mut schema: &Table,
+    sections: &[String],
+    name: &str,
     text: &str,
 ) -> Result<String, String> {
-    if let [section, name] = path
-        && section == TOPIC_DEFAULTS
-    {
-        let name = name.replace('_', ".");
-        let section = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
-        let section = section.as_table_mut().ok_or("`topic_defaults` is not a section in the file")?;
-        section.insert(name.clone(), Value::String(text.to_owned()));
-        return Ok(join(TOPIC_DEFAULTS, &name));
-    }
-
-    let Some((last, sections)) = path.split_last() else {
-        return Err("does not name a setting".to_owned());
-    };
-
-    // `table` and `settings` descend together. Sections that the file lacks are created on the way.
+    // `table` and `schema` descend together, and `prefix` is their full key. Sections that the file lacks are created on the way.
     let mut prefix = String::new();
     let mut sections = sections.iter();
     while let Some(section) = sections.next() {
         let key = join(&prefix, section);
-        let unknown = || format!("`{key}` is not a section{}", suggest_key(&prefix, section, settings));
-        let known = settings.get(section).or_else(|| settings.get(ANY_NAME)).ok_or_else(unknown)?;
-
-        if let Some(inner) = known.as_table() {
-            let entry = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
-            table = entry.as_table_mut().ok_or_else(|| format!("`{key}` is not a section in the file"))?;
-            prefix = key;
-            settings = inner;
-        } else if let Some(inner) = section_of_list(known) {
-            let index = sections.next().and_then(|index| index.parse::<usize>().ok());
-            let index =
-                index.ok_or_else(|| format!("`{key}` must be followed by an index, as in {section}__0__name"))?;
-
-            let entry = table.entry(section).or_insert_with(|| Value::Array(Vec::new()));
-            let items = entry.as_array_mut().ok_or_else(|| format!("`{key}` is not a list in the file"))?;
-            if index == items.len() {
-                items.push(Value::Table(Table::new()));
+        match expected_entry(schema, section) {
+            ExpectedEntry::Section(section_schema) => {
+                let entry = table.entry(section).or_insert_with(|| Value::Table(Table::new()));
+                table = entry.as_table_mut().ok_or_else(|| format!("`{key}` is not a section in the file"))?;
+                prefix = key;
+                schema = section_schema;
             }
-
-            let next = items.len();
-            let item = items.get_mut(index).and_then(Value::as_table_mut);
-            table = item.ok_or_else(|| format!("`{key}.{index}` does not exist; the next index is {next}"))?;
-            prefix = format!("{key}.{index}");
-            settings = inner;
-        } else {
-            return Err(unknown());
+            ExpectedEntry::SectionList(item_schema) => {
+                let Some(index) = sections.next().and_then(|index| index.parse::<usize>().ok()) else {
+                    return Err(format!("`{key}` must be followed by an index, as in {section}__0__name"));
+                };
+                let list = table.entry(section).or_insert_with(|| Value::Array(Vec::new()));
+                table = get_or_append_section(list, &key, index)?;
+                prefix = format!("{key}.{index}");
+                schema = item_schema;
+            }
+            ExpectedEntry::Setting | ExpectedEntry::Unknown => {
+                return Err(format!("`{key}` is not a section{}", suggest_key(&prefix, section, schema)));
+            }
         }
     }
 
-    let key = join(&prefix, last);
-    let known = settings
-        .get(last)
-        .ok_or_else(|| format!("`{key}` is not a setting{}", suggest_key(&prefix, last, settings)))?;
-    let value = parse_value(known, text).map_err(|want| format!("`{key}` {want}, not {text:?}"))?;
-    table.insert(last.clone(), value);
+    let key = join(&prefix, name);
+    let Some(sample) = schema.get(name) else {
+        return Err(format!("`{key}` is not a setting{}", suggest_key(&prefix, name, schema)));
+    };
+    let value = parse_value(sample, text).map_err(|requirement| format!("`{key}` {requirement}, not {text:?}"))?;
+    table.insert(name.to_owned(), value);
     Ok(key)
 }
 
-/// Converts a variable's text to the type of the setting.
-fn parse_value(known: &Value, text: &str) -> Result<Value, &'static str> {
-    let items = |text: &str| text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(Value::from).collect();
-    match known {
+/// The section at `index` in the list with the full key `key`. An index just past the end appends an empty section.
+fn get_or_append_section<'a>(list: &'a mut Value, key: &str, index: usize) -> Result<&'a mut Table, String> {
+    let items = list.as_array_mut().ok_or_else(|| format!("`{key}` is not a list in the file"))?;
+    if index == items.len() {
+        items.push(Value::Table(Table::new()));
+    }
+
+    let next_index = items.len();
+    let item = items.get_mut(index).and_then(Value::as_table_mut);
+    item.ok_or_else(|| format!("`{key}.{index}` does not exist; the next index is {next_index}"))
+}
+
+/// Converts a variable's text to the type of the setting's sample value.
+fn parse_value(sample: &Value, text: &str) -> Result<Value, &'static str> {
+    match sample {
         Value::Integer(_) => text.trim().parse().map(Value::Integer).map_err(|_| "must be an integer"),
         Value::Boolean(_) => text.trim().parse().map(Value::Boolean).map_err(|_| "must be true or false"),
-        Value::Array(list) if !list.first().is_some_and(Value::is_table) => {
-            if text.starts_with("[\"") || text == "[]" {
-                // The JSON form is for lists whose items contain commas.
-                text.parse().map_err(|_| "must be items with commas between them, or a list as in JSON")
-            } else {
-                Ok(Value::Array(items(text)))
-            }
-        }
+        Value::Array(list) if !list.first().is_some_and(Value::is_table) => parse_list(text),
         Value::Array(_) | Value::Table(_) => Err("is a section and needs one variable for each of its keys"),
         _ => Ok(Value::String(text.to_owned())),
     }
+}
+
+/// Parses `a,b`, or the JSON form `["a","b"]`, whose items may contain commas.
+fn parse_list(text: &str) -> Result<Value, &'static str> {
+    if text.starts_with("[\"") || text == "[]" {
+        return text.parse().map_err(|_| "must be items with commas between them, or a list as in JSON");
+    }
+
+    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+    Ok(Value::Array(items.map(Value::from).collect()))
 }

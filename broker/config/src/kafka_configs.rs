@@ -1,7 +1,8 @@
-//! Kafka's names for settings of the config file, as DescribeConfigs returns them. Configs that can be changed at
-//! runtime are the defaults of [topics](lockgate_catalog::topic_config) and of
-//! [streams groups](lockgate_catalog::streams_config), and two of those here, see
-//! [`lockgate_catalog::share_config::find_broker_config`].
+//! Kafka's names for settings of the config file, as DescribeConfigs returns them.
+//!
+//! These broker configs are *fixed*: clients cannot change them, except for the two about dead letter topics
+//! ([`lockgate_catalog::share_config::find_broker_config`]). The other configs that clients can change are defined elsewhere:
+//! the defaults of [topics](lockgate_catalog::topic_config) and of [streams groups](lockgate_catalog::streams_config).
 
 use lockgate_catalog::limits::MAX_OFFSET_METADATA_BYTES;
 use lockgate_catalog::topic_config::{ConfigType, find_by_broker_name};
@@ -21,7 +22,8 @@ pub struct FixedConfig {
 
 type ReadSetting = fn(&Config) -> String;
 
-/// A config that shows one setting as it is. Its documentation names that setting.
+/// Builds an entry of [`FIXED`] that shows one setting as it is: `setting!("kafka.name": Type = section.field, "doc")`.
+/// It appends the setting's name to the documentation, where [`setting_of`] finds it.
 macro_rules! setting {
     ($name:literal: $kind:ident = $first:ident $(.$rest:ident)*, $doc:literal) => {{
         let doc = concat!($doc, " (setting `", stringify!($first), $(".", stringify!($rest),)* "`).");
@@ -196,30 +198,32 @@ pub fn fixed(config: &Config) -> impl Iterator<Item = FixedConfig> {
 
 /// Whether there is a fixed config with this name.
 pub fn is_fixed(name: &str) -> bool {
-    FIXED.iter().any(|(known, ..)| *known == name)
+    FIXED.iter().any(|(config_name, ..)| *config_name == name)
 }
 
 /// The setting of the config file that a fixed config reports, as its documentation names it.
 pub fn setting_of(name: &str) -> Option<&'static str> {
-    let (.., doc) = FIXED.iter().find(|(known, ..)| *known == name)?;
+    let (.., doc) = FIXED.iter().find(|(config_name, ..)| *config_name == name)?;
     let (_, after_marker) = doc.split_once("(setting `")?;
     after_marker.strip_suffix("`).")
 }
 
-/// The first of Kafka's keys in a text that has the form of `server.properties`, which has no sections.
+/// Recognizes Kafka's `server.properties`: returns the first of Kafka's keys in the text, or `None` if it is no such file.
 pub(crate) fn key_of_properties(text: &str) -> Option<&str> {
     const OTHER_KEYS: [&str; 5] =
         ["broker.id", "controller.quorum.voters", "log.dir", "process.roles", "zookeeper.connect"];
-    if text.lines().any(|line| line.trim_start().starts_with('[')) {
+    let has_toml_section = text.lines().any(|line| line.trim_start().starts_with('['));
+    if has_toml_section {
         return None;
     }
 
     for line in text.lines() {
         let Some((key, value)) = line.split_once(['=', ':']) else { continue };
         let key = key.trim();
-        let is_kafkas = is_fixed(key) || OTHER_KEYS.contains(&key) || find_by_broker_name(key).is_some();
-        // Our `listeners` may be written as an array.
-        if is_kafkas && !value.trim_start().starts_with('[') {
+        let is_kafka_key = is_fixed(key) || OTHER_KEYS.contains(&key) || find_by_broker_name(key).is_some();
+        // Lockgate has a key `listeners` too, but its value is a TOML array.
+        let is_toml_array = value.trim_start().starts_with('[');
+        if is_kafka_key && !is_toml_array {
             return Some(key);
         }
     }

@@ -15,43 +15,55 @@ fn kerberos_listeners(config: &Config) -> impl Iterator<Item = &ListenerSettings
 pub(super) fn problems(config: &Config) -> Vec<(&'static str, String)> {
     let settings = &config.kerberos;
     let mut problems = Vec::new();
-    let mut require = |is_valid: bool, key: &'static str, sentence: &str| {
-        if !is_valid {
-            problems.push((key, sentence.to_owned()));
-        }
-    };
+    let mut report = |key: &'static str, sentence: &str| problems.push((key, sentence.to_owned()));
 
-    let is_offered = kerberos_listeners(config).next().is_some();
+    let offers_gssapi = kerberos_listeners(config).next().is_some();
     let has_keytab = settings.keytab.is_some();
-    require(has_keytab || !is_offered, "kerberos.keytab", "is missing; GSSAPI needs the broker's keys");
-    require(
-        is_offered || !has_keytab,
-        "kerberos.keytab",
-        "has no effect unless a listener's mechanisms include GSSAPI",
-    );
+    if offers_gssapi && !has_keytab {
+        report("kerberos.keytab", "is missing; GSSAPI needs the broker's keys");
+    }
+    if has_keytab && !offers_gssapi {
+        report("kerberos.keytab", "has no effect unless a listener's mechanisms include GSSAPI");
+    }
 
-    let is_part = |text: &str| !text.is_empty() && !text.contains(['/', '@']);
-    let sentence = "must be a name without / and @, such as \"kafka\"; hosts and realms come from the keytab";
-    require(is_part(&settings.service_name), "kerberos.service_name", sentence);
-    let sentence = "must be a realm without / and @, such as \"EXAMPLE.COM\"";
-    require(settings.default_realm.as_deref().is_none_or(is_part), "kerberos.default_realm", sentence);
+    if !is_principal_part(&settings.service_name) {
+        let sentence = "must be a name without / and @, such as \"kafka\"; hosts and realms come from the keytab";
+        report("kerberos.service_name", sentence);
+    }
+    if let Some(realm) = &settings.default_realm
+        && !is_principal_part(realm)
+    {
+        let sentence = "must be a realm without / and @, such as \"EXAMPLE.COM\"";
+        report("kerberos.default_realm", sentence);
+    }
 
     let rules = &settings.principal_to_local_rules;
     let key = "kerberos.principal_to_local_rules";
-    require(!rules.is_empty(), key, "must not be empty: a client that matches no rule is refused");
+    if rules.is_empty() {
+        report(key, "must not be empty: a client that matches no rule is refused");
+    }
     if let Err(error) = NameRules::parse(rules) {
-        require(false, key, &format!("cannot be used: {error}"));
+        report(key, &format!("cannot be used: {error}"));
     }
 
     for user in &settings.allowed_super_users {
-        let sentence = format!("contains {user:?}, which is not in super_users");
-        require(config.super_users.contains(user), "kerberos.allowed_super_users", &sentence);
+        if !config.super_users.contains(user) {
+            let sentence = format!("contains {user:?}, which is not in super_users");
+            report("kerberos.allowed_super_users", &sentence);
+        }
     }
 
-    let sentence = format!("must be from {} to {}", CLOCK_SKEW_SECONDS.start(), CLOCK_SKEW_SECONDS.end());
-    require(CLOCK_SKEW_SECONDS.contains(&settings.clock_skew_seconds), "kerberos.clock_skew_seconds", &sentence);
+    if !CLOCK_SKEW_SECONDS.contains(&settings.clock_skew_seconds) {
+        let sentence = format!("must be from {} to {}", CLOCK_SKEW_SECONDS.start(), CLOCK_SKEW_SECONDS.end());
+        report("kerberos.clock_skew_seconds", &sentence);
+    }
 
     problems
+}
+
+/// Whether the text can be one part of a principal `service/host@REALM`.
+fn is_principal_part(text: &str) -> bool {
+    !text.is_empty() && !text.contains(['/', '@'])
 }
 
 /// A sentence for each host that clients connect to and that has no key. They are only warnings, since clients may turn a host
@@ -91,8 +103,8 @@ fn client_hosts(config: &Config) -> BTreeSet<String> {
         }
     }
 
-    let is_direct = kerberos_listeners(config).any(|listener| listener.domain().is_none());
-    if is_direct {
+    let has_listener_without_wildcard = kerberos_listeners(config).any(|listener| listener.domain().is_none());
+    if has_listener_without_wildcard {
         hosts.extend(config.cluster.bootstrap_servers.iter().filter_map(|address| host(address)));
     }
     hosts

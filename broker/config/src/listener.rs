@@ -110,7 +110,8 @@ impl ListenerSettings {
         self.protocol.sasl() && self.mechanisms.contains(&mechanism)
     }
 
-    /// Removes PLAIN from the default mechanisms of a listener without TLS, since it sends passwords as they are.
+    /// Removes PLAIN from a listener without TLS, since PLAIN sends passwords as they are. This applies only with `has_defaults`,
+    /// which means that the config does not list the mechanisms itself.
     pub(crate) fn restrict_default_mechanisms(&mut self, has_defaults: bool) {
         if has_defaults && !self.protocol.tls() {
             self.mechanisms.retain(|mechanism| *mechanism != SaslMechanism::Plain);

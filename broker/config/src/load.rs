@@ -1,4 +1,13 @@
-//! Loads a [`Config`] from a file and the environment. Every error is one sentence with the place and the key.
+//! Loads a [`Config`] from a TOML file and the environment:
+//!
+//! 1. Parse the file into an untyped table.
+//! 2. Compare its keys with the *schema*: a table that has every setting, with a sample value of its type ([`all_settings`]).
+//! 3. Write the environment variables into the table.
+//! 4. Convert the table to a [`Config`], which checks the types.
+//! 5. Validate the values.
+//!
+//! Each problem is one sentence that names the file or variable, and the setting's *full key*: its path with dots, in which
+//! sections of a list have their index, as in `listeners.0.bind`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -11,11 +20,13 @@ use toml::{Table, Value};
 use super::environment::apply_environment;
 use super::{ClusterSettings, Config, HttpSettings, ListenerSettings, OauthBearerSettings, kafka_configs, validate};
 
+/// The full key of the file's top level, outside of all sections.
+const TOP_LEVEL: &str = "";
 /// The only section whose keys contain dots and are not fields of a struct.
 pub(super) const TOPIC_DEFAULTS: &str = "topic_defaults";
-/// In [`all_settings`], this name stands for the sections whose names the user chooses.
+/// In the schema, this key stands for a section name that the user chooses, as in `[mirror_credentials.NAME]`.
 pub(super) const ANY_NAME: &str = "NAME";
-/// The table of Kafka's settings and ours.
+/// The page of the manual that maps Kafka's settings to Lockgate's.
 const KAFKA_SETTINGS_PAGE: &str = "https://github.com/lockgate/lockgate/blob/main/docs/server-properties.md";
 
 /// All errors in the settings, one sentence each.
@@ -44,11 +55,12 @@ pub(super) struct SettingOrigins {
 }
 
 impl SettingOrigins {
-    /// The beginning of a sentence about a setting, with its place.
+    /// Begins a sentence about a setting or section: where it was set, and its full key. That place is the variable that has
+    /// set the key or anything inside it, and otherwise the file.
     pub(super) fn describe(&self, key: &str) -> String {
-        for (set_key, variable) in &self.variables {
-            let is_in_section = set_key.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'));
-            if set_key == key || is_in_section {
+        for (variable_key, variable) in &self.variables {
+            let is_inside_key = variable_key.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'));
+            if variable_key == key || is_inside_key {
                 return format!("environment variable {variable}: `{key}`");
             }
         }
@@ -67,44 +79,44 @@ pub fn load(path: Option<&Path>, env: impl IntoIterator<Item = (OsString, OsStri
         None => Table::new(),
     };
 
-    let known = all_settings();
-    let mut origin = SettingOrigins { file: path.map(Path::to_owned), variables: BTreeMap::new() };
+    let schema = all_settings();
+    let mut origins = SettingOrigins { file: path.map(Path::to_owned), variables: BTreeMap::new() };
     let mut problems = Vec::new();
-    report_unknown_keys("", &table, &known, &origin, &mut problems);
-    apply_environment(&mut table, env, &known, &mut origin, &mut problems);
+    let mut key_checker = KeyChecker { origins: &origins, problems: &mut problems };
+    key_checker.report_unknown_keys(TOP_LEVEL, &table, &schema);
+    apply_environment(&mut table, env, &schema, &mut origins, &mut problems);
     if !problems.is_empty() {
         return Err(ConfigError { problems });
     }
 
-    let config = into_config(table, &origin)?;
-    let problems = validate::find_problems(&config, &origin);
+    let config = into_config(table, &origins)?;
+    let problems = validate::find_problems(&config, &origins);
     if problems.is_empty() { Ok(config) } else { Err(ConfigError { problems }) }
 }
 
 fn read_table(path: &Path) -> Result<Table, ConfigError> {
     let text = text::read(path).map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
-    let parsed = text.parse::<Table>();
+    text.parse::<Table>().map_err(|error| syntax_error(path, &text, &error))
+}
 
-    // Properties with only numbers and booleans are valid TOML. Their keys get hints of their own.
-    if parsed.is_err()
-        && let Some(key) = kafka_configs::key_of_properties(&text)
-    {
-        return Err(ConfigError::from(format!(
+/// Explains why the file with this text is not valid TOML.
+fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
+    if let Some(key) = kafka_configs::key_of_properties(text) {
+        return ConfigError::from(format!(
             "{}: this looks like Kafka's server.properties (it sets `{key}`), but Lockgate's config is TOML with other \
              names; translate it with the table in {KAFKA_SETTINGS_PAGE}",
             path.display()
-        )));
+        ));
     }
 
-    parsed.map_err(|error| {
-        let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-        let message = error.message().replace('\n', ", ");
-        ConfigError::from(format!("{} line {line}: invalid TOML: {message}", path.display()))
-    })
+    let error_position = error.span().map_or(0, |span| span.start.min(text.len()));
+    let line = text[..error_position].matches('\n').count() + 1;
+    let message = error.message().replace('\n', ", ");
+    ConfigError::from(format!("{} line {line}: invalid TOML: {message}", path.display()))
 }
 
-/// A table with all settings, to look up keys and the types of their values. Optional settings get arbitrary values,
-/// because TOML would leave them out otherwise.
+/// The schema: a table with all settings, to look up keys and the types of their values. Optional settings get sample values,
+/// because TOML would leave them out otherwise. Each list of sections has one sample section.
 pub(super) fn all_settings() -> Table {
     let file = || Some(PathBuf::from("file"));
     let listener = ListenerSettings {
@@ -170,50 +182,91 @@ pub(super) fn all_settings() -> Table {
     .expect("settings can be serialized as TOML")
 }
 
+/// The full key of `key` in the section whose full key is `prefix`.
 pub(super) fn join(prefix: &str, key: &str) -> String {
     if prefix.is_empty() { key.to_owned() } else { format!("{prefix}.{key}") }
 }
 
-/// Reports keys that are no settings, and values where a section belongs or the other way round.
-fn report_unknown_keys(
-    prefix: &str,
-    table: &Table,
-    settings: &Table,
-    origin: &SettingOrigins,
-    problems: &mut Vec<String>,
-) {
-    for (key, value) in table {
-        let full = join(prefix, key);
-        let Some(known) = settings.get(key).or_else(|| settings.get(ANY_NAME)) else {
-            let nearest = kafka_name_hint(&full, value).unwrap_or_else(|| suggest_key(prefix, key, settings));
-            problems.push(format!("{} is not a setting{nearest}", origin.describe(&full)));
-            continue;
+/// Compares the structure of the file with the schema.
+struct KeyChecker<'a> {
+    origins: &'a SettingOrigins,
+    problems: &'a mut Vec<String>,
+}
+
+impl KeyChecker<'_> {
+    /// Reports the keys of a section that the schema lacks, and values where a section belongs or the other way round.
+    fn report_unknown_keys(&mut self, section_key: &str, section: &Table, schema: &Table) {
+        for (key, value) in section {
+            let full_key = join(section_key, key);
+            match expected_entry(schema, key) {
+                ExpectedEntry::Section(section_schema) => self.check_section(&full_key, value, section_schema),
+                ExpectedEntry::SectionList(item_schema) => self.check_section_list(&full_key, value, item_schema),
+                ExpectedEntry::Setting => self.check_setting(&full_key, value),
+                ExpectedEntry::Unknown => {
+                    let hint =
+                        kafka_name_hint(&full_key, value).unwrap_or_else(|| suggest_key(section_key, key, schema));
+                    self.report(&full_key, &format!("is not a setting{hint}"));
+                }
+            }
+        }
+    }
+
+    fn check_section(&mut self, full_key: &str, value: &Value, schema: &Table) {
+        let Value::Table(section) = value else {
+            self.report(full_key, &format!("is a section: write its settings below [{full_key}]"));
+            return;
         };
 
-        if let Some(section) = known.as_table() {
-            match value {
-                Value::Table(_) if full == TOPIC_DEFAULTS => {}
-                Value::Table(inner) => report_unknown_keys(&full, inner, section, origin, problems),
-                _ => {
-                    problems
-                        .push(format!("{} is a section: write its settings below [{full}]", origin.describe(&full)));
-                }
-            }
-        } else if let Some(known) = section_of_list(known) {
-            let Value::Array(items) = value else {
-                problems.push(format!("{} is a list of sections: write [[{full}]]", origin.describe(&full)));
-                continue;
-            };
-            for (index, item) in items.iter().enumerate() {
-                let full = join(&full, &index.to_string());
-                match item.as_table() {
-                    Some(item) => report_unknown_keys(&full, item, known, origin, problems),
-                    None => problems.push(format!("{} is a section, not a single value", origin.describe(&full))),
-                }
-            }
-        } else if value.is_table() {
-            problems.push(format!("{} is a single value, not a section", origin.describe(&full)));
+        // The keys of `[topic_defaults]` are not in the schema. They are checked later, with the values.
+        if full_key != TOPIC_DEFAULTS {
+            self.report_unknown_keys(full_key, section, schema);
         }
+    }
+
+    fn check_section_list(&mut self, full_key: &str, value: &Value, item_schema: &Table) {
+        let Value::Array(items) = value else {
+            self.report(full_key, &format!("is a list of sections: write [[{full_key}]]"));
+            return;
+        };
+
+        for (index, item) in items.iter().enumerate() {
+            let item_key = join(full_key, &index.to_string());
+            match item.as_table() {
+                Some(section) => self.report_unknown_keys(&item_key, section, item_schema),
+                None => self.report(&item_key, "is a section, not a single value"),
+            }
+        }
+    }
+
+    fn check_setting(&mut self, full_key: &str, value: &Value) {
+        if value.is_table() {
+            self.report(full_key, "is a single value, not a section");
+        }
+    }
+
+    fn report(&mut self, full_key: &str, complaint: &str) {
+        self.problems.push(format!("{} {complaint}", self.origins.describe(full_key)));
+    }
+}
+
+/// What the schema expects at a key.
+pub(super) enum ExpectedEntry<'a> {
+    /// A section such as `[limits]`, with its schema.
+    Section(&'a Table),
+    /// A list of sections such as `[[listeners]]`, with the schema of each.
+    SectionList(&'a Table),
+    Setting,
+    Unknown,
+}
+
+pub(super) fn expected_entry<'a>(schema: &'a Table, key: &str) -> ExpectedEntry<'a> {
+    let Some(sample) = schema.get(key).or_else(|| schema.get(ANY_NAME)) else { return ExpectedEntry::Unknown };
+    if let Some(section_schema) = sample.as_table() {
+        ExpectedEntry::Section(section_schema)
+    } else if let Some(item_schema) = section_of_list(sample) {
+        ExpectedEntry::SectionList(item_schema)
+    } else {
+        ExpectedEntry::Setting
     }
 }
 
@@ -222,73 +275,95 @@ pub(super) fn section_of_list(value: &Value) -> Option<&Table> {
     value.as_array()?.first()?.as_table()
 }
 
-/// The end of a sentence about an unknown key that is Kafka's name of a setting. Without quotes, TOML makes nested
-/// tables of such a name.
+/// If an unknown key is Kafka's name of a setting, returns a hint with Lockgate's name, to append to the problem's sentence.
 fn kafka_name_hint(key: &str, value: &Value) -> Option<String> {
     match value {
+        // TOML reads `num.partitions = 3` as a table `num` with the key `partitions`, so the name continues in the table.
         Value::Table(inner) => inner.iter().find_map(|(name, value)| kafka_name_hint(&join(key, name), value)),
         _ => kafka_configs::setting_of(key).map(|setting| format!("; Kafka's `{key}` is `{setting}` here")),
     }
 }
 
-/// The end of a sentence about an unknown key, with the most similar one.
-pub(super) fn suggest_key(prefix: &str, key: &str, settings: &Table) -> String {
-    let best = settings.keys().min_by_key(|known| strsim::osa_distance(known, key));
-    best.map(|known| format!("; did you mean `{}`?", join(prefix, known))).unwrap_or_default()
+/// A hint with the schema's key that is most similar to an unknown one, to append to the problem's sentence.
+pub(super) fn suggest_key(section_key: &str, key: &str, schema: &Table) -> String {
+    match schema.keys().min_by_key(|valid_key| strsim::osa_distance(valid_key, key)) {
+        Some(nearest_key) => format!("; did you mean `{}`?", join(section_key, nearest_key)),
+        None => String::new(),
+    }
 }
 
-fn into_config(table: Table, origin: &SettingOrigins) -> Result<Config, ConfigError> {
-    // Each value is converted alone first, so that an error names its key.
-    let mut problems = Vec::new();
-    for_each_value("", &table, &mut |key, single| {
-        if let Err(error) = single.try_into::<Config>() {
-            problems.push(format!("{}: {}", origin.describe(key), error.message().replace('\n', ", ")));
-        }
-    });
+/// Converts the table to a [`Config`], or reports each value that has the wrong type.
+fn into_config(table: Table, origins: &SettingOrigins) -> Result<Config, ConfigError> {
+    let problems = type_problems(&table, origins);
     if !problems.is_empty() {
         return Err(ConfigError { problems });
     }
 
-    // After the conversion, default mechanisms cannot be told from the same ones in the file.
-    let has_defaults: Vec<bool> = match table.get("listeners").and_then(Value::as_array) {
+    // Note which listeners omit `mechanisms`. The conversion fills in the defaults, so it no longer shows afterwards.
+    let omits_mechanisms: Vec<bool> = match table.get("listeners").and_then(Value::as_array) {
         Some(listeners) => listeners.iter().map(|listener| listener.get("mechanisms").is_none()).collect(),
         None => Vec::new(),
     };
 
     let mut config: Config =
         table.try_into().map_err(|error: toml::de::Error| ConfigError::from(error.message().to_owned()))?;
-    for (listener, has_defaults) in config.listeners.iter_mut().zip(has_defaults) {
-        listener.restrict_default_mechanisms(has_defaults);
+    for (listener, has_default_mechanisms) in config.listeners.iter_mut().zip(omits_mechanisms) {
+        listener.restrict_default_mechanisms(has_default_mechanisms);
     }
     Ok(config)
 }
 
-/// Calls `each` with the key of every value and a table that contains only this value. So type errors can be reported
-/// for a single key.
-fn for_each_value(prefix: &str, table: &Table, each: &mut dyn FnMut(&str, Table)) {
-    for (key, value) in table {
-        let full_key = join(prefix, key);
-        // Each level of the recursion wraps the value in its own key, which rebuilds the path from the root.
-        let under_key = |value: Value| Table::from_iter([(key.clone(), value)]);
-
-        match value {
-            Value::Table(section) => {
-                for_each_value(&full_key, section, &mut |leaf_key, single| {
-                    each(leaf_key, under_key(Value::Table(single)))
-                });
-            }
-            Value::Array(items) if items.iter().any(Value::is_table) => {
-                for (index, item) in items.iter().enumerate() {
-                    let item_key = join(&full_key, &index.to_string());
-                    match item.as_table() {
-                        Some(section) => for_each_value(&item_key, section, &mut |leaf_key, single| {
-                            each(leaf_key, under_key(Value::Array(vec![Value::Table(single)])));
-                        }),
-                        None => each(&item_key, under_key(Value::Array(vec![item.clone()]))),
-                    }
-                }
-            }
-            value => each(&full_key, under_key(value.clone())),
+/// Finds the values with a wrong type. Converting the whole table would stop at the first one, so each value is converted
+/// alone, as if the file had no other setting.
+fn type_problems(table: &Table, origins: &SettingOrigins) -> Vec<String> {
+    let mut problems = Vec::new();
+    for IsolatedSetting { full_key, tree } in isolate_in_section(TOP_LEVEL, table) {
+        if let Err(error) = tree.try_into::<Config>() {
+            problems.push(format!("{}: {}", origins.describe(&full_key), error.message().replace('\n', ", ")));
         }
     }
+    problems
+}
+
+/// One setting, without the others of its file.
+struct IsolatedSetting {
+    full_key: String,
+    /// The setting's value inside its enclosing sections, such as `{ limits = { connections = 5 } }`.
+    tree: Value,
+}
+
+/// Splits a section into its settings. The tree of each is the section with only that setting in it.
+fn isolate_in_section(section_key: &str, section: &Table) -> Vec<IsolatedSetting> {
+    let mut settings = Vec::new();
+    for (key, value) in section {
+        let entry_key = join(section_key, key);
+        let entry_settings = match value {
+            Value::Table(subsection) => isolate_in_section(&entry_key, subsection),
+            Value::Array(items) if items.iter().any(Value::is_table) => isolate_in_list(&entry_key, items),
+            _ => vec![IsolatedSetting { full_key: entry_key, tree: value.clone() }],
+        };
+
+        for IsolatedSetting { full_key, tree } in entry_settings {
+            let section_with_one_key = Table::from_iter([(key.clone(), tree)]);
+            settings.push(IsolatedSetting { full_key, tree: Value::Table(section_with_one_key) });
+        }
+    }
+    settings
+}
+
+/// Splits a list of sections into their settings. The tree of each is a list of one section with only that setting in it.
+fn isolate_in_list(list_key: &str, items: &[Value]) -> Vec<IsolatedSetting> {
+    let mut settings = Vec::new();
+    for (index, item) in items.iter().enumerate() {
+        let item_key = join(list_key, &index.to_string());
+        let item_settings = match item.as_table() {
+            Some(section) => isolate_in_section(&item_key, section),
+            None => vec![IsolatedSetting { full_key: item_key, tree: item.clone() }],
+        };
+
+        for IsolatedSetting { full_key, tree } in item_settings {
+            settings.push(IsolatedSetting { full_key, tree: Value::Array(vec![tree]) });
+        }
+    }
+    settings
 }

@@ -1,4 +1,5 @@
-//! The sections `[mirror_credentials.NAME]`.
+//! The sections `[mirror_credentials.NAME]`. A mirror copies topics from another cluster, its *source*. Each section has the
+//! address of one source and the login for it.
 
 use std::path::PathBuf;
 
@@ -107,6 +108,7 @@ impl Default for MirrorCredential {
 }
 
 impl MirrorCredential {
+    /// A credential with a sample value in each optional setting, from which the loader learns the keys and their types.
     pub(super) fn with_all_settings() -> Self {
         let file = || Some(PathBuf::from("file"));
         let text = || Some("text".to_owned());
@@ -224,26 +226,35 @@ impl MirrorCredential {
             report(source, "has no effect without OAUTHBEARER");
         }
 
-        let mut require_use = |key: &str, is_set: bool, is_used: bool, needed: &str| {
-            if is_set && !is_used {
-                report(key, &format!("has no effect without {needed}"));
+        let mut report_if_set = |key: &str, is_set: bool, prerequisite: &str| {
+            if is_set {
+                report(key, &format!("has no effect without {prerequisite}"));
             }
         };
-        require_use("extensions", !self.extensions.is_empty(), has_tokens, "OAUTHBEARER");
-        require_use(
-            "username",
-            self.username.is_some(),
-            needs_password || is_kerberos,
-            "PLAIN, SCRAM, GSSAPI or token_endpoint",
-        );
-        require_use("password_file", self.password_file.is_some(), needs_password, "PLAIN, SCRAM or token_endpoint");
-        require_use("token_endpoint_ca_file", self.token_endpoint_ca_file.is_some(), has_endpoint, "token_endpoint");
-        require_use("scope", self.scope.is_some(), has_endpoint, "token_endpoint");
-        require_use("audience", self.audience.is_some(), has_cloud, "cloud_identity");
-        require_use("aws_region", self.aws_region.is_some(), is_aws, "AWS_MSK_IAM or the cloud identity aws");
-        require_use("aws_role_arn", self.aws_role_arn.is_some(), is_aws, "AWS_MSK_IAM or the cloud identity aws");
-        require_use("keytab_file", self.keytab_file.is_some(), is_kerberos, "GSSAPI");
-        require_use("service_name", self.service_name.is_some(), is_kerberos, "GSSAPI");
+        if !has_tokens {
+            report_if_set("extensions", !self.extensions.is_empty(), "OAUTHBEARER");
+        }
+        if !needs_password && !is_kerberos {
+            report_if_set("username", self.username.is_some(), "PLAIN, SCRAM, GSSAPI or token_endpoint");
+        }
+        if !needs_password {
+            report_if_set("password_file", self.password_file.is_some(), "PLAIN, SCRAM or token_endpoint");
+        }
+        if !has_endpoint {
+            report_if_set("token_endpoint_ca_file", self.token_endpoint_ca_file.is_some(), "token_endpoint");
+            report_if_set("scope", self.scope.is_some(), "token_endpoint");
+        }
+        if !has_cloud {
+            report_if_set("audience", self.audience.is_some(), "cloud_identity");
+        }
+        if !is_aws {
+            report_if_set("aws_region", self.aws_region.is_some(), "AWS_MSK_IAM or the cloud identity aws");
+            report_if_set("aws_role_arn", self.aws_role_arn.is_some(), "AWS_MSK_IAM or the cloud identity aws");
+        }
+        if !is_kerberos {
+            report_if_set("keytab_file", self.keytab_file.is_some(), "GSSAPI");
+            report_if_set("service_name", self.service_name.is_some(), "GSSAPI");
+        }
     }
 
     fn check_token_request(&self, report: &mut impl FnMut(&str, &str)) {
@@ -261,7 +272,7 @@ impl MirrorCredential {
         }
     }
 
-    /// The keys that are set, of those that say where a token comes from.
+    /// The keys of the token sources that are configured. A valid credential has at most one.
     fn token_sources(&self) -> Vec<&'static str> {
         let sources = [
             ("token_endpoint", self.token_endpoint.is_some()),

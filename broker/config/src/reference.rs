@@ -162,9 +162,9 @@ impl Section {
 
         // The other sections are fields of `Config`, too.
         if self.key.is_empty() {
-            let known = all_settings();
+            let schema = all_settings();
             settings.retain(|setting| {
-                let value = &known[setting.key];
+                let value = &schema[setting.key];
                 !value.is_table() && section_of_list(value).is_none()
             });
         }

@@ -18,30 +18,30 @@ const RANGES: [(&str, [RangeInclusive<u32>; 3]); 5] = [
     ("partition_max_record_locks", [100..=10_000, 100..=2_000, 2_000..=10_000]),
 ];
 
-pub(super) fn check(settings: &ShareGroupSettings, found: &mut ConfigProblems) {
+pub(super) fn check(settings: &ShareGroupSettings, problems: &mut ConfigProblems) {
     for ((key, ranges), bounded) in RANGES.iter().zip(settings.bounded()) {
         let values = [("", bounded.default), ("min_", bounded.min), ("max_", bounded.max)];
         for ((prefix, value), range) in values.into_iter().zip(ranges) {
             let sentence = format!("must be from {} to {}", range.start(), range.end());
-            found.require(range.contains(&value), &format!("share_groups.{prefix}{key}"), sentence);
+            problems.require(range.contains(&value), &format!("share_groups.{prefix}{key}"), sentence);
         }
 
         let min = bounded.min;
         let max = bounded.max;
         let sentence = format!("must be from share_groups.min_{key} ({min}) to share_groups.max_{key} ({max})");
-        found.require((min..=max).contains(&bounded.default), &format!("share_groups.{key}"), sentence);
+        problems.require((min..=max).contains(&bounded.default), &format!("share_groups.{key}"), sentence);
     }
 
-    found.require(
+    problems.require(
         settings.heartbeat_interval_ms < settings.session_timeout_ms,
         "share_groups.heartbeat_interval_ms",
         "must be below share_groups.session_timeout_ms, or sessions time out between heartbeats",
     );
 
     let fits = (1..=MAX_SIZE).contains(&settings.max_size);
-    found.require(fits, "share_groups.max_size", format!("must be from 1 to {MAX_SIZE}"));
+    problems.require(fits, "share_groups.max_size", format!("must be from 1 to {MAX_SIZE}"));
     let has_room = settings.max_sessions >= settings.max_size;
-    found.require(has_room, "share_groups.max_sessions", "must be at least share_groups.max_size");
+    problems.require(has_room, "share_groups.max_sessions", "must be at least share_groups.max_size");
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[serde(try_from = "String", into = "String")]
 pub struct Subnet {
     network: IpAddr,
+    /// The prefix length: how many leading bits all addresses of the subnet share with `network`.
     prefix: u32,
 }
 
@@ -59,14 +60,16 @@ impl ZoneSubnet {
 /// The bits of an address, aligned to the highest bit, so that prefixes of both IP versions compare in the same way.
 fn bits(address: IpAddr) -> u128 {
     match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
+        IpAddr::V4(address) => u128::from(address.to_bits()) << (u128::BITS - u32::BITS),
         IpAddr::V6(address) => address.to_bits(),
     }
 }
 
 /// A mask whose highest `prefix` bits are set.
 fn mask(prefix: u32) -> u128 {
-    !u128::MAX.checked_shr(prefix).unwrap_or(0)
+    // A shift by all 128 bits overflows. Such a prefix leaves no host bits.
+    let host_bits = u128::MAX.checked_shr(prefix).unwrap_or(0);
+    !host_bits
 }
 
 impl Subnet {
@@ -79,8 +82,8 @@ impl FromStr for Subnet {
     type Err = ZoneSubnetError;
 
     fn from_str(text: &str) -> Result<Self, ZoneSubnetError> {
-        let single_address = if text.contains(':') { "128" } else { "32" };
-        let (network, prefix) = text.split_once('/').unwrap_or((text, single_address));
+        let single_address_prefix = if text.contains(':') { "128" } else { "32" };
+        let (network, prefix) = text.split_once('/').unwrap_or((text, single_address_prefix));
         let network: IpAddr = network.parse().map_err(|_| ZoneSubnetError::Address)?;
         if network != network.to_canonical() {
             return Err(ZoneSubnetError::Mapped);

@@ -1,4 +1,8 @@
 //! Checks and warnings for the sections `[oauthbearer]` and `[[issuers]]`.
+//!
+//! Both describe an *issuer* of OAuth tokens: `[oauthbearer]` a single one, and `[[issuers]]` any number, with further settings.
+//! The *common* settings are those that both kinds of section have. `jwks` is the URL or file of an issuer's public keys.
+//! Without it, an entry of `[[issuers]]` finds them by OpenID Connect *discovery*.
 
 use std::path::PathBuf;
 
@@ -14,7 +18,8 @@ use super::{Config, IssuerSettings, OauthBearerSettings, SaslMechanism};
 const PUBLIC_ISSUERS: [&str; 3] =
     ["https://accounts.google.com", "accounts.google.com", "https://token.actions.githubusercontent.com"];
 
-/// An issuer in which every optional setting has a value. They are taken from `common`, which must have all of its own.
+/// An issuer with a sample value in each optional setting, from which the loader learns the keys and their types. Most samples
+/// are copied from `common`, so all of its optional settings must be set.
 pub(super) fn issuer_with_all_settings(common: &OauthBearerSettings) -> IssuerSettings {
     let OauthBearerSettings { jwks, ca_file, console_client_id, console_authorization_url, console_token_url, .. } =
         common.clone();
@@ -65,47 +70,52 @@ impl Config {
     }
 }
 
-pub(super) fn check(config: &Config, found: &mut ConfigProblems) {
+pub(super) fn check(config: &Config, problems: &mut ConfigProblems) {
     let settings = &config.oauthbearer;
     if !config.listener_sections().any(|(_, listener)| listener.offers(SaslMechanism::OauthBearer)) {
-        let unused = "has no effect unless a listener's mechanisms include OAUTHBEARER";
-        found.require(settings.jwks.is_none(), "oauthbearer.jwks", unused);
-        found.require(config.issuers.is_empty(), "issuers", unused);
+        let sentence = "has no effect unless a listener's mechanisms include OAUTHBEARER";
+        problems.require(settings.jwks.is_none(), "oauthbearer.jwks", sentence);
+        problems.require(config.issuers.is_empty(), "issuers", sentence);
     } else if config.issuers.is_empty() || *settings != OauthBearerSettings::default() {
         // `[oauthbearer]` has to be complete if it is the only issuer, or if any of its settings is set.
         let has_keys = settings.jwks.as_ref().is_some_and(|jwks| !jwks.is_empty());
-        found.require(has_keys, "oauthbearer.jwks", "is missing; OAUTHBEARER needs the issuer's key set");
-        check_common("oauthbearer", settings, settings.jwks.as_deref().is_some_and(token::is_url), found);
+        problems.require(has_keys, "oauthbearer.jwks", "is missing; OAUTHBEARER needs the issuer's key set");
+        let fetches_keys = settings.jwks.as_deref().is_some_and(token::is_url);
+        check_common("oauthbearer", settings, fetches_keys, problems);
     }
 
-    found.require(
+    problems.require(
         settings.console_client_id.is_none() || settings.jwks.is_some(),
         "oauthbearer.console_client_id",
         "needs a listener with OAUTHBEARER",
     );
-    check_single_sign_on("oauthbearer", settings, found);
+    check_single_sign_on("oauthbearer", settings, problems);
 
-    found.require(config.issuers.len() <= MAX_ISSUERS, "issuers", format!("has more than {MAX_ISSUERS} sections"));
+    problems.require(config.issuers.len() <= MAX_ISSUERS, "issuers", format!("has more than {MAX_ISSUERS} sections"));
     for (index, issuer) in config.issuers.iter().enumerate() {
         let section = format!("issuers.{index}");
         let common = issuer.common();
-        check_common(&section, &common, issuer.jwks.as_deref().is_none_or(token::is_url), found);
-        check_single_sign_on(&section, &common, found);
-        check_issuer(&section, issuer, &config.super_users, found);
-        check_conflicts(&section, issuer, &config.issuers[..index], settings, found);
+        let fetches_keys = issuer.jwks.as_deref().is_none_or(token::is_url);
+        check_common(&section, &common, fetches_keys, problems);
+        check_single_sign_on(&section, &common, problems);
+        check_issuer(&section, issuer, &config.super_users, problems);
+        let earlier_issuers = &config.issuers[..index];
+        check_conflicts(&section, issuer, earlier_issuers, settings, problems);
+        check_prefix_conflicts(&section, issuer, earlier_issuers, problems);
     }
 }
 
-fn check_common(section: &str, settings: &OauthBearerSettings, fetches_keys: bool, found: &mut ConfigProblems) {
-    let mut require =
-        |is_valid, key: &str, sentence: &str| found.require(is_valid, &format!("{section}.{key}"), sentence);
-
+/// Checks the common settings. `fetches_keys` says that the issuer's keys come from a URL, and not from a file.
+fn check_common(section: &str, settings: &OauthBearerSettings, fetches_keys: bool, problems: &mut ConfigProblems) {
     if let Some(jwks) = &settings.jwks
         && token::is_url(jwks)
         && let Some(problem) = token::url_problem(jwks)
     {
-        require(false, "jwks", &problem);
+        problems.report(&format!("{section}.jwks"), problem);
     }
+
+    let mut require =
+        |is_valid, key: &str, sentence: &str| problems.require(is_valid, &format!("{section}.{key}"), sentence);
     let uses_tls = fetches_keys || settings.console_token_url.is_some();
     require(settings.ca_file.is_none() || uses_tls, "ca_file", "has no effect unless jwks is an https:// URL");
 
@@ -126,11 +136,11 @@ fn check_common(section: &str, settings: &OauthBearerSettings, fetches_keys: boo
     require(!settings.audience_claim.is_empty(), "audience_claim", "must name a claim");
     require(!settings.scope_claim.is_empty(), "scope_claim", "must name a claim");
 
-    let most = limits::CLOCK_SKEW_SECONDS;
+    let max_skew = limits::CLOCK_SKEW_SECONDS;
     require(
-        settings.clock_skew_seconds <= most,
+        settings.clock_skew_seconds <= max_skew,
         "clock_skew_seconds",
-        &format!("must be at most {most}: expired tokens are accepted for this long"),
+        &format!("must be at most {max_skew}: expired tokens are accepted for this long"),
     );
     require(settings.refresh_seconds > 0, "refresh_seconds", "must be at least 1");
     require(
@@ -144,14 +154,14 @@ fn is_safe_url(url: &str) -> bool {
     token::is_url(url) && token::url_problem(url).is_none()
 }
 
-fn check_single_sign_on(section: &str, settings: &OauthBearerSettings, found: &mut ConfigProblems) {
+fn check_single_sign_on(section: &str, settings: &OauthBearerSettings, problems: &mut ConfigProblems) {
     let has_client = settings.console_client_id.is_some();
     for (key, url) in [
         (format!("{section}.console_authorization_url"), &settings.console_authorization_url),
         (format!("{section}.console_token_url"), &settings.console_token_url),
     ] {
-        found.require(url.is_some() == has_client, &key, "and console_client_id must be set together");
-        found.require(
+        problems.require(url.is_some() == has_client, &key, "and console_client_id must be set together");
+        problems.require(
             url.as_deref().is_none_or(is_safe_url),
             &key,
             "must be an https:// URL without a user name or password",
@@ -159,90 +169,106 @@ fn check_single_sign_on(section: &str, settings: &OauthBearerSettings, found: &m
     }
 }
 
-fn check_issuer(section: &str, settings: &IssuerSettings, super_users: &[String], found: &mut ConfigProblems) {
-    let mut require =
-        |is_valid, key: &str, sentence: &str| found.require(is_valid, &format!("{section}.{key}"), sentence);
+/// Checks the settings that only `[[issuers]]` has.
+fn check_issuer(section: &str, settings: &IssuerSettings, super_users: &[String], problems: &mut ConfigProblems) {
+    let key = |name: &str| format!("{section}.{name}");
 
     let IssuerSettings { issuer, prefix, .. } = settings;
     // An empty issuer is reported by `check_common`.
     let uses_discovery = settings.jwks.is_none() && !issuer.is_empty();
     if uses_discovery {
-        require(
+        problems.require(
             is_safe_url(issuer) && !issuer.contains(['?', '#']),
-            "issuer",
+            &key("issuer"),
             "must be an https:// URL without a user name or query for the discovery of its keys; otherwise set jwks",
         );
     }
-    require(settings.jwks.as_deref() != Some(""), "jwks", "must not be empty; leave it out for discovery");
+    problems.require(
+        settings.jwks.as_deref() != Some(""),
+        &key("jwks"),
+        "must not be empty; leave it out for discovery",
+    );
 
     if let Err(error) = RequiredClaims::parse(&settings.required_claims) {
-        require(false, "required_claims", &error.to_string());
+        problems.report(&key("required_claims"), error.to_string());
     }
     if let Err(error) = MappingRules::parse(&settings.principal_mapping_rules) {
-        require(false, "principal_mapping_rules", &format!("is invalid: {error}"));
+        problems.report(&key("principal_mapping_rules"), format!("is invalid: {error}"));
     }
 
     let has_prefix = !prefix.is_empty();
     let rules_replace_prefix = !settings.principal_mapping_rules.is_empty() && settings.groups_claim.is_none();
-    require(
+    problems.require(
         has_prefix || rules_replace_prefix,
-        "prefix",
+        &key("prefix"),
         "is missing; it keeps this issuer's names apart from others, as in \"aws:\". Without groups_claim, \
          principal_mapping_rules may replace it",
     );
-    require(
+    problems.require(
         prefix.len() <= MAX_ISSUER_PREFIX_BYTES && prefix.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'*'),
-        "prefix",
-        &format!("must have at most {MAX_ISSUER_PREFIX_BYTES} printable ASCII characters, without spaces and *"),
+        &key("prefix"),
+        format!("must have at most {MAX_ISSUER_PREFIX_BYTES} printable ASCII characters, without spaces and *"),
     );
-    require(settings.groups_claim.as_deref() != Some(""), "groups_claim", "must name a claim");
+    problems.require(settings.groups_claim.as_deref() != Some(""), &key("groups_claim"), "must name a claim");
 
-    let start = format!("User:{prefix}");
+    let principal_prefix = format!("User:{prefix}");
     for user in &settings.allowed_super_users {
-        require(
-            super_users.contains(user) && user.starts_with(&start),
-            "allowed_super_users",
-            &format!("contains {user:?}; each entry has to be in super_users and to begin with {start:?}"),
+        problems.require(
+            super_users.contains(user) && user.starts_with(&principal_prefix),
+            &key("allowed_super_users"),
+            format!("contains {user:?}; each entry has to be in super_users and to begin with {principal_prefix:?}"),
         );
     }
 }
 
-/// Compares a section with those before it.
+/// Checks that no earlier section accepts the same tokens as this one, or also configures the console's single sign-on.
 fn check_conflicts(
     section: &str,
-    own: &IssuerSettings,
-    earlier: &[IssuerSettings],
+    issuer: &IssuerSettings,
+    earlier_issuers: &[IssuerSettings],
     oauthbearer: &OauthBearerSettings,
-    found: &mut ConfigProblems,
+    problems: &mut ConfigProblems,
 ) {
     let mut require =
-        |is_valid, key: &str, sentence: String| found.require(is_valid, &format!("{section}.{key}"), sentence);
+        |is_valid, key: &str, sentence: String| problems.require(is_valid, &format!("{section}.{key}"), sentence);
 
-    let others = earlier.iter().enumerate().map(|(index, other)| (format!("issuers.{index}"), other.common()));
+    let others = earlier_issuers.iter().enumerate().map(|(index, other)| (format!("issuers.{index}"), other.common()));
     for (name, other) in others.chain([("oauthbearer".to_owned(), oauthbearer.clone())]) {
-        let shares_audience = own.audiences.iter().any(|audience| other.audiences.contains(audience));
-        let takes_same_tokens = other.issuer.as_ref() == Some(&own.issuer) && shares_audience;
+        let shares_audience = issuer.audiences.iter().any(|audience| other.audiences.contains(audience));
+        let takes_same_tokens = other.issuer.as_ref() == Some(&issuer.issuer) && shares_audience;
         require(
             !takes_same_tokens,
             "audiences",
             format!("has an audience of `{name}`, which has the same issuer and would get its tokens"),
         );
         require(
-            own.console_client_id.is_none() || other.console_client_id.is_none(),
+            issuer.console_client_id.is_none() || other.console_client_id.is_none(),
             "console_client_id",
             format!("is also set in `{name}`; the console signs on with one issuer"),
         );
     }
+}
 
-    for (index, other) in earlier.iter().enumerate().filter(|(_, other)| !other.prefix.is_empty()) {
-        if own.prefix == other.prefix {
+/// Checks that the users of this issuer cannot get the same names as those of an earlier one, unless both sections allow it.
+fn check_prefix_conflicts(
+    section: &str,
+    issuer: &IssuerSettings,
+    earlier_issuers: &[IssuerSettings],
+    problems: &mut ConfigProblems,
+) {
+    let key = format!("{section}.prefix");
+    for (index, other) in earlier_issuers.iter().enumerate() {
+        if issuer.prefix.is_empty() || other.prefix.is_empty() {
+            continue;
+        }
+
+        if issuer.prefix == other.prefix {
             let sentence = format!(
                 "is that of `issuers.{index}`, so both would name the same users; change it, or set shared_prefix in both"
             );
-            require(own.shared_prefix && other.shared_prefix, "prefix", sentence);
-        } else if !own.prefix.is_empty() {
-            let overlaps = own.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&own.prefix);
-            require(!overlaps, "prefix", format!("overlaps with that of `issuers.{index}`: one begins with the other"));
+            problems.require(issuer.shared_prefix && other.shared_prefix, &key, sentence);
+        } else if issuer.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&issuer.prefix) {
+            problems.report(&key, format!("overlaps with that of `issuers.{index}`: one begins with the other"));
         }
     }
 }
