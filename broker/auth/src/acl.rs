@@ -2,6 +2,9 @@
 //!
 //! The index has two bit masks, allowed and denied operations, per resource pattern, principal and host. A decision
 //! takes a few look-ups and no allocation. The index is built once per set of ACLs and never changes.
+//!
+//! Its levels are [`AclIndex`], [`ResourceTypeAcls`], [`PatternAcls`], [`HostMasks`] and [`OperationMasks`]. A *pattern* is a
+//! literal name, a prefix, or the wildcard. A decision merges the masks of all matching entries, and a denial wins.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -88,8 +91,8 @@ impl HostMasks {
 
     fn for_host(&self, host: IpAddr) -> OperationMasks {
         let mut masks = self.any_host;
-        for (_, more) in self.by_host.iter().filter(|(other, _)| *other == host) {
-            masks.merge(*more);
+        for (_, host_masks) in self.by_host.iter().filter(|(other, _)| *other == host) {
+            masks.merge(*host_masks);
         }
         masks
     }
@@ -116,8 +119,8 @@ impl PatternAcls {
                 masks.merge(hosts.for_host(host));
             }
         } else {
-            let of_groups = self.principals.iter().filter(|(name, _)| groups.binary_search(name).is_ok());
-            for (_, hosts) in of_groups {
+            let group_entries = self.principals.iter().filter(|(name, _)| groups.binary_search(name).is_ok());
+            for (_, hosts) in group_entries {
                 masks.merge(hosts.for_host(host));
             }
         }
@@ -246,8 +249,8 @@ impl AclIndex {
     ) -> bool {
         let host = host.to_canonical();
         let resources = &self.types[type_index(resource)];
-        let wanted = bit(operation) | bit(Operation::All);
-        let allows = |pattern: &PatternAcls| pattern.masks_for(principal, host).allowed & wanted != 0;
+        let operation_bits = bit(operation) | bit(Operation::All);
+        let allows = |pattern: &PatternAcls| pattern.masks_for(principal, host).allowed & operation_bits != 0;
         let denies = |pattern: &PatternAcls| pattern.masks_for(principal, host).denies(operation);
 
         if denies(&resources.wildcard) {
@@ -257,7 +260,7 @@ impl AclIndex {
             return true;
         }
 
-        // A prefix matches itself, so this also finds a deny entry of a prefixed pattern itself.
+        // `prefixes(name)` includes the prefix that equals `name`, so a prefixed pattern needs no separate call of `denies`.
         let is_denied_by_prefix = |name: &str| resources.prefixes(name).any(denies);
         let allows_a_literal = resources
             .literal

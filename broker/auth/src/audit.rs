@@ -53,6 +53,7 @@ macro_rules! session_entry {
     };
 }
 
+/// The rate limits of one kind of entries, as token buckets. Each entry takes a token from its source and one from `total`.
 struct AuditLimits {
     source_rate: BucketRate,
     total: TokenBucket,
@@ -116,14 +117,14 @@ impl AuditLog {
     }
 
     /// Logs a failed authentication. `claimed` is the name that the client gave, if it got that far.
-    pub fn log_authentication_failure(&self, claimed: Option<&str>, host: IpAddr, listener: &str, reason: &str) {
+    pub fn log_authentication_failure(&self, claimed_name: Option<&str>, host: IpAddr, listener: &str, reason: &str) {
         self.authentication_failures.fetch_add(1, Ordering::Relaxed);
-        let claimed = claimed.unwrap_or("");
-        let Some(suppressed) = self.admit_entry(&self.refusals, (claimed, host)) else { return };
+        let claimed_name = claimed_name.unwrap_or("");
+        let Some(suppressed) = self.admit_entry(&self.refusals, (claimed_name, host)) else { return };
         tracing::warn!(
             target: "lockgate::audit",
             parent: None,
-            principal = %printable(claimed, NAME_CHARACTERS),
+            principal = %printable(claimed_name, NAME_CHARACTERS),
             host = %host,
             listener = %listener,
             reason = %printable(reason, REASON_CHARACTERS),
@@ -177,6 +178,7 @@ impl AuditLog {
         self.admit_entry(&self.routine, (&session.principal, session.host, name)).is_some()
     }
 
+    /// Writes the entry of a change that was made, or may have been made.
     fn log_made(&self, session: &Session, operation: &str, resource: &str, result: &str) {
         session_entry!(
             info,
@@ -211,30 +213,15 @@ impl AuditLog {
         );
     }
 
-    /// Returns `None` if the entry has to be suppressed, and otherwise the number of entries suppressed since the last one.
+    /// Counts an entry against the rate limits. Returns `None` if it has to be suppressed, and otherwise the number of entries
+    /// that were suppressed since the last written one.
     fn admit_entry(&self, limits: &Mutex<AuditLimits>, source: impl Hash) -> Option<u64> {
         let source = self.hasher.hash_one(source);
         let now_ms = self.clock.now_ms();
         let mut limits = limits.lock();
-        let rate = limits.source_rate;
+        limits.sweep_idle_sources(now_ms);
 
-        if limits.sources.len() >= MAX_SOURCES && now_ms.abs_diff(limits.swept_ms) >= SWEEP_MS as u64 {
-            limits.swept_ms = now_ms;
-            limits.sources.retain(|_, bucket| !bucket.is_full(now_ms));
-        }
-
-        // If all buckets are in use, only the total rate limits new sources.
-        let full = TokenBucket::full(rate, now_ms);
-        let bucket = if limits.sources.len() >= MAX_SOURCES {
-            limits.sources.get_mut(&source)
-        } else {
-            Some(limits.sources.entry(source).or_insert(full))
-        };
-
-        let is_within_source_rate = match bucket {
-            Some(bucket) => bucket.take_one(rate, now_ms).is_ok(),
-            None => true,
-        };
+        let is_within_source_rate = limits.take_source_token(source, now_ms);
         if !is_within_source_rate {
             limits.suppressed += 1;
             return None;
@@ -247,6 +234,27 @@ impl AuditLog {
                 None
             }
         }
+    }
+}
+
+impl AuditLimits {
+    /// Makes room if all buckets are in use. A bucket that has refilled belongs to an idle source, and is removed.
+    fn sweep_idle_sources(&mut self, now_ms: i64) {
+        if self.sources.len() >= MAX_SOURCES && now_ms.abs_diff(self.swept_ms) >= SWEEP_MS as u64 {
+            self.swept_ms = now_ms;
+            self.sources.retain(|_, bucket| !bucket.is_full(now_ms));
+        }
+    }
+
+    /// Takes a token from the source's bucket. Returns `false` if the bucket is empty.
+    fn take_source_token(&mut self, source: u64, now_ms: i64) -> bool {
+        if self.sources.len() >= MAX_SOURCES && !self.sources.contains_key(&source) {
+            // There is no room for another bucket, so only the total rate limits this source.
+            return true;
+        }
+
+        let bucket = self.sources.entry(source).or_insert(TokenBucket::full(self.source_rate, now_ms));
+        bucket.take_one(self.source_rate, now_ms).is_ok()
     }
 }
 

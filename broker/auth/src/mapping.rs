@@ -1,4 +1,7 @@
 //! Maps a certificate's subject to a principal's name, by Kafka's `ssl.principal.mapping.rules`.
+//!
+//! For example, `RULE:CN=(.*?),.*/$1/L` maps `CN=Alice,O=Shop` to `alice`. Patterns and replacements have Java's syntax, which
+//! this module converts to that of the regex crate. The rules for Kerberos names use the same helpers.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -86,13 +89,13 @@ impl MappingRule {
             return Ok(Self::Default);
         }
 
-        let invalid = || InvalidMappingRule::Form(text.to_owned());
-        let body = text.strip_prefix("RULE:").ok_or_else(invalid)?;
+        let form_error = || InvalidMappingRule::Form(text.to_owned());
+        let body = text.strip_prefix("RULE:").ok_or_else(form_error)?;
         let parts = split_unescaped(body);
-        let [pattern, replacement, case] = parts.as_slice() else { return Err(invalid()) };
-        let case = CaseConversion::parse(case).ok_or_else(invalid)?;
+        let [pattern, replacement, case] = parts.as_slice() else { return Err(form_error()) };
+        let case = CaseConversion::parse(case).ok_or_else(form_error)?;
         if pattern.is_empty() || pattern.chars().count() > MAX_PATTERN {
-            return Err(invalid());
+            return Err(form_error());
         }
 
         // As in Kafka, the pattern has to match the whole subject.
@@ -187,7 +190,8 @@ fn convert_pattern(java: &str) -> String {
             rest = after;
         } else {
             // Any other escape is copied together with the escaped character.
-            let (character, after) = escaped.split_at(escaped.chars().next().map_or(0, char::len_utf8));
+            let character_bytes = escaped.chars().next().map_or(0, char::len_utf8);
+            let (character, after) = escaped.split_at(character_bytes);
             pattern.extend(["\\", character]);
             rest = after;
         }
@@ -218,12 +222,12 @@ fn split_unescaped(body: &str) -> Vec<String> {
 /// Converts a replacement from Java's syntax to the regex crate's. Java takes as many digits after `$` as form the
 /// number of an existing group, and a backslash quotes the next character. The regex crate reads `$1a` as a group named
 /// `1a`, so groups get braces. As in Kafka, a `$` before the number of a missing group is plain text.
-pub(crate) fn convert_replacement(java: &str, groups: usize) -> String {
+pub(crate) fn convert_replacement(java: &str, group_count: usize) -> String {
     let mut replacement = String::new();
     let mut characters = java.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
-            '$' => match take_group_number(&mut characters, groups) {
+            '$' => match take_group_number(&mut characters, group_count) {
                 Some(group) => replacement.push_str(&format!("${{{group}}}")),
                 None => replacement.push_str("$$"),
             },
@@ -239,14 +243,14 @@ pub(crate) fn convert_replacement(java: &str, groups: usize) -> String {
 }
 
 /// Takes as many digits as form the number of an existing group.
-fn take_group_number(characters: &mut Peekable<Chars<'_>>, groups: usize) -> Option<usize> {
+fn take_group_number(characters: &mut Peekable<Chars<'_>>, group_count: usize) -> Option<usize> {
     let mut group = None;
     while let Some(digit) = characters.peek().and_then(|next| next.to_digit(10)) {
-        let longer = group.unwrap_or(0) * 10 + digit as usize;
-        if longer > groups {
+        let extended_number = group.unwrap_or(0) * 10 + digit as usize;
+        if extended_number > group_count {
             break;
         }
-        group = Some(longer);
+        group = Some(extended_number);
         characters.next();
     }
     group

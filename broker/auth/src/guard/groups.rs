@@ -1,4 +1,5 @@
-//! Consumer groups, their members and offsets.
+//! ACL checks of requests about groups, their members and offsets. A check either refuses the whole request, or removes the
+//! denied items from it and returns them as `Denied`, so that the handler answers each with an error.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -39,12 +40,13 @@ impl AuthorizeRequest for FindCoordinatorRequest {
             _ => return Ok(Vec::new()),
         };
 
-        let allowed = |key: &str| access.allows(Operation::Describe, resource, key);
-        // A batch without keys and an empty single key look the same. Neither needs a check.
-        if self.coordinator_keys.is_empty() && !self.key.is_empty() && !allowed(&self.key) {
+        let may_describe = |key: &str| access.allows(Operation::Describe, resource, key);
+        // Up to version 3, a request has one `key`. Later versions have a batch in `coordinator_keys`, and leave `key` empty.
+        let has_single_key = self.coordinator_keys.is_empty() && !self.key.is_empty();
+        if has_single_key && !may_describe(&self.key) {
             return Err(AuthorizationError(error));
         }
-        Ok(self.coordinator_keys.extract_if(.., |key| !allowed(key)).map(|key| (key, error)).collect())
+        Ok(self.coordinator_keys.extract_if(.., |key| !may_describe(key)).map(|key| (key, error)).collect())
     }
 }
 
@@ -149,18 +151,17 @@ impl AuthorizeRequest for OffsetFetchRequest {
                 .collect();
         }
 
-        let refused = self
-            .groups
-            .extract_if(.., |requested| require_on_group(access, Operation::Describe, &requested.group_id).is_err());
-        denied.groups = refused.map(|requested| requested.group_id).collect();
+        let denied_groups =
+            self.groups.extract_if(.., |group| require_on_group(access, Operation::Describe, &group.group_id).is_err());
+        denied.groups = denied_groups.map(|group| group.group_id).collect();
 
-        for requested in &mut self.groups {
-            let Some(topics) = &mut requested.topics else { continue };
+        for group in &mut self.groups {
+            let Some(topics) = &mut group.topics else { continue };
             let denied_topics: Vec<_> = topics
                 .extract_if(.., |topic| is_topic_denied(access, Operation::Describe, topic.topic_id, &mut topic.name))
                 .collect();
             if !denied_topics.is_empty() {
-                denied.group_topics.push((requested.group_id.clone(), denied_topics));
+                denied.group_topics.push((group.group_id.clone(), denied_topics));
             }
         }
         Ok(denied)
@@ -187,6 +188,7 @@ impl AuthorizeRequest for ListGroupsRequest {
     }
 }
 
+// Each row names a list of group ids in a request. Groups on which the session lacks the operation are removed from it.
 list_requests! {
     DescribeGroupsRequest.groups: GroupId.0 needs Describe on Group;
     ConsumerGroupDescribeRequest.group_ids: GroupId.0 needs Describe on Group;

@@ -35,7 +35,7 @@ fn is_visible(access: &Access, topic: &MetadataRequestTopic) -> bool {
     }
 
     match access.image().topic_by_id(topic.topic_id) {
-        Some(found) => access.allows(Operation::Describe, ResourceType::Topic, found.name.as_str()),
+        Some(catalog_topic) => access.allows(Operation::Describe, ResourceType::Topic, catalog_topic.name.as_str()),
         // The handler answers that the id is unknown.
         None => true,
     }
@@ -112,11 +112,11 @@ fn deletion_refusal(access: &Access, topic: &DeleteTopicState) -> Option<Respons
     }
 
     // The request identifies the topic by id. An unknown id is left to the handler.
-    let found = access.image().topic_by_id(topic.topic_id)?;
-    if !access.sees_topic(found.name.as_str()) {
+    let catalog_topic = access.image().topic_by_id(topic.topic_id)?;
+    if !access.sees_topic(catalog_topic.name.as_str()) {
         return Some(ResponseError::UnknownTopicId);
     }
-    if !access.allows(Operation::Delete, ResourceType::Topic, found.name.as_str()) {
+    if !access.allows(Operation::Delete, ResourceType::Topic, catalog_topic.name.as_str()) {
         return Some(ResponseError::TopicAuthorizationFailed);
     }
     None

@@ -91,22 +91,24 @@ impl KerberosVerifier {
     pub(crate) async fn verify(&self, token: &[u8]) -> Result<(Principal, Accepted), TicketError> {
         let mut state = self.0.clone().lock_owned().await;
         let token = token.to_vec();
-        let verified = tokio::task::spawn_blocking(move || state.verify(&token)).await;
-        verified.unwrap_or_else(|error| Err(TicketError { claimed: None, reason: error.to_string() }))
+        let task_result = tokio::task::spawn_blocking(move || state.verify(&token)).await;
+        task_result.unwrap_or_else(|error| Err(TicketError { claimed: None, reason: error.to_string() }))
     }
 }
 
 impl VerifierState {
+    /// Returns the client's principal and the accepted ticket. It blocks, because it reads the keytab file.
     fn verify(&mut self, token: &[u8]) -> Result<(Principal, Accepted), TicketError> {
         self.reload();
-        let accepted = self.acceptor.accept(&self.keytab, token, self.clock.now_ms()).map_err(|refusal| {
-            TicketError { claimed: refusal.client.map(|client| client.to_string()), reason: refusal.cause.to_string() }
+        let ticket = self.acceptor.accept(&self.keytab, token, self.clock.now_ms()).map_err(|refusal| TicketError {
+            claimed: refusal.client.map(|client| client.to_string()),
+            reason: refusal.cause.to_string(),
         })?;
 
-        match self.principal(&accepted) {
-            Ok(principal) => Ok((principal.with_proof(Proof::Token { ends_ms: accepted.ends_ms }), accepted)),
+        match self.principal(&ticket) {
+            Ok(principal) => Ok((principal.with_proof(Proof::Token { ends_ms: ticket.ends_ms }), ticket)),
             Err(reason) => {
-                Err(TicketError { claimed: Some(accepted.client.to_string()), reason: format!("name: {reason}") })
+                Err(TicketError { claimed: Some(ticket.client.to_string()), reason: format!("name: {reason}") })
             }
         }
     }
@@ -131,9 +133,9 @@ impl VerifierState {
         }
     }
 
-    fn principal(&self, accepted: &Accepted) -> Result<Principal, String> {
-        let default_realm = self.settings.default_realm.as_ref().unwrap_or(&accepted.service_realm);
-        let principal = Principal::from_external(&self.rules.apply(&accepted.client, default_realm)?)?;
+    fn principal(&self, ticket: &Accepted) -> Result<Principal, String> {
+        let default_realm = self.settings.default_realm.as_ref().unwrap_or(&ticket.service_realm);
+        let principal = Principal::from_external(&self.rules.apply(&ticket.client, default_realm)?)?;
         if self.refused.contains(&principal) {
             return Err(format!("{principal} is in super_users, but not in kerberos.allowed_super_users"));
         }

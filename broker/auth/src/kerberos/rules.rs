@@ -1,4 +1,12 @@
 //! Maps a Kerberos name to a principal's name, by Kafka's `sasl.kerberos.principal.to.local.rules`.
+//!
+//! A name such as `kafka/host@REALM` has *components* (`kafka`, `host`) and a realm. The rule `RULE:[2:$1@$0](.*@REALM)s/@.*//L`
+//! maps it in four steps:
+//!
+//! 1. `[2:$1@$0]` *formats* a name with two components: `kafka@REALM`. `$1` and `$0` are *parameters*.
+//! 2. The *filter* `(.*@REALM)` has to match that text.
+//! 3. The *substitution* `s/@.*//` edits it: `kafka`.
+//! 4. `L` converts it to lower case.
 
 use lockgate_kerberos::Name;
 use regex::Regex;
@@ -32,12 +40,19 @@ struct CustomRule {
     components: usize,
     /// The text before the first parameter.
     prefix: String,
-    /// Each parameter with the text after it. 0 is the realm, 1 the first component.
-    parameters: Vec<(usize, String)>,
+    parameters: Vec<FormatParameter>,
     /// The rule applies only if the formatted name matches this pattern.
     filter: Option<Regex>,
     substitution: Option<Substitution>,
     case: CaseConversion,
+}
+
+/// A `$number` in a rule's format, with the literal text up to the next one.
+#[derive(Debug)]
+struct FormatParameter {
+    /// 0 is the realm, 1 the first component.
+    number: usize,
+    text_after: String,
 }
 
 #[derive(Debug)]
@@ -88,14 +103,15 @@ impl Rule {
 impl CustomRule {
     /// Parses `RULE:[n:format](pattern)s/pattern/replacement/g/L`. All parts after the brackets are optional.
     fn parse(text: &str) -> Result<Self, InvalidNameRule> {
-        let form = || InvalidNameRule::Form(text.to_owned());
-        let invalid =
+        let form_error = || InvalidNameRule::Form(text.to_owned());
+        let pattern_error =
             |error: regex::Error| InvalidNameRule::Pattern { rule: text.to_owned(), reason: error.to_string() };
 
         // `[n:format]`
-        let (head, mut rest) = text.strip_prefix("RULE:[").and_then(|rest| rest.split_once(']')).ok_or_else(form)?;
-        let (components, format) = head.split_once(':').ok_or_else(form)?;
-        let components: usize = components.parse().map_err(|_| form())?;
+        let (head, mut rest) =
+            text.strip_prefix("RULE:[").and_then(|rest| rest.split_once(']')).ok_or_else(form_error)?;
+        let (components, format) = head.split_once(':').ok_or_else(form_error)?;
+        let components: usize = components.parse().map_err(|_| form_error())?;
         let mut pieces = format.split('$');
         let prefix = pieces.next().unwrap_or_default().to_owned();
         let parameters = pieces.map(|piece| parse_parameter(piece, components)).collect::<Option<_>>();
@@ -104,21 +120,21 @@ impl CustomRule {
         // `(pattern)`
         let mut filter = None;
         if let Some(inner) = rest.strip_prefix('(') {
-            let end = filter_end(inner).ok_or_else(form)?;
-            // The text is a list of rules, and the `)` belongs to a later one.
+            let end = filter_end(inner).ok_or_else(form_error)?;
+            // A filter that runs into another rule means that the text is a list. After this error, `parse_rules` splits it.
             if inner[..end].contains("RULE:[") {
-                return Err(form());
+                return Err(form_error());
             }
-            filter = Some(compile_whole(&inner[..end]).map_err(invalid)?);
+            filter = Some(compile_whole(&inner[..end]).map_err(pattern_error)?);
             rest = &inner[end + 1..];
         }
 
         // `s/pattern/replacement/g`
         let mut substitution = None;
         if let Some(inner) = rest.strip_prefix("s/") {
-            let (pattern, inner) = inner.split_once('/').ok_or_else(form)?;
-            let (replacement, after) = inner.split_once('/').ok_or_else(form)?;
-            let pattern = compile(pattern).map_err(invalid)?;
+            let (pattern, inner) = inner.split_once('/').ok_or_else(form_error)?;
+            let (replacement, after) = inner.split_once('/').ok_or_else(form_error)?;
+            let pattern = compile(pattern).map_err(pattern_error)?;
             // `captures_len` also counts the whole match.
             let group_count = pattern.captures_len() - 1;
             let replacement = convert_replacement(replacement, group_count);
@@ -126,7 +142,7 @@ impl CustomRule {
             rest = after.strip_prefix('g').unwrap_or(after);
         }
 
-        let case = CaseConversion::parse(rest.strip_prefix('/').unwrap_or(rest)).ok_or_else(form)?;
+        let case = CaseConversion::parse(rest.strip_prefix('/').unwrap_or(rest)).ok_or_else(form_error)?;
         Ok(Self { components, prefix, parameters, filter, substitution, case })
     }
 
@@ -136,9 +152,9 @@ impl CustomRule {
         }
 
         let mut name = self.prefix.clone();
-        for (number, text) in &self.parameters {
+        for FormatParameter { number, text_after } in &self.parameters {
             name.push_str(if *number == 0 { &client.realm } else { &client.components[number - 1] });
-            name.push_str(text);
+            name.push_str(text_after);
         }
 
         if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
@@ -153,7 +169,8 @@ impl CustomRule {
     }
 }
 
-/// Finds the `)` that ends a rule's filter. The pattern may have groups of its own, so the text after it decides.
+/// Finds the `)` that ends a rule's filter. The pattern may contain others, so it is the first one that is followed by a
+/// substitution, a case conversion, or nothing.
 fn filter_end(text: &str) -> Option<usize> {
     text.match_indices(')').map(|(at, _)| at).find(|at| {
         let after = &text[at + 1..];
@@ -162,10 +179,10 @@ fn filter_end(text: &str) -> Option<usize> {
 }
 
 /// The number at the start of what follows a `$`, and the text after it.
-fn parse_parameter(piece: &str, components: usize) -> Option<(usize, String)> {
+fn parse_parameter(piece: &str, components: usize) -> Option<FormatParameter> {
     let text = piece.trim_start_matches(|character: char| character.is_ascii_digit());
     let number = piece[..piece.len() - text.len()].parse::<usize>().ok()?;
-    (number <= components).then(|| (number, text.to_owned()))
+    (number <= components).then(|| FormatParameter { number, text_after: text.to_owned() })
 }
 
 #[cfg(test)]

@@ -39,11 +39,13 @@ pub struct QuotaShare {
 }
 
 impl QuotaUsage {
-    /// Usages with the highest rank are reported first when there are too many.
+    /// Usages with the highest rank are reported first when there are too many. Throttling adds a whole rate to the rank, so
+    /// that throttled quotas normally come first.
     pub(super) fn rank(&self) -> f32 {
         if self.throttled { self.used + 1.0 } else { self.used }
     }
 
+    /// A broker's share is its weight divided by the sum of all brokers' weights.
     fn weight(&self) -> f32 {
         let factor = if self.throttled { THROTTLED_FACTOR } else { SATISFIED_FACTOR };
         self.used.min(1.0) * factor + BASE_WEIGHT

@@ -3,6 +3,9 @@
 //! Rates are kept by token buckets that hold one second of the rate (eleven for changes of topics, as in Kafka) and may
 //! go into debt. A *key* is a kind of quota, such as the producer byte rate. If a key is not set for any client,
 //! checking it costs one relaxed atomic load. In a cluster each broker has a share of every rate.
+//!
+//! A client is throttled until its bucket is out of debt. A quota's *owner* is the user, client id or address whose requests
+//! share one bucket. The controller assigns each broker's *share*, a fraction of the rate, from the usage that brokers report.
 
 mod buckets;
 #[cfg(test)]
@@ -33,6 +36,8 @@ pub use divider::{QuotaDivider, QuotaShare, QuotaUsage};
 use rules::{QuotaOwner, QuotaRules, key_bit};
 use shares::LocalShares;
 
+/// One percent of a processor is this many milliseconds of processor time per second.
+const PROCESSOR_MS_PER_PERCENT: f64 = 10.0;
 const BURST_SECONDS: f64 = 1.0;
 /// The burst of the quota for changes of topics: Kafka's `controller.quota.window.num` × `controller.quota.window.size.seconds`.
 const MUTATION_BURST_SECONDS: f64 = 11.0;
@@ -102,12 +107,12 @@ impl ClientQuotas {
     /// Applies every change of the catalog until cancelled.
     pub async fn follow_catalog(self: Arc<Self>, catalog: Arc<Catalog>, stop: CancellationToken) {
         let mut changes = catalog.watch();
-        let mut applied = None;
+        let mut applied_quotas = None;
         loop {
             let image = catalog.image();
-            if applied.as_ref().is_none_or(|quotas| !Arc::ptr_eq(quotas, &image.quotas)) {
+            if applied_quotas.as_ref().is_none_or(|quotas| !Arc::ptr_eq(quotas, &image.quotas)) {
                 self.apply(&image);
-                applied = Some(Arc::clone(&image.quotas));
+                applied_quotas = Some(Arc::clone(&image.quotas));
             }
 
             let Some(changed) = stop.run_until_cancelled(changes.changed()).await else { return };
@@ -158,6 +163,7 @@ impl ClientQuotas {
 
     /// How long a client that is in debt has to wait (ms) before its request is started.
     pub fn debt_ms(&self, key: QuotaKey, client: QuotaClient<'_>) -> i32 {
+        // Charging nothing refills the bucket, and returns the wait for the existing debt.
         self.charge(key, client, 0.0)
     }
 
@@ -166,29 +172,29 @@ impl ClientQuotas {
         let rules = self.rules.load();
         let Some((owner, rate)) = rules.find(key, client.user, client.client_id) else { return 0.0 };
         let (rate, burst_seconds) = match key {
-            // Amounts are milliseconds of processor time: one percent is ten of them per second.
-            QuotaKey::RequestPercentage => (rate * 10.0, BURST_SECONDS),
+            QuotaKey::RequestPercentage => (rate * PROCESSOR_MS_PER_PERCENT, BURST_SECONDS),
             QuotaKey::ControllerMutationRate => (rate, MUTATION_BURST_SECONDS),
             _ => (rate, BURST_SECONDS),
         };
 
         let quota = owner.quota_id(key);
         let now_ms = self.clock.now_ms();
-        let local = BucketRate { per_second: rate * self.shares.fraction(quota, now_ms), burst_seconds };
-        let full = TokenBucket::full(local, now_ms);
-        let wait_ms = self.buckets.lock().get_or_insert(quota, full, now_ms).take(local, amount, now_ms);
+        let local_rate = BucketRate { per_second: rate * self.shares.fraction(quota, now_ms), burst_seconds };
+        let full = TokenBucket::full(local_rate, now_ms);
+        let wait_ms = self.buckets.lock().get_or_insert(quota, full, now_ms).take(local_rate, amount, now_ms);
 
+        // Usage is reported relative to the whole cluster's rate.
         self.shares.record_usage(quota, amount / rate, wait_ms, now_ms);
         wait_ms
     }
 
     /// Limits a wait to the longest one that clients accept, and counts it.
     fn count_throttle(&self, key: QuotaKey, wait_ms: f64) -> i32 {
-        let longest = match key {
+        let max_wait_ms = match key {
             QuotaKey::RequestPercentage => limits::REQUEST_THROTTLE_MS,
             _ => limits::THROTTLE_MS,
         };
-        let wait_ms = (wait_ms.ceil() as i64).clamp(0, i64::from(longest)) as i32;
+        let wait_ms = (wait_ms.ceil() as i64).clamp(0, i64::from(max_wait_ms)) as i32;
 
         if wait_ms > 0 {
             let total = &self.totals[key as usize];
@@ -211,11 +217,11 @@ impl ClientQuotas {
         let now_ms = self.clock.now_ms();
         let per_second = rate * self.shares.fraction(quota, now_ms);
         // The bucket has to hold one whole connection, however low the rate is.
-        let local = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(1.0 / per_second) };
-        let full = TokenBucket::full(local, now_ms);
-        let taken = self.buckets.lock().get_or_insert(quota, full, now_ms).take_one(local, now_ms);
+        let local_rate = BucketRate { per_second, burst_seconds: BURST_SECONDS.max(1.0 / per_second) };
+        let full = TokenBucket::full(local_rate, now_ms);
+        let admission = self.buckets.lock().get_or_insert(quota, full, now_ms).take_one(local_rate, now_ms);
 
-        match taken {
+        match admission {
             Ok(()) => {
                 let wait_ms = 0.0;
                 self.shares.record_usage(quota, 1.0 / rate, wait_ms, now_ms);

@@ -2,6 +2,9 @@
 //!
 //! A quota's rate holds for the whole cluster. A broker may use the share that the controller assigned to it. Once that
 //! share expires, the broker uses the rate divided by the number of brokers. A single broker has the whole rate.
+//!
+//! Requests add to the usage (`record_usage`). About once a second the broker *reports* it to the controller (`take_usages`),
+//! which answers with new shares (`apply`).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -24,11 +27,12 @@ const MIN_SHARE: f64 = 0.001;
 const MIN_REPORT_PERIOD_MS: i64 = 100;
 const MAX_REPORT_PERIOD_MS: i64 = 10_000;
 
+/// This broker's usage and share of one quota.
 #[derive(Default)]
 struct LocalUsage {
     /// The amount used since the last report, divided by the cluster's rate: 2.0 is what the rate allows in two seconds.
     used: f64,
-    /// The usage in earlier reports, as a fraction of the whole rate.
+    /// The smoothed usage as a fraction of the whole rate. It follows a rise at once, and falls by [`USAGE_DECAY`] per report.
     average: f64,
     throttled_until_ms: i64,
     /// The fraction of the rate that the controller assigned. It is valid until `share_until_ms`.
@@ -54,6 +58,7 @@ pub(super) struct LocalShares {
 #[derive(Default)]
 struct LocalUsages {
     by_quota: HashMap<QuotaId, LocalUsage>,
+    /// When the last report was made.
     reported_ms: i64,
 }
 
@@ -77,7 +82,7 @@ impl LocalShares {
 
         let usages = self.usages.lock();
         match usages.by_quota.get(&quota) {
-            Some(local) if now_ms < local.share_until_ms => local.share,
+            Some(usage) if now_ms < usage.share_until_ms => usage.share,
             _ => 1.0 / f64::from(brokers),
         }
     }
@@ -91,10 +96,10 @@ impl LocalShares {
 
         let mut usages = self.usages.lock();
         if usages.by_quota.len() < limits::QUOTA_BUCKETS || usages.by_quota.contains_key(&quota) {
-            let local = usages.by_quota.entry(quota).or_default();
-            local.used += used;
+            let usage = usages.by_quota.entry(quota).or_default();
+            usage.used += used;
             if wait_ms > 0.0 {
-                local.throttled_until_ms = local.throttled_until_ms.max(now_ms.saturating_add(wait_ms as i64));
+                usage.throttled_until_ms = usage.throttled_until_ms.max(now_ms.saturating_add(wait_ms as i64));
             }
         }
     }
@@ -108,19 +113,19 @@ impl LocalShares {
         let period_seconds = period_ms as f64 / 1_000.0;
 
         let mut usages = Vec::new();
-        for (quota, local) in &mut local_usages.by_quota {
-            let current_fraction = local.used / period_seconds;
-            local.used = 0.0;
-            local.average = current_fraction.max(local.average * USAGE_DECAY);
+        for (quota, usage) in &mut local_usages.by_quota {
+            let current_fraction = usage.used / period_seconds;
+            usage.used = 0.0;
+            usage.average = current_fraction.max(usage.average * USAGE_DECAY);
 
-            if local.is_worth_reporting(since_ms) {
-                let throttled = local.was_throttled_after(since_ms);
-                usages.push(QuotaUsage { quota: *quota, used: local.average as f32, throttled });
+            if usage.is_worth_reporting(since_ms) {
+                let throttled = usage.was_throttled_after(since_ms);
+                usages.push(QuotaUsage { quota: *quota, used: usage.average as f32, throttled });
             }
         }
 
         // A quota that is hardly used is forgotten when its share expires.
-        local_usages.by_quota.retain(|_, local| local.is_worth_reporting(since_ms) || now_ms < local.share_until_ms);
+        local_usages.by_quota.retain(|_, usage| usage.is_worth_reporting(since_ms) || now_ms < usage.share_until_ms);
 
         if usages.len() > limits::QUOTA_REPORTED {
             usages.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
@@ -133,9 +138,9 @@ impl LocalShares {
     pub(super) fn apply(&self, shares: &[QuotaShare], now_ms: i64) {
         let mut usages = self.usages.lock();
         for share in shares {
-            if let Some(local) = usages.by_quota.get_mut(&share.quota) {
-                local.share = f64::from(share.fraction).clamp(MIN_SHARE, 1.0);
-                local.share_until_ms = now_ms.saturating_add(SHARE_MS);
+            if let Some(usage) = usages.by_quota.get_mut(&share.quota) {
+                usage.share = f64::from(share.fraction).clamp(MIN_SHARE, 1.0);
+                usage.share_until_ms = now_ms.saturating_add(SHARE_MS);
             }
         }
     }

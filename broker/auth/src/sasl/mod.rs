@@ -146,6 +146,7 @@ enum SaslState {
     Start,
     Plain,
     Scram(Box<ScramExchange>),
+    /// Waits for an OAuth token.
     Bearer,
     /// Waits for a Kerberos ticket.
     Ticket,
@@ -161,8 +162,8 @@ impl SaslState {
         Self::Scram(Box::new(ScramExchange::new(mechanism)))
     }
 
-    fn gssapi(next: Option<GssapiExchange>) -> Self {
-        next.map_or(Self::Finished, |next| Self::Gssapi(Box::new(next)))
+    fn gssapi(next_exchange: Option<GssapiExchange>) -> Self {
+        next_exchange.map_or(Self::Finished, |next_exchange| Self::Gssapi(Box::new(next_exchange)))
     }
 }
 
@@ -260,39 +261,46 @@ impl SaslSession {
             }
             SaslState::Finished => SaslStep::Failed(SaslFailure::out_of_order("the authentication is over")),
             SaslState::Plain => self.shared.plain.authenticate(&self.shared.catalog.image().users, message).await,
-            SaslState::Bearer => {
-                let Some(tokens) = &self.shared.tokens else {
-                    return SaslStep::Failed(SaslFailure::out_of_order("no issuer of tokens is configured"));
-                };
-                let step = oauthbearer::authenticate(tokens, message).await;
-                if let SaslStep::Rejected { failure, .. } = &step {
-                    // The caller audits this step, so the failure that follows needs no reason.
-                    self.state = SaslState::Rejected(SaslFailure { reason: None, ..failure.clone() });
-                }
-                step
-            }
-            SaslState::Ticket => {
-                let Some(kerberos) = &self.shared.kerberos else {
-                    return SaslStep::Failed(SaslFailure::out_of_order("no keytab is configured"));
-                };
-                // The future is boxed, because the future of each connection would otherwise have space for it.
-                let (step, next) = Box::pin(GssapiExchange::start(kerberos, message)).await;
-                self.state = SaslState::gssapi(next);
-                step
-            }
+            SaslState::Bearer => self.check_bearer_token(message).await,
+            SaslState::Ticket => self.check_ticket(message).await,
             SaslState::Gssapi(exchange) => {
-                let (step, next) = exchange.advance(message);
-                self.state = SaslState::gssapi(next);
+                let (step, next_exchange) = exchange.advance(message);
+                self.state = SaslState::gssapi(next_exchange);
                 step
             }
             SaslState::Rejected(failure) => SaslStep::Failed(failure),
             SaslState::Scram(exchange) => {
                 let users = self.shared.catalog.image().users.clone();
-                let (step, next) = exchange.advance(&users, &self.shared.secret, message);
-                self.state = next.map_or(SaslState::Finished, |next| SaslState::Scram(Box::new(next)));
+                let (step, next_exchange) = exchange.advance(&users, &self.shared.secret, message);
+                self.state = next_exchange
+                    .map_or(SaslState::Finished, |next_exchange| SaslState::Scram(Box::new(next_exchange)));
                 step
             }
         }
+    }
+
+    /// Processes the first message of OAUTHBEARER. If the token is rejected, the client has to acknowledge that next.
+    async fn check_bearer_token(&mut self, message: &[u8]) -> SaslStep {
+        let Some(tokens) = &self.shared.tokens else {
+            return SaslStep::Failed(SaslFailure::out_of_order("no issuer of tokens is configured"));
+        };
+        let step = oauthbearer::authenticate(tokens, message).await;
+        if let SaslStep::Rejected { failure, .. } = &step {
+            // The caller audits this step, so the failure that follows needs no reason.
+            self.state = SaslState::Rejected(SaslFailure { reason: None, ..failure.clone() });
+        }
+        step
+    }
+
+    /// Processes the first message of GSSAPI. If the ticket is valid, the exchange continues.
+    async fn check_ticket(&mut self, message: &[u8]) -> SaslStep {
+        let Some(kerberos) = &self.shared.kerberos else {
+            return SaslStep::Failed(SaslFailure::out_of_order("no keytab is configured"));
+        };
+        // The future is boxed, because the future of each connection would otherwise have space for it.
+        let (step, next_exchange) = Box::pin(GssapiExchange::start(kerberos, message)).await;
+        self.state = SaslState::gssapi(next_exchange);
+        step
     }
 }
 

@@ -90,18 +90,18 @@ pub(super) async fn authenticate(tokens: &TokenVerifier, message: &[u8]) -> Sasl
         Err(reason) => return SaslStep::Failed(SaslFailure::malformed(mechanism, reason)),
     };
 
-    let verified = match tokens.verify(response.token).await {
-        Ok(verified) => verified,
+    let identity = match tokens.verify(response.token).await {
+        Ok(identity) => identity,
         Err(refused) => return reject(refused),
     };
-    let name = verified.principal.name();
+    let name = identity.principal.name();
     if response.authzid.is_some_and(|authzid| authzid != name) {
         let reason = "the authorization id is not the token's principal";
         return SaslStep::Failed(SaslFailure::refused(mechanism, name, reason));
     }
 
-    let principal = verified.principal.with_proof(Proof::Token { ends_ms: verified.ends_ms });
-    SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: Some(verified.ends_ms) }
+    let principal = identity.principal.with_proof(Proof::Token { ends_ms: identity.ends_ms });
+    SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: Some(identity.ends_ms) }
 }
 
 /// The error goes to the client as a challenge, and the exchange fails when the client has acknowledged it (RFC 7628,

@@ -73,8 +73,8 @@ impl PlainVerifier {
         };
 
         let credentials = users.get(user);
-        let known = credentials.and_then(|credentials| strongest_credential(credentials));
-        let is_correct = self.verify(user, password, known).await;
+        let user_credential = credentials.and_then(|credentials| strongest_credential(credentials));
+        let is_correct = self.verify(user, password, user_credential).await;
         if is_correct && let Some(credentials) = credentials {
             let principal = Principal::user(user).with_proof(Proof::Password(credentials.clone()));
             return SaslStep::Done { principal, bytes: Bytes::new(), ends_ms: None };
@@ -82,10 +82,15 @@ impl PlainVerifier {
         SaslStep::Failed(SaslFailure::refused(SaslMechanism::Plain, user, "unknown user or wrong password"))
     }
 
-    /// Whether the password is correct. `known` is the user's credential, or `None` for an unknown user.
-    async fn verify(&self, user: &str, password: &str, known: Option<(ScramMechanism, &ScramCredential)>) -> bool {
+    /// Whether the password is correct. `user_credential` is `None` for an unknown user. A correct password is cached.
+    async fn verify(
+        &self,
+        user: &str,
+        password: &str,
+        user_credential: Option<(ScramMechanism, &ScramCredential)>,
+    ) -> bool {
         // An unknown user takes the same derivation, so that the response time does not reveal which users exist.
-        let (mechanism, credential) = match known {
+        let (mechanism, credential) = match user_credential {
             Some((mechanism, credential)) => (mechanism, credential.clone()),
             None => (ScramMechanism::Sha512, super::scram::fake_credential(ScramMechanism::Sha512, user, &self.secret)),
         };
@@ -123,7 +128,7 @@ impl PlainVerifier {
     }
 
     fn is_cached(&self, user: &str, tag: &[u8]) -> bool {
-        self.cache.lock().get(user).is_some_and(|known| known.ct_eq(tag).into())
+        self.cache.lock().get(user).is_some_and(|cached_tag| cached_tag.ct_eq(tag).into())
     }
 
     fn add_to_cache(&self, user: &str, tag: Vec<u8>) {

@@ -1,4 +1,9 @@
 //! The server side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), without channel binding.
+//!
+//! 1. The client's first message has its user name and a nonce.
+//! 2. The server's *challenge* extends the nonce, and adds the salt and the iterations of the user's credential.
+//! 3. The client's final message has a *proof* that it knows the password.
+//! 4. The server checks the proof, and answers with its own signature.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -194,17 +199,18 @@ impl ScramExchange {
         secret: &[u8; 32],
         message: &[u8],
     ) -> Result<(Self, Bytes), ScramError> {
-        let first = parse_client_first(message).map_err(ScramError::Malformed)?;
+        let client_first = parse_client_first(message).map_err(ScramError::Malformed)?;
         // The fake credential is computed for real users too, so that the response time is the same.
-        let fake = fake_credential(self.mechanism, &first.user, secret);
-        let credential = users.get(&first.user).and_then(|user| user.get(&self.mechanism)).cloned().unwrap_or(fake);
+        let fake = fake_credential(self.mechanism, &client_first.user, secret);
+        let credential =
+            users.get(&client_first.user).and_then(|user| user.get(&self.mechanism)).cloned().unwrap_or(fake);
 
-        let nonce = format!("{}{}", first.nonce, self.server_nonce);
+        let nonce = format!("{}{}", client_first.nonce, self.server_nonce);
         let reply = format!("r={nonce},s={},i={}", BASE64_STANDARD.encode(&credential.salt), credential.iterations);
         let challenge = ScramChallenge {
-            auth_message: format!("{},{reply},", first.bare),
-            gs2_header: first.gs2_header.to_owned(),
-            user: first.user,
+            auth_message: format!("{},{reply},", client_first.bare),
+            gs2_header: client_first.gs2_header.to_owned(),
+            user: client_first.user,
             credential,
             nonce,
         };
@@ -219,38 +225,40 @@ impl ScramExchange {
         users: &BTreeMap<String, Arc<UserCredentials>>,
         message: &[u8],
     ) -> Result<SaslStep, ScramError> {
-        let last = parse_client_final(message).map_err(ScramError::Malformed)?;
-        if last.channel_binding != challenge.gs2_header.as_bytes() {
+        let client_final = parse_client_final(message).map_err(ScramError::Malformed)?;
+        if client_final.channel_binding != challenge.gs2_header.as_bytes() {
             return Err(ScramError::Malformed("the channel binding is not the one of the first message"));
         }
         // As in Kafka, the nonce may have extra text before it: librdkafka before 2.6.1 sends its own nonce twice. The
         // compared suffix includes the server's whole nonce, which prevents replays.
-        if !last.nonce.ends_with(challenge.nonce.as_str()) {
+        if !client_final.nonce.ends_with(challenge.nonce.as_str()) {
             return Err(ScramError::Malformed("the nonce is not the one of this exchange"));
         }
-        if last.proof.len() != self.mechanism.octets() {
+        if client_final.proof.len() != self.mechanism.octets() {
             return Err(ScramError::Malformed("the proof has the wrong length"));
         }
 
         // The proof is the client's key XOR this signature, and the stored key is the hash of the client's key.
-        let auth_message = format!("{}{}", challenge.auth_message, last.without_proof);
+        let auth_message = format!("{}{}", challenge.auth_message, client_final.without_proof);
         let credential = &challenge.credential;
         let signature = self.mechanism.hmac(&credential.stored_key, auth_message.as_bytes());
-        let client_key: Vec<u8> = last.proof.iter().zip(&signature).map(|(proof, octet)| proof ^ octet).collect();
+        let client_key: Vec<u8> =
+            client_final.proof.iter().zip(&signature).map(|(proof, octet)| proof ^ octet).collect();
         let is_proven = self.mechanism.hash(&client_key).ct_eq(&credential.stored_key);
-        let verifier = self.mechanism.hmac(&credential.server_key, auth_message.as_bytes());
+        let server_signature = self.mechanism.hmac(&credential.server_key, auth_message.as_bytes());
         if !bool::from(is_proven) {
             return Err(ScramError::Credentials(challenge.user.clone(), "unknown user or wrong password"));
         }
 
         // The credential may have been replaced or deleted since the first message.
-        let current = users.get(&challenge.user).filter(|user| user.get(&self.mechanism) == Some(credential));
-        let Some(current) = current else {
+        let current_credentials =
+            users.get(&challenge.user).filter(|user| user.get(&self.mechanism) == Some(credential));
+        let Some(current_credentials) = current_credentials else {
             return Err(ScramError::Credentials(challenge.user.clone(), "the credential changed during the exchange"));
         };
 
-        let principal = Principal::user(&challenge.user).with_proof(Proof::Password(current.clone()));
-        let bytes = format!("v={}", BASE64_STANDARD.encode(verifier)).into();
+        let principal = Principal::user(&challenge.user).with_proof(Proof::Password(current_credentials.clone()));
+        let bytes = format!("v={}", BASE64_STANDARD.encode(server_signature)).into();
         Ok(SaslStep::Done { principal, bytes, ends_ms: None })
     }
 }

@@ -115,7 +115,7 @@ impl VerificationKey {
             return false;
         }
 
-        let verified = match &self.public {
+        let verification = match &self.public {
             PublicKey::Rsa { n, e } => {
                 let Some(parameters) = algorithm.rsa() else { return false };
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
@@ -128,7 +128,7 @@ impl VerificationKey {
             }
             PublicKey::Ed25519(point) => UnparsedPublicKey::new(&signature::ED25519, point).verify(message, signature),
         };
-        verified.is_ok()
+        verification.is_ok()
     }
 }
 
@@ -197,9 +197,9 @@ struct Jwk {
 impl Jwk {
     /// `None` if the key is malformed, of an unsupported kind, or not meant for signatures.
     fn into_verification_key(self) -> Option<VerificationKey> {
-        let signs = self.usage.as_deref().is_none_or(|usage| usage == "sig")
+        let is_for_signatures = self.usage.as_deref().is_none_or(|usage| usage == "sig")
             && self.key_ops.as_ref().is_none_or(|operations| operations.iter().any(|operation| operation == "verify"));
-        if !signs {
+        if !is_for_signatures {
             return None;
         }
 

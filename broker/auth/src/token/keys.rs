@@ -80,7 +80,7 @@ impl IssuerKeys {
         self.cached.load().as_ref().map(|cached| cached.read_ms)
     }
 
-    /// For how long the cached keys stay valid (milliseconds), if the last read has failed.
+    /// After a failed read, for how long the cached keys stay valid (milliseconds). `None` unless the last read has failed.
     pub fn time_left_ms(&self) -> Option<i64> {
         if !self.has_read_failed.load(Ordering::Relaxed) {
             return None;
@@ -126,13 +126,13 @@ impl IssuerKeys {
     }
 
     async fn read(&self) -> Result<(), KeySetError> {
-        let read = self.source.read(self.token_file.as_deref()).await;
-        self.has_read_failed.store(read.is_err(), Ordering::Relaxed);
+        let result = self.source.read(self.token_file.as_deref()).await;
+        self.has_read_failed.store(result.is_err(), Ordering::Relaxed);
 
-        match read {
+        match result {
             Ok(keys) => {
-                let changed = self.cached.load().as_ref().is_none_or(|cached| cached.keys != keys);
-                if changed {
+                let have_keys_changed = self.cached.load().as_ref().is_none_or(|cached| cached.keys != keys);
+                if have_keys_changed {
                     tracing::info!(source = %self.source, keys = keys.len(), "token keys read");
                 }
                 self.cached.store(Some(Arc::new(CachedKeySet { keys, read_ms: self.clock.now_ms() })));
@@ -151,9 +151,9 @@ impl IssuerKeys {
 
     /// Reads the keys at regular intervals until cancelled, and sooner after a failure.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let every = if self.source.is_file() { limits::JWKS_FILE_INTERVAL.min(self.refresh) } else { self.refresh };
+        let interval = if self.source.is_file() { limits::JWKS_FILE_INTERVAL.min(self.refresh) } else { self.refresh };
         while let Some(outcome) = stop.run_until_cancelled(self.refresh()).await {
-            let pause = if outcome.is_ok() { every } else { limits::JWKS_RETRY.min(every) };
+            let pause = if outcome.is_ok() { interval } else { limits::JWKS_RETRY.min(interval) };
             if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
                 return;
             }

@@ -2,6 +2,9 @@
 //!
 //! Tokens are never logged. Before the signature is verified, claims only select among the configured issuers, and
 //! only `iss` can reach the audit log.
+//!
+//! A token is parsed ([`UnverifiedToken`]), its signature is verified with its issuer's keys, and its claims are checked
+//! against that issuer's `TokenRules`.
 
 mod claims;
 mod discovery;
@@ -80,7 +83,8 @@ const CLAIM_CHARACTERS: usize = 200;
 
 /// A reason with the received and the expected value of a claim.
 fn mismatch(reason: &str, claim: &str, received: Option<&Value>, expected: &dyn fmt::Debug) -> Cow<'static, str> {
-    let received = received.map_or("missing".to_owned(), |it| it.to_string().chars().take(CLAIM_CHARACTERS).collect());
+    let received =
+        received.map_or("missing".to_owned(), |value| value.to_string().chars().take(CLAIM_CHARACTERS).collect());
     format!("{reason}: {claim} is {received}, expected {expected:?}").into()
 }
 
@@ -157,7 +161,7 @@ impl TokenRules {
 
     fn has_audience(&self, claims: &Map<String, Value>) -> bool {
         strings(self.claim(claims, &self.audience_claim))
-            .any(|audience| self.audiences.iter().any(|wanted| wanted == audience))
+            .any(|audience| self.audiences.iter().any(|accepted_audience| accepted_audience == audience))
     }
 
     fn has_scope(&self, claims: &Map<String, Value>, scope: &str) -> bool {
@@ -223,22 +227,23 @@ impl TokenRules {
 
     /// Checks that the token is valid now. Returns the time for [`TokenIdentity::ends_ms`].
     fn check_times(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<i64, Cow<'static, str>> {
-        let wrong = |reason, claim, side| {
-            mismatch(reason, claim, claims.get(claim), &format_args!("a time {side} {}", now_ms / 1000))
+        let time_error = |reason, claim, before_or_after| {
+            mismatch(reason, claim, claims.get(claim), &format_args!("a time {before_or_after} {}", now_ms / 1000))
         };
         let latest_ms = now_ms.saturating_add(self.skew_ms);
 
         let ends_ms = date_ms(claims, "exp")?.ok_or("the token has no expiry")?;
         if now_ms >= ends_ms.saturating_add(self.skew_ms) {
-            return Err(wrong("the token has expired", "exp", "after"));
+            return Err(time_error("the token has expired", "exp", "after"));
         }
         if date_ms(claims, "nbf")?.is_some_and(|begins_ms| begins_ms > latest_ms) {
-            return Err(wrong("the token is not valid yet", "nbf", "before"));
+            return Err(time_error("the token is not valid yet", "nbf", "before"));
         }
         if date_ms(claims, "iat")?.is_some_and(|issued_ms| issued_ms > latest_ms) {
-            return Err(wrong("the token was issued in the future", "iat", "before"));
+            return Err(time_error("the token was issued in the future", "iat", "before"));
         }
 
+        // A token that has expired but is within the allowed skew lasts until the end of the skew.
         Ok(if ends_ms > now_ms { ends_ms } else { ends_ms.saturating_add(self.skew_ms) })
     }
 }

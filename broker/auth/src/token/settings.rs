@@ -59,7 +59,7 @@ impl Default for OauthBearerSettings {
     }
 }
 
-/// One of several issuers. Fields without a comment are those of [`OauthBearerSettings`].
+/// One of several issuers, from a section `[[issuers]]`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct IssuerSettings {

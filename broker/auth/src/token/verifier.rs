@@ -78,16 +78,16 @@ impl TokenVerifier {
         if oauthbearer.jwks.is_some() {
             let policy = None;
             let token_file = None;
-            let opened = Issuer::open(oauthbearer, policy, token_file, &clock).await;
-            issuers.push(opened.map_err(|source| InvalidIssuer { section: "oauthbearer".to_owned(), source })?);
+            let open_result = Issuer::open(oauthbearer, policy, token_file, &clock).await;
+            issuers.push(open_result.map_err(|source| InvalidIssuer { section: "oauthbearer".to_owned(), source })?);
         }
 
         for (index, settings) in sections.iter().enumerate() {
             let invalid = |source| InvalidIssuer { section: format!("issuers.{index}"), source };
             let policy = IssuerPolicy::new(settings, sections, super_users).map_err(invalid)?;
-            let opened =
+            let open_result =
                 Issuer::open(&settings.common(), Some(policy), settings.bearer_token_file.clone(), &clock).await;
-            issuers.push(opened.map_err(invalid)?);
+            issuers.push(open_result.map_err(invalid)?);
         }
 
         if issuers.is_empty() {
@@ -121,9 +121,9 @@ impl TokenVerifier {
     pub async fn verify(&self, token: &str) -> Result<TokenIdentity, TokenError> {
         let token = UnverifiedToken::parse(token)?;
         let issuer = self.select(&token).ok_or_else(|| {
-            let configured: Vec<_> = self.issuers.iter().map(|issuer| &issuer.rules.issuer).collect();
+            let issuer_names: Vec<_> = self.issuers.iter().map(|issuer| &issuer.rules.issuer).collect();
             let claims = token.unverified_claims().unwrap_or_default();
-            super::mismatch("the token's iss is not a configured issuer", "iss", claims.get("iss"), &configured)
+            super::mismatch("the token's iss is not a configured issuer", "iss", claims.get("iss"), &issuer_names)
         })?;
 
         let keys = issuer.keys.candidates(token.key_id.as_deref(), token.algorithm).await;
@@ -139,8 +139,8 @@ impl TokenVerifier {
     fn select(&self, token: &UnverifiedToken<'_>) -> Option<&Issuer> {
         let claims = token.unverified_claims().unwrap_or_default();
         let mut with_same_issuer = self.issuers.iter().filter(|issuer| issuer.rules.has_issuer(&claims));
-        if let Some(exact) = with_same_issuer.clone().find(|issuer| issuer.rules.has_audience(&claims)) {
-            return Some(exact);
+        if let Some(exact_match) = with_same_issuer.clone().find(|issuer| issuer.rules.has_audience(&claims)) {
+            return Some(exact_match);
         }
 
         let oauthbearer = self.issuers.first().filter(|issuer| issuer.rules.policy.is_none());
