@@ -83,7 +83,7 @@ pub struct Server {
     tasks: TaskTracker,
     /// `None` for a single broker.
     cluster: Option<ClusterRuntime>,
-    /// The time limit for each step of the stop.
+    /// The time limit for each step of the stop, except for closing the storage.
     grace: Duration,
 }
 

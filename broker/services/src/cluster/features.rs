@@ -57,7 +57,7 @@ impl ClusterServices {
 
         let held_features = self.held_features();
         let change = self.catalog.change(|image| {
-// Each broker reports how many features its release knows. All have to know as many as this broker.
+            // Each broker reports how many features its release knows. All have to know as many as this broker.
             for (id, broker) in &view.brokers {
                 let report = image.broker_settings.report_of(&broker.address, broker.incarnation.0);
                 if report.is_none_or(|report| report.features < Feature::ALL.len()) {
