@@ -9,6 +9,7 @@ use std::{env, fs, io};
 struct Table {
     name: &'static str,
     folder: &'static str,
+    /// Whether a file of this name belongs in the table.
     has_file: fn(&str) -> bool,
 }
 
@@ -53,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Leaves out tests, links to other folders, and the working files of tools.
+/// Adds the table's files in and below `folder` to `files`. Leaves out tests, links to other folders, and hidden files.
 fn find_files(folder: &Path, table: &Table, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

@@ -102,6 +102,7 @@ impl ResourceArgs {
     /// Kafka's name for the cluster as a resource.
     const CLUSTER: &str = "kafka-cluster";
 
+    /// The type and name of the resource that the arguments select, or `None` if they select none.
     fn named(&self) -> Option<(AclResourceType, String)> {
         if let Some(topic) = &self.topic {
             Some((AclResourceType::Topic, topic.clone()))
@@ -134,6 +135,7 @@ impl FilterArgs {
     }
 }
 
+/// Checks that the text has the form of a principal, and returns it unchanged.
 pub(super) fn principal(text: &str) -> Result<String, String> {
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
@@ -168,13 +170,8 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
                 })
                 .collect();
 
-            if let Some(hint) = literal_star_hint(&acls[0]) {
-                eprintln!("lockgate: {hint}");
-            }
-            for star in [LiteralStar::in_principal(&principal), LiteralStar::in_host(&host)].into_iter().flatten() {
-                eprintln!("lockgate: {star}");
-            }
-
+            // Clap requires an operation, so there is an ACL. The others differ from it only in the operation.
+            warn_about_literal_stars(&acls[0]);
             if dry_run {
                 return output.print(&acls, || table(&acls));
             }
@@ -190,7 +187,20 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
     }
 }
 
-/// A hint for names with a star that are not `*`: Kafka takes the star literally.
+/// Warns about each star in the ACL that looks like a wildcard, but that Kafka takes literally.
+fn warn_about_literal_stars(acl: &Acl) {
+    if let Some(hint) = literal_star_hint(acl) {
+        eprintln!("lockgate: {hint}");
+    }
+    if let Some(warning) = LiteralStar::in_principal(&acl.principal) {
+        eprintln!("lockgate: {warning}");
+    }
+    if let Some(warning) = LiteralStar::in_host(&acl.host) {
+        eprintln!("lockgate: {warning}");
+    }
+}
+
+/// A hint for a resource name such as `orders*`, with the command that the user probably meant.
 fn literal_star_hint(acl: &Acl) -> Option<String> {
     let Acl { resource_name, resource_type, principal, operation, .. } = acl;
     let flag = match resource_type {
@@ -222,7 +232,8 @@ async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
     let results = admin.create_acls(&acls).await?;
     let mut created = Vec::new();
     for (acl, result) in acls.into_iter().zip(results) {
-        if failures.collect(&format!("ACL {}", describe(&acl)), result).is_some() {
+        let outcome = failures.collect(&format!("ACL {}", describe(&acl)), result);
+        if outcome.is_some() {
             created.push(acl);
         }
     }

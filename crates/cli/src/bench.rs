@@ -1,11 +1,14 @@
 //! `lockgate bench`: throughput and latency of a single client.
+//!
+//! `produce` runs two loops at once: [`send`] passes records to the producer, and [`acknowledge`] awaits their
+//! acknowledgements. `consume` reads up to the end offsets that the topic had at the start.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use krafka::CloseOptions;
 use krafka::producer::{DeliveryHandle, Producer, Record};
+use krafka::{CloseOptions, ConsumerRecord};
 use lockgate_client::Partitioner;
 use lockgate_client::admin::{OffsetSpec, TopicPartition};
 use rand::RngCore;
@@ -16,7 +19,7 @@ use super::connection::ConnectionArgs;
 use super::consume::{POLL_TIMEOUT, at_end};
 use super::failure::{CliError, CliResult};
 use super::histogram::{Histogram, Latency};
-use super::offsets::{offsets, partitions};
+use super::offsets::{ALL_PARTITIONS, offsets, partitions, require_topic};
 use super::output::{Output, Table};
 use super::produce::{CLOSE_TIMEOUT, IN_FLIGHT, ProducerArgs, RECORD_BYTES};
 use super::progress::Progress;
@@ -109,35 +112,36 @@ impl BenchResult {
 }
 
 pub(super) async fn run(command: BenchCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
-    let measured = match command {
+    let result = match command {
         BenchCommand::Produce(args) => produce(&args, connection, output).await?,
         BenchCommand::Consume(args) => consume(&args, connection, output).await?,
     };
-    output.print(&measured, || measured.table())
+    output.print(&result, || result.table())
 }
 
 async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: Output) -> CliResult<BenchResult> {
     let admin = connection.admin().await?;
-    // The producer would wait a minute for a missing topic.
-    partitions(&admin, std::slice::from_ref(&args.topic), &[]).await?;
+    // Fail now if the topic is missing, because the producer would wait a minute for it.
+    require_topic(&admin, &args.topic).await?;
     let producer = args.producer.build(&admin, &args.topic, Partitioner::Murmur2).await?;
 
     let progress = Progress::records(args.count, output.is_json());
-    let (handles, acknowledged) = mpsc::channel(IN_FLIGHT);
+    let (in_flight_sender, in_flight_receiver) = mpsc::channel(IN_FLIGHT);
     let start = Instant::now();
-    let (send_result, ack_result) = tokio::join!(send(args, &producer, handles), acknowledge(acknowledged, &progress));
+    let (send_result, ack_result) =
+        tokio::join!(send(args, &producer, in_flight_sender), acknowledge(in_flight_receiver, &progress));
     let elapsed = start.elapsed();
     progress.finish();
-    let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
+    let close_result = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
 
-    let failed = |error| CliError::from(admin.krafka_error(&format!("writing to {}", args.topic), &error));
+    let write_error = |error| CliError::from(admin.krafka_error(&format!("writing to {}", args.topic), &error));
     let record_bytes = u64::from(args.record_size);
     let (records, histogram) = match ack_result {
-        Ok(counted) => counted,
+        Ok(measurements) => measurements,
         Err(error) => return Err(explain_refusal(&admin, &args.topic, "a record", record_bytes, &error).await),
     };
-    send_result.map_err(failed)?;
-    closed.map_err(failed)?;
+    send_result.map_err(write_error)?;
+    close_result.map_err(write_error)?;
     Ok(BenchResult::new(records, records * record_bytes, elapsed, Some(histogram.latency())))
 }
 
@@ -148,7 +152,7 @@ struct InFlight {
 }
 
 /// Sends all records. Ends early on Ctrl-C, or when a record was refused.
-async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sender<InFlight>) -> krafka::Result<()> {
+async fn send(args: &ProduceBenchArgs, producer: &Producer, in_flight: mpsc::Sender<InFlight>) -> krafka::Result<()> {
     // Random bytes, since zeros would make compression look better than it is.
     let mut value = vec![0; args.record_size as usize];
     rand::rng().fill_bytes(&mut value);
@@ -176,7 +180,7 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sende
             _ = &mut interrupt => return Ok(()),
         };
         // The channel closes when `acknowledge` meets a failed record, and that function returns the error.
-        if handles.send(InFlight { sent_at, handle }).await.is_err() {
+        if in_flight.send(InFlight { sent_at, handle }).await.is_err() {
             return Ok(());
         }
 
@@ -195,13 +199,10 @@ async fn send(args: &ProduceBenchArgs, producer: &Producer, handles: mpsc::Sende
 /// Waits for acknowledgements in the order of sending. Batches of a partition are acknowledged in order, so the
 /// latencies are accurate as long as all partitions are equally fast.
 /// Returns the number of records and their latencies.
-async fn acknowledge(
-    mut acknowledged: mpsc::Receiver<InFlight>,
-    progress: &Progress,
-) -> krafka::Result<(u64, Histogram)> {
+async fn acknowledge(mut in_flight: mpsc::Receiver<InFlight>, progress: &Progress) -> krafka::Result<(u64, Histogram)> {
     let mut histogram = Histogram::new();
     let mut records = 0;
-    while let Some(InFlight { sent_at, handle }) = acknowledged.recv().await {
+    while let Some(InFlight { sent_at, handle }) = in_flight.recv().await {
         let _metadata = handle.await?;
         histogram.record(sent_at.elapsed());
         records += 1;
@@ -215,29 +216,32 @@ async fn acknowledge(
 async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: Output) -> CliResult<BenchResult> {
     let admin = connection.admin().await?;
     let topics = [args.topic.clone()];
-    let partitions = partitions(&admin, &topics, &[]).await?;
+    let partitions = partitions(&admin, &topics, ALL_PARTITIONS).await?;
     let mut read_check = ReadCheck::start(&admin, partitions.clone()).await?;
 
-    let begins = offsets(&admin, &partitions, OffsetSpec::Earliest).await?;
-    let ends = offsets(&admin, &partitions, OffsetSpec::Latest).await?;
-    let available: i64 = ends.iter().map(|(key, end)| end - begins.get(key).copied().unwrap_or(0)).sum();
-    let available = u64::try_from(available).unwrap_or(0);
-    let wanted = args.count.unwrap_or(available).min(available);
-    if wanted == 0 {
+    let start_offsets = offsets(&admin, &partitions, OffsetSpec::Earliest).await?;
+    let end_offsets = offsets(&admin, &partitions, OffsetSpec::Latest).await?;
+    let offset_count: i64 =
+        end_offsets.iter().map(|(partition, end)| end - start_offsets.get(partition).copied().unwrap_or(0)).sum();
+    let available_records = u64::try_from(offset_count).unwrap_or(0);
+    let wanted_records = args.count.unwrap_or(available_records).min(available_records);
+    if wanted_records == 0 {
         return Err(CliError::Text(format!("The topic {} has no records to read.", args.topic)));
     }
 
-    let failed = |error| CliError::from(admin.krafka_error(&format!("reading {}", args.topic), &error));
+    let read_error = |error| CliError::from(admin.krafka_error(&format!("reading {}", args.topic), &error));
     let builder = admin.kafka().await?.consumer_without_group().enable_auto_commit(false).metrics_push(false);
+    // High limits, so that they do not hold the throughput back.
     let builder = builder.max_poll_records(10_000).max_buffered_records(100_000);
-    let consumer = builder.build().await.map_err(failed)?;
+    let consumer = builder.build().await.map_err(read_error)?;
+
     let indexes = partitions.iter().map(|partition| partition.partition).collect();
-    consumer.assign(&args.topic, indexes).await.map_err(failed)?;
-    for (TopicPartition { topic, partition }, offset) in &begins {
-        consumer.seek(topic, *partition, *offset).await.map_err(failed)?;
+    consumer.assign(&args.topic, indexes).await.map_err(read_error)?;
+    for (TopicPartition { topic, partition }, offset) in &start_offsets {
+        consumer.seek(topic, *partition, *offset).await.map_err(read_error)?;
     }
 
-    let progress = Progress::records(wanted, output.is_json());
+    let progress = Progress::records(wanted_records, output.is_json());
     let start = Instant::now();
     let mut records = 0;
     let mut bytes = 0;
@@ -245,10 +249,11 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     let interrupt = tokio::signal::ctrl_c();
     tokio::pin!(interrupt);
 
-    // `wanted` counts offsets. With compaction or transactions there are fewer records, so the end offsets are checked too.
-    while records < wanted && last_batch_at.elapsed() < STALLED && !at_end(&consumer, &ends).await {
+    // `wanted_records` assumes a record at every offset. Compaction and transactions leave fewer, so the loop also ends
+    // at the end offsets.
+    while records < wanted_records && last_batch_at.elapsed() < STALLED && !at_end(&consumer, &end_offsets).await {
         let batch = tokio::select! {
-            batch = consumer.poll(POLL_TIMEOUT) => batch.map_err(failed)?,
+            batch = consumer.poll(POLL_TIMEOUT) => batch.map_err(read_error)?,
             _ = &mut interrupt => break,
         };
         if batch.is_empty() {
@@ -258,15 +263,20 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
 
         last_batch_at = Instant::now();
         records += batch.len() as u64;
-        let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        bytes += batch.iter().map(|record| (size(&record.key) + size(&record.value)) as u64).sum::<u64>();
+        bytes += batch.iter().map(key_and_value_bytes).sum::<u64>();
         progress.advance(batch.len() as u64);
     }
 
     let elapsed = last_batch_at - start;
     progress.finish();
-    consumer.close().await.map_err(failed)?;
+    consumer.close().await.map_err(read_error)?;
     Ok(BenchResult::new(records, bytes, elapsed, None))
+}
+
+fn key_and_value_bytes(record: &ConsumerRecord) -> u64 {
+    let key_bytes = record.key.as_ref().map_or(0, Bytes::len);
+    let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
+    (key_bytes + value_bytes) as u64
 }
 
 #[cfg(test)]

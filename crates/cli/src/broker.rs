@@ -87,8 +87,8 @@ pub(super) async fn run(command: BrokerCommand, connection: &ConnectionArgs, out
 
 /// Why the broker is not drained yet. `None` if it is.
 fn remaining_shards(status: &ClusterStatus, broker: i32) -> Option<String> {
-    if let Some(found) = status.brokers.iter().find(|status| status.id == broker)
-        && !found.draining
+    if let Some(broker_status) = status.brokers.iter().find(|candidate| candidate.id == broker)
+        && !broker_status.draining
     {
         return Some(format!("broker {broker} accepts shards again; was it resumed or restarted?"));
     }

@@ -17,7 +17,8 @@ use super::{CliResult, Output};
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Rows that `--watch` shows. More would push the first ones out of a terminal.
 const WATCHED_ROWS: usize = 20;
-/// A group is unsettled if its last three causes of rebalances are all younger than this.
+/// A group counts as *unsettled* if it has had this many causes of rebalances within [`UNSETTLED_SECONDS`].
+const UNSETTLED_REBALANCES: usize = 3;
 const UNSETTLED_SECONDS: u64 = 900;
 /// Moves a terminal's cursor to the top, and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -74,7 +75,7 @@ struct ClientFilter {
     with_errors: bool,
 }
 
-/// `group describe` shows a member's host with a leading slash, as Kafka does.
+/// Accepts a leading slash, so that a member's host can be copied from `group describe`, which prints one as Kafka does.
 fn parse_address(text: &str) -> Result<IpAddr, AddrParseError> {
     text.trim_start_matches('/').parse()
 }
@@ -116,9 +117,12 @@ pub(super) async fn run(command: ClientCommand, admin: &Admin, output: Output) -
 
 /// Prints why a group has rebalanced, if it is unsettled. This goes to standard error, so that it does not disturb scripts.
 pub(super) async fn note_rebalances(admin: &Admin, group: &str) {
-    // Apache Kafka and earlier releases keep no causes.
+    // An error is ignored, because Apache Kafka and earlier releases keep no causes.
     let response = admin.clients(&ClientsRequest::Rebalances { group: group.to_owned() }).await.unwrap_or_default();
-    if response.rebalances.get(2).is_some_and(|third| third.seconds_ago < UNSETTLED_SECONDS) {
+    // The newest cause comes first.
+    let is_unsettled =
+        response.rebalances.get(UNSETTLED_REBALANCES - 1).is_some_and(|cause| cause.seconds_ago < UNSETTLED_SECONDS);
+    if is_unsettled {
         for cause in response.rebalances {
             eprintln!("Group {group:?} rebalanced {}", cause.text());
         }
@@ -128,13 +132,26 @@ pub(super) async fn note_rebalances(admin: &Admin, group: &str) {
     }
 }
 
+/// What the counts of the clients cover.
+enum Counts {
+    Totals,
+    /// The counts of an interval of this length. They are printed as rates.
+    Interval(Duration),
+}
+
 async fn list(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
-    let mut earlier = admin.clients(&ClientsRequest::List).await?;
-    if !args.watch {
-        print(earlier.clients, args, None, output)?;
-        return require_all_brokers(&earlier.missing_brokers);
+    if args.watch {
+        return watch(admin, args, output).await;
     }
 
+    let response = admin.clients(&ClientsRequest::List).await?;
+    print(response.clients, args, Counts::Totals, output)?;
+    require_all_brokers(&response.missing_brokers)
+}
+
+/// Prints rates again and again. Brokers report totals, so the rates come from the difference between two responses.
+async fn watch(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
+    let mut earlier = admin.clients(&ClientsRequest::List).await?;
     loop {
         let started = Instant::now();
         tokio::time::sleep(WATCH_INTERVAL).await;
@@ -144,8 +161,9 @@ async fn list(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
 
         // Skip this round if a broker has left or come back: its totals would look like the traffic of one interval.
         if current.missing_brokers.len() == earlier.missing_brokers.len() {
-            print(clients, args, Some(started.elapsed()), output)?;
+            print(clients, args, Counts::Interval(started.elapsed()), output)?;
         }
+        // Name the missing brokers, but keep watching.
         super::report(require_all_brokers(&current.missing_brokers));
         earlier = current;
     }
@@ -161,8 +179,8 @@ fn subtract_counts(clients: &mut [ClientStatus], earlier: &[ClientStatus]) {
     }
 }
 
-/// Prints totals, or rates if the counts are those of an interval.
-fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, interval: Option<Duration>, output: Output) -> CliResult {
+/// Filters, sorts and prints the clients.
+fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, counts: Counts, output: Output) -> CliResult {
     clients.retain(|client| args.filter.matches(client));
     if args.merge_ids {
         for client in &mut clients {
@@ -173,7 +191,7 @@ fn print(mut clients: Vec<ClientStatus>, args: &ListArgs, interval: Option<Durat
     ClientStatus::sort(&mut clients, &args.sort);
 
     let mut title = String::new();
-    if let Some(interval) = interval {
+    if let Counts::Interval(interval) = counts {
         for count in clients.iter_mut().flat_map(|client| client.counts.values_mut()) {
             *count = (*count as f64 / interval.as_secs_f64()).ceil() as u64;
         }
@@ -221,13 +239,13 @@ fn append_missing<'a>(columns: &mut Vec<&'a str>, more: &[&'a str]) {
 
 fn terminal_table(clients: &[ClientStatus], args: &ListArgs) -> Table {
     let mut columns = leading_columns(args);
-    let leading = columns.len();
+    let leading_count = columns.len();
     append_missing(&mut columns, &USEFUL_COLUMNS);
     append_missing(&mut columns, &ClientStatus::columns());
 
     let headings = Vec::from_iter(columns.iter().map(|column| column.to_uppercase()));
     let headings = Vec::from_iter(headings.iter().map(String::as_str));
-    let mut table = Table::new(&headings).optional(&headings[leading..]).shortened(&["CLIENT_ID", "SOFTWARE"]);
+    let mut table = Table::new(&headings).optional(&headings[leading_count..]).shortened(&["CLIENT_ID", "SOFTWARE"]);
 
     for client in clients {
         let cells = columns.iter().map(|column| match (*column, &client.latest_error) {

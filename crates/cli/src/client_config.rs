@@ -68,8 +68,9 @@ pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, out
     };
 
     let ca_file = match args.ca_file {
+        Some(file) => Some(file),
         None if args.format == Format::Librdkafka => Some(DEFAULT_CA_FILE.into()),
-        given => given,
+        None => None,
     };
     let trust = match (profile.ca_pem(), ca_file) {
         (Some(pem), Some(file)) => ClientTrust::File(write_ca(&file, pem)?),
@@ -92,6 +93,7 @@ pub(super) async fn run(args: ClientConfigArgs, connection: &ConnectionArgs, out
     Ok(())
 }
 
+/// Warns about TLS settings of this command's own connection that the printed config does not get.
 fn warn_of_own_tls_settings(settings: &Settings) {
     let Some(tls) = &settings.tls else { return };
     if tls.client_cert_file.is_some() || tls.client_cert_pem.is_some() {
@@ -107,16 +109,16 @@ fn warn_of_own_tls_settings(settings: &Settings) {
 /// Resolves the connection. It falls back to the CA and the addresses alone, because developers may read `public/`
 /// under the cluster's URL, but not the administrator's password.
 async fn profile_of(settings: Settings) -> CliResult<Profile> {
-    let refused = match Profile::from_settings(settings.clone()).await {
+    let profile_error = match Profile::from_settings(settings.clone()).await {
         Ok(profile) => return Ok(profile),
-        Err(refused) => refused,
+        Err(error) => error,
     };
-    let Some(url) = &settings.cluster else { return Err(refused.into()) };
+    let Some(url) = &settings.cluster else { return Err(profile_error.into()) };
     let url = url.parse().map_err(Error::from)?;
 
     let Ok((ca_pem, servers)) = tokio::try_join!(discovery::authorities(&url), discovery::bootstrap_servers(&url))
     else {
-        return Err(refused.into());
+        return Err(profile_error.into());
     };
     let tls = Some(TlsSettings { ca_pem: Some(ca_pem), ..settings.tls.unwrap_or_default() });
     let bootstrap_servers = settings.bootstrap_servers.or(Some(servers));
@@ -152,6 +154,7 @@ async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secre
                 eprintln!("lockgate: warning: the password is not checked. {error}");
                 return Ok(mechanism);
             }
+            // An earlier login was refused. That refusal is reported unless a later mechanism works.
             Err(_) => {}
         }
     }
@@ -159,15 +162,15 @@ async fn try_logins(profile: &Profile, args: &ClientConfigArgs, password: &Secre
 }
 
 /// Chooses a mechanism by the user's stored credentials. It never fails: the config is still useful where the brokers
-/// cannot be reached, or do not tell.
+/// cannot be reached, or do not describe the user.
 async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMechanism {
     let admin = Admin::new(profile.clone());
     let user = args.user.as_str();
-    let described = match profile.username() {
+    let description = match profile.username() {
         Some(_) => admin.describe_users(Some(&[user])).await.ok().and_then(|mut users| users.remove(user)),
         None => None,
     };
-    let stored = match described {
+    let stored_mechanisms = match description {
         Some(Ok(credentials)) => credentials.iter().map(|credential| credential.mechanism.name()).collect(),
         Some(Err(error)) if error.is_not_found() => {
             eprintln!("lockgate: warning: the user {user:?} does not exist; `lockgate user create` creates it");
@@ -176,7 +179,8 @@ async fn look_up_mechanism(profile: &Profile, args: &ClientConfigArgs) -> SaslMe
         Some(Err(_)) | None => Vec::new(),
     };
 
-    let strongest = SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| stored.contains(&mechanism.name()));
+    let strongest =
+        SaslMechanism::BY_STRENGTH.into_iter().find(|mechanism| stored_mechanisms.contains(&mechanism.name()));
     args.mechanism.or(strongest).unwrap_or(SaslMechanism::BY_STRENGTH[0])
 }
 
@@ -186,8 +190,8 @@ fn write_ca(file: &Path, pem: &str) -> CliResult<String> {
     let path = std::path::absolute(file).map_err(failed)?;
 
     match std::fs::File::create_new(&path) {
-        Ok(mut created) => {
-            created.write_all(pem.as_bytes()).map_err(failed)?;
+        Ok(mut new_file) => {
+            new_file.write_all(pem.as_bytes()).map_err(failed)?;
             eprintln!("Note: wrote the CA certificate to {}.", path.display());
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {

@@ -64,6 +64,7 @@ impl ResourceArgs {
         match (&self.topic, &self.group) {
             (Some(topic), _) => ConfigResource::Topic(topic.clone()),
             (None, Some(group)) => ConfigResource::Group(group.clone()),
+            // With `--all-brokers`, there is no broker id.
             (None, None) => ConfigResource::Broker(self.broker),
         }
     }
@@ -74,7 +75,7 @@ impl ResourceArgs {
 pub(super) struct ConfigView {
     pub(super) name: String,
     pub(super) value: Option<String>,
-    /// The value that was set, where Lockgate describes another one.
+    /// The value that was set, if it differs from the `value` that Lockgate reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     configured: Option<String>,
     source: String,
@@ -143,8 +144,9 @@ pub(super) async fn run(command: ConfigCommand, connection: &ConnectionArgs, out
 }
 
 async fn describe(admin: &Admin, resource: ConfigResource, all: bool, output: Output) -> CliResult {
-    let described = ItemErrors::all(admin.describe_configs(&[resource]).await?.into_iter().collect())?;
-    let entries = described.into_values().flatten();
+    let results = admin.describe_configs(&[resource]).await?;
+    let entries_by_resource = ItemErrors::all(results.into_iter().collect())?;
+    let entries = entries_by_resource.into_values().flatten();
     let views: Vec<_> = entries.filter(|entry| all || !entry.is_default()).map(ConfigView::from).collect();
     output.print(&views, || table(&views))
 }

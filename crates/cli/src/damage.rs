@@ -1,4 +1,7 @@
 //! `lockgate cluster check` and `lockgate cluster repair`.
+//!
+//! Both run a [`DamageTask`] and print its report. A broker runs the task if one can. Otherwise this program runs it
+//! directly on the bucket, through [`BucketAccess`].
 
 use std::fmt::Write;
 use std::hash::{BuildHasher, RandomState};
@@ -22,7 +25,8 @@ const PARTITIONS_PER_LINE: usize = 10;
 
 pub type CliFuture<'a, T> = Pin<Box<dyn Future<Output = CliResult<T>> + 'a>>;
 
-/// Operations directly on the bucket at a cluster's URL. They need the broker's storage code, so the program implements them.
+/// Operations directly on the bucket at a cluster's URL. They need the broker's storage code, which this crate does not
+/// depend on, so the caller of this crate implements them.
 pub trait BucketAccess {
     /// A value that tells a cluster's bucket from its copies.
     fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String>;
@@ -71,25 +75,29 @@ pub(super) async fn check(
 ) -> CliResult {
     let task = DamageTask { repair: false, checksums: args.checksums };
     let report = run(&args, task, connection, bucket).await?;
-    let printed = output.print(&report, || text(&report, args.checksums));
+    let print_result = output.print(&report, || text(&report, args.checksums));
 
-    if report.damaged.is_empty() {
-        if report.other_objects.is_empty() && report.damaged_points.is_empty() {
-            return printed;
-        }
+    // Damage is reported even if printing has failed.
+    let has_damaged_shards = !report.damaged.is_empty();
+    if has_damaged_shards {
+        return Err(CliError::Text(format!(
+            "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or the cluster to a new \
+             URL with `lockgate backup restore`, or accept the loss with `lockgate cluster repair{}`.",
+            report.damaged.len(),
+            report.shards,
+            if args.checksums { " --checksums" } else { "" }
+        )));
+    }
+
+    let has_other_damage = !report.other_objects.is_empty() || !report.damaged_points.is_empty();
+    if has_other_damage {
         return Err(CliError::Text(
             "Damage found that no repair mends. Restore the objects from earlier versions or a copy. A damaged restore \
              point can also be deleted."
                 .to_owned(),
         ));
     }
-    Err(CliError::Text(format!(
-        "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or the cluster to a new URL with \
-         `lockgate backup restore`, or accept the loss with `lockgate cluster repair{}`.",
-        report.damaged.len(),
-        report.shards,
-        if args.checksums { " --checksums" } else { "" }
-    )))
+    print_result
 }
 
 pub(super) async fn repair(
@@ -101,7 +109,7 @@ pub(super) async fn repair(
     let task = DamageTask { repair: !args.dry_run, checksums: args.check.checksums };
     let report = run(&args.check, task, connection, bucket).await?;
     let footer = if args.dry_run { "Dry run: nothing was changed.\n" } else { "" };
-    let printed = output.print(&report, || text(&report, args.check.checksums) + footer);
+    let print_result = output.print(&report, || text(&report, args.check.checksums) + footer);
 
     let mut failures = Vec::new();
     for shard in &report.damaged {
@@ -109,7 +117,7 @@ pub(super) async fn repair(
             failures.push(format!("shard {} was not repaired, and may stay offline until it is: {error}", shard.shard));
         }
     }
-    if failures.is_empty() { printed } else { Err(CliError::Items(failures)) }
+    if failures.is_empty() { print_result } else { Err(CliError::Items(failures)) }
 }
 
 /// Has a broker run the check or repair. Uses the bucket directly if no broker answers for it.
@@ -125,14 +133,18 @@ async fn run(
         return bucket.run(&url, task).await;
     }
 
-    let directly = async |reason: &str| run_without_broker(reason, url.as_deref(), task, bucket).await;
-
-    let admin = match tokio::time::timeout(CONNECT_TIMEOUT, connection.admin()).await {
-        Err(_) => return directly("No broker answers.").await,
-        Ok(Err(CliError::Client(error))) if error.is_transient() => return directly(&error.to_string()).await,
-        Ok(admin) => admin?,
+    let Ok(connect_result) = tokio::time::timeout(CONNECT_TIMEOUT, connection.admin()).await else {
+        return run_without_broker("No broker answers.", url.as_deref(), task, bucket).await;
+    };
+    let admin = match connect_result {
+        Ok(admin) => admin,
+        Err(CliError::Client(error)) if error.is_transient() => {
+            return run_without_broker(&error.to_string(), url.as_deref(), task, bucket).await;
+        }
+        Err(error) => return Err(error),
     };
 
+    // Each `RandomState` has a random seed, so its hash of any value is a random number.
     let random_id = RandomState::new().hash_one(0);
     let mut request = DamageRequest { id: random_id, start: Some(task), bucket: None };
     if let Some(url) = &url {
@@ -148,10 +160,11 @@ async fn run(
                 request.bucket = None;
             }
             Ok(DamageProgress::OtherBucket) => {
-                return directly("The brokers use another bucket, so this is a copy.").await;
+                let reason = "The brokers use another bucket, so this is a copy.";
+                return run_without_broker(reason, url.as_deref(), task, bucket).await;
             }
             Err(error @ Error::Unsupported { .. }) if request.start.is_some() => {
-                return directly(&error.to_string()).await;
+                return run_without_broker(&error.to_string(), url.as_deref(), task, bucket).await;
             }
             Err(error) if error.is_denied() => {
                 return Err(CliError::Text(format!(
@@ -177,6 +190,7 @@ async fn run_without_broker(
     bucket.run(url, task).await
 }
 
+/// The report for people. `checksums` says whether the check has verified checksums.
 pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
     let mut text = String::new();
     for shard in &report.damaged {
@@ -233,7 +247,7 @@ fn objects(objects: &[DamagedObject]) -> Table {
     table
 }
 
-/// Partitions with the same offsets share a line.
+/// A table of the shard's damaged records. Partitions of a topic with the same offsets and state share a line.
 fn records(shard: &DamagedShard) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSETS", "STATE"]);
     let equal_runs = shard.records.chunk_by(|a, b| {
@@ -241,7 +255,7 @@ fn records(shard: &DamagedShard) -> Table {
     });
     for line in equal_runs.flat_map(|run| run.chunks(PARTITIONS_PER_LINE)) {
         let first = &line[0];
-        let partitions = Vec::from_iter(line.iter().map(|one| one.partition));
+        let partitions = Vec::from_iter(line.iter().map(|records| records.partition));
         let offsets = match first.last_offset {
             Some(last) => format!("{}-{last}", first.first_offset),
             None => format!("from {}", first.first_offset),
@@ -254,8 +268,13 @@ fn records(shard: &DamagedShard) -> Table {
 /// The table of noticed damage that `lockgate cluster status` prints.
 pub(super) fn status_text(noticed: &[NoticedDamage]) -> String {
     let mut table = Table::new(&["SHARD", "DAMAGE", "COUNT", "DETAIL"]);
-    for one in noticed {
-        table.add_row(vec![one.shard.to_string(), one.kind.clone(), one.count.to_string(), one.detail.clone()]);
+    for damage in noticed {
+        table.add_row(vec![
+            damage.shard.to_string(),
+            damage.kind.clone(),
+            damage.count.to_string(),
+            damage.detail.clone(),
+        ]);
     }
     format!("{table}\n`lockgate cluster check` names the records that cannot be read.\n")
 }

@@ -1,4 +1,5 @@
-//! `lockgate topic delete-records`.
+//! `lockgate topic delete-records`. Deleting records moves a partition's log start offset forward, so the command plans
+//! and prints one *move* for each partition.
 
 use clap::Args;
 use lockgate_client::Admin;
@@ -43,9 +44,9 @@ pub(super) async fn run(admin: &Admin, args: DeleteRecordsArgs, output: Output) 
     };
 
     let partitions = partitions(admin, std::slice::from_ref(&args.topic), &args.partitions).await?;
-    let firsts = offsets(admin, &partitions, OffsetSpec::Earliest).await?;
-    let mut moves: Vec<_> =
-        ItemErrors::all(admin.plan_offsets(&partitions, &firsts, target).await?)?.into_values().collect();
+    let log_starts = offsets(admin, &partitions, OffsetSpec::Earliest).await?;
+    let plan_results = admin.plan_offsets(&partitions, &log_starts, target).await?;
+    let mut moves: Vec<_> = ItemErrors::all(plan_results)?.into_values().collect();
 
     for planned in &moves {
         // A mistyped offset must not empty the partition.
@@ -62,14 +63,17 @@ pub(super) async fn run(admin: &Admin, args: DeleteRecordsArgs, output: Output) 
         let count: i64 = moves.iter().map(|planned| planned.after - planned.before.unwrap_or(0)).sum();
         confirm(&format!("Delete up to {count} records of {}? They cannot be restored.", args.topic), args.yes)?;
 
-        let mut deleted = admin.delete_records(&new_offsets(&moves)).await?;
-        // Show only the partitions that succeeded, with the first offsets that the broker reports.
-        moves.retain_mut(|planned| {
-            let Some(result) = deleted.remove(&planned.partition) else { return false };
-            let Some(first) = failures.collect(&planned.partition.to_string(), result) else { return false };
-            planned.after = first;
-            true
-        });
+        let mut results = admin.delete_records(&new_offsets(&moves)).await?;
+
+        // Show only the partitions that succeeded, with the log start offsets that the broker reports.
+        let mut completed_moves = Vec::new();
+        for mut offset_move in moves {
+            let Some(result) = results.remove(&offset_move.partition) else { continue };
+            let Some(log_start) = failures.collect(&offset_move.partition.to_string(), result) else { continue };
+            offset_move.after = log_start;
+            completed_moves.push(offset_move);
+        }
+        moves = completed_moves;
     }
 
     if output.is_json() || !moves.is_empty() {

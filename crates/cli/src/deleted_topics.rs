@@ -52,9 +52,9 @@ pub(super) async fn list(admin: &Admin, output: Output) -> CliResult {
 }
 
 pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) -> CliResult {
-    let RestoreArgs { deleted, name, dry_run, yes } = args;
-    let deleted = deleted.choose(admin.list_deleted_topics().await?)?;
-    let name = name.as_ref().map_or(deleted.name.as_str(), TopicName::as_str);
+    let RestoreArgs { deleted: selection, name, dry_run, yes } = args;
+    let deleted_topic = selection.choose(admin.list_deleted_topics().await?)?;
+    let name = name.as_ref().map_or(deleted_topic.name.as_str(), TopicName::as_str);
     if admin.list_topics().await?.iter().any(|topic| topic.name == name) {
         let sentence = format!("Topic {name} exists. Choose another name with --as, or delete that topic first.");
         return Err(CliError::Text(printable(&sentence)));
@@ -64,39 +64,43 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
     let mut acls = admin.list_acls(&filter).await?;
     acls.retain(|acl| applies_to(acl, name));
 
-    let old = printable(&deleted.name);
-    let new = printable(name);
+    let old_name = printable(&deleted_topic.name);
+    let new_name = printable(name);
     if !output.is_json() {
-        output.print(&(), || {
-            if acls.is_empty() {
-                format!("No ACL that you may see applies to {new}.\n")
-            } else {
-                format!("These ACLs apply to {new}:\n{}", acl::table(&acls))
-            }
-        })?;
+        let acl_text = if acls.is_empty() {
+            format!("No ACL that you may see applies to {new_name}.\n")
+        } else {
+            format!("These ACLs apply to {new_name}:\n{}", acl::table(&acls))
+        };
+        output.print_text(acl_text)?;
     }
 
     if !dry_run {
-        confirm(&format!("Restore {old} as {new}?"), yes || name == deleted.name)?;
-        admin.restore_topic(&deleted.id, Some(name)).await?;
+        // Only a new name needs confirmation, because other ACLs then apply to the records.
+        if name != deleted_topic.name {
+            confirm(&format!("Restore {old_name} as {new_name}?"), yes)?;
+        }
+        admin.restore_topic(&deleted_topic.id, Some(name)).await?;
     }
 
     let verb = if dry_run { "Would restore" } else { "Restored" };
-    let line = if old == new { format!("{verb} {old}.") } else { format!("{verb} {old} as {new}.") };
-    output.print_line(&RestoredTopic { topic: name, id: &deleted.id, acls: &acls, dry_run }, &line)
+    let line =
+        if old_name == new_name { format!("{verb} {old_name}.") } else { format!("{verb} {old_name} as {new_name}.") };
+    output.print_line(&RestoredTopic { topic: name, id: &deleted_topic.id, acls: &acls, dry_run }, &line)
 }
 
-pub(super) async fn purge(admin: &Admin, deleted: DeletedTopicArgs, yes: bool, output: Output) -> CliResult {
-    let deleted = deleted.choose(admin.list_deleted_topics().await?)?;
-    let name = printable(&deleted.name);
-    let time = format_time(deleted.deleted_ms);
+pub(super) async fn purge(admin: &Admin, selection: DeletedTopicArgs, yes: bool, output: Output) -> CliResult {
+    let topic = selection.choose(admin.list_deleted_topics().await?)?;
+    let name = printable(&topic.name);
+    let time = format_time(topic.deleted_ms);
     confirm(&format!("Purge {name}, which was deleted at {time}? It cannot be restored afterwards."), yes)?;
 
-    admin.purge_topic(&deleted.id).await?;
-    output.print_line(&deleted, &format!("Purged {name}."))
+    admin.purge_topic(&topic.id).await?;
+    output.print_line(&topic, &format!("Purged {name}."))
 }
 
 impl DeletedTopicArgs {
+    /// Picks the topic with the given name or id. Fails unless exactly one matches.
     fn choose(&self, mut topics: Vec<DeletedTopicStatus>) -> CliResult<DeletedTopicStatus> {
         topics.retain(|topic| self.id.as_ref() == Some(&topic.id) || self.topic.as_ref() == Some(&topic.name));
         if topics.len() > 1 {

@@ -17,10 +17,12 @@ pub(super) fn unescape(text: &str) -> Result<String, String> {
     let mut plain = String::with_capacity(text.len());
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
-        plain.push(match letter {
-            '\\' => unescape_char(letters.next().ok_or("\\ at the end is incomplete; write \\\\")?)?,
-            other => other,
-        });
+        if letter == '\\' {
+            let name = letters.next().ok_or("\\ at the end is incomplete; write \\\\")?;
+            plain.push(unescape_char(name)?);
+        } else {
+            plain.push(letter);
+        }
     }
     Ok(plain)
 }

@@ -61,7 +61,8 @@ impl ItemErrors {
     ) -> Vec<String> {
         let mut names = Vec::new();
         for (name, result) in results {
-            if self.collect(&format!("{kind} {name}"), result).is_some() {
+            let value = self.collect(&format!("{kind} {name}"), result);
+            if value.is_some() {
                 names.push(name);
             }
         }

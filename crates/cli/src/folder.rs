@@ -15,6 +15,7 @@ pub(super) struct NewFile {
     /// A relative path.
     pub(super) name: String,
     content: Vec<u8>,
+    /// The permissions, before the umask is applied.
     mode: u32,
 }
 
@@ -57,15 +58,15 @@ impl OutputFolder {
 
     /// Fails if one of the files exists and may not be overwritten.
     pub(super) fn check(&self, files: &[&str]) -> CliResult {
-        let found: Vec<&str> = files.iter().copied().filter(|file| self.path.join(file).exists()).collect();
-        if self.force || found.is_empty() {
+        let existing_files: Vec<&str> = files.iter().copied().filter(|file| self.path.join(file).exists()).collect();
+        if self.force || existing_files.is_empty() {
             return Ok(());
         }
 
-        if found.len() <= LISTED_FILES {
-            return Err(self.exists(&found.join(", ")));
+        if existing_files.len() <= LISTED_FILES {
+            return Err(self.exists(&existing_files.join(", ")));
         }
-        let (listed, others) = found.split_at(LISTED_FILES);
+        let (listed, others) = existing_files.split_at(LISTED_FILES);
         Err(self.exists(&format!("{} and {} more files", listed.join(", "), others.len())))
     }
 
@@ -96,6 +97,7 @@ impl OutputFolder {
         }
     }
 
+    /// The error for files that exist already.
     fn exists(&self, files: &str) -> CliError {
         let folder = self.path.display();
         let alternative = self.alternative;

@@ -1,4 +1,13 @@
 //! A histogram of latencies in constant memory: exact below 64 µs, within 3 % above.
+//!
+//! The range between two powers of two is split into 32 buckets of equal width. So a bucket is given by the six leading
+//! bits of a value, and by the number of bits that are dropped after them:
+//!
+//! | microseconds | dropped bits | leading bits | buckets |
+//! | --- | --- | --- | --- |
+//! | 0 to 63 | 0 | 0 to 63 | 0 to 63 |
+//! | 64 to 127 | 1 | 32 to 63 | 64 to 95 |
+//! | 128 to 255 | 2 | 32 to 63 | 96 to 127 |
 
 use std::time::Duration;
 
@@ -7,6 +16,7 @@ use serde::Serialize;
 /// Buckets per power of two.
 const STEPS: u64 = 32;
 const STEP_BITS: u32 = STEPS.trailing_zeros();
+/// Enough for every `u64`: `STEPS` buckets for each power of two from `STEPS` up, and as many for the values below.
 const BUCKETS: usize = (64 - STEP_BITS as usize + 1) * STEPS as usize;
 
 pub(super) struct Histogram {
@@ -44,12 +54,12 @@ impl Histogram {
     }
 
     /// The upper end of the bucket that holds the quantile.
-    fn quantile(&self, share: f64) -> u64 {
-        let wanted = ((self.count as f64 * share).ceil() as u64).max(1);
-        let mut seen = 0;
+    fn quantile(&self, fraction: f64) -> u64 {
+        let rank = ((self.count as f64 * fraction).ceil() as u64).max(1);
+        let mut values_so_far = 0;
         for (index, count) in self.buckets.iter().enumerate() {
-            seen += count;
-            if seen >= wanted {
+            values_so_far += count;
+            if values_so_far >= rank {
                 return upper_bound(index).min(self.max_micros);
             }
         }
@@ -57,13 +67,14 @@ impl Histogram {
     }
 }
 
-/// Values below `2 * STEPS` have a bucket each; above, the leading bit picks a row and the next bits the bucket in it.
 fn bucket_index(micros: u64) -> usize {
     if micros < STEPS {
         return micros as usize;
     }
-    let shift = micros.ilog2() - STEP_BITS;
-    (u64::from(shift) * STEPS + (micros >> shift)) as usize
+
+    let dropped_bits = micros.ilog2() - STEP_BITS;
+    let leading_bits = micros >> dropped_bits;
+    (u64::from(dropped_bits) * STEPS + leading_bits) as usize
 }
 
 /// The largest value that [`bucket_index`] puts into this bucket.
@@ -73,10 +84,12 @@ fn upper_bound(index: usize) -> u64 {
         return index;
     }
 
-    let shift = index / STEPS - 1;
-    let start = index % STEPS + STEPS;
-    // For the last bucket the shift gives 0, which wraps to `u64::MAX`.
-    ((start + 1) << shift).wrapping_sub(1)
+    // The inverse of `bucket_index`, given that the leading bits are in `STEPS..2 * STEPS`.
+    let dropped_bits = index / STEPS - 1;
+    let leading_bits = index % STEPS + STEPS;
+    let next_bucket_start = (leading_bits + 1) << dropped_bits;
+    // For the last bucket the shift gives 0, and the subtraction wraps to `u64::MAX`.
+    next_bucket_start.wrapping_sub(1)
 }
 
 #[cfg(test)]

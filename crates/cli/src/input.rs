@@ -53,16 +53,20 @@ pub(super) fn read_lines(file: Option<&Path>) -> CliResult<(Lines, Option<u64>)>
         None => (Box::new(io::stdin()), None),
     };
 
-    std::thread::Builder::new().name("lines".to_owned()).spawn(move || {
-        let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, Utf8Reader::new(input));
-        while let Some(line) = next_line(&mut input) {
-            let failed = line.is_err();
-            if sender.blocking_send(line).is_err() || failed {
-                return;
-            }
-        }
-    })?;
+    std::thread::Builder::new().name("lines".to_owned()).spawn(move || send_lines(input, &sender))?;
     Ok((receiver, size))
+}
+
+/// Sends lines until the input ends or fails, or the receiver is gone.
+fn send_lines(input: Box<dyn Read + Send>, sender: &mpsc::Sender<io::Result<Bytes>>) {
+    let mut input = BufReader::with_capacity(READ_BUFFER_BYTES, Utf8Reader::new(input));
+    while let Some(line) = next_line(&mut input) {
+        let has_read_failed = line.is_err();
+        let send_result = sender.blocking_send(line);
+        if has_read_failed || send_result.is_err() {
+            return;
+        }
+    }
 }
 
 /// Reads a line without its end (`\n` or `\r\n`).

@@ -178,6 +178,7 @@ pub const EXIT_BAD_CONFIG: u8 = 64;
 const EXIT_INTERRUPTED: u8 = 130;
 /// Exit status after SIGTERM, as in shells.
 const EXIT_TERMINATED: i32 = 143;
+const WORKER_THREADS: usize = 2;
 
 /// Why a command takes no connection settings.
 pub const NO_CLUSTER: &str = "this command does not connect to a cluster, so it takes no connection settings";
@@ -211,7 +212,7 @@ impl GlobalArgs {
 
 /// Runs a command that connects to other machines.
 pub fn block_on<T>(work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
-    block_on_threads(2, work)
+    block_on_threads(WORKER_THREADS, work)
 }
 
 fn block_on_threads<T>(workers: usize, work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
@@ -239,40 +240,49 @@ async fn run_client_command(global: GlobalArgs, command: Command, bucket: &dyn B
     let connection = &global.connection;
     match command {
         // These commands handle Ctrl-C themselves.
-        Command::Produce(args) => return produce::run(args, connection, output).await,
-        Command::Consume(args) => return consume::run(args, connection, output).await,
-        Command::Bench(command) => return bench::run(command, connection, output).await,
-        _ => {}
+        Command::Produce(args) => produce::run(args, connection, output).await,
+        Command::Consume(args) => consume::run(args, connection, output).await,
+        Command::Bench(command) => bench::run(command, connection, output).await,
+        command => until_interrupted(run_admin_command(command, connection, bucket, output)).await,
     }
+}
 
-    let work = async {
-        match command {
-            Command::Cluster(command) => cluster::run(command, connection, bucket, output).await,
-            Command::Broker(command) => broker::run(command, connection, output).await,
-            Command::Logs(args) => logs::run_logs(args, connection, output).await,
-            Command::Audit(args) => logs::run_audit(args, connection, output).await,
-            Command::Topic(command) => topic::run(command, connection, output).await,
-            Command::Acl(command) => acl::run(command, connection, output).await,
-            Command::Apply(args) => apply::run(args, connection, output).await,
-            Command::User(command) => user::run(command, connection, output).await,
-            Command::Whoami => whoami::run(connection, output).await,
-            Command::Namespace(command) => namespace::run(command, connection, output).await,
-            Command::Limit(command) => limit::run(command, connection, output).await,
-            Command::Client(command) => client::run(command, &connection.admin().await?, output).await,
-            Command::ClientConfig(args) => client_config::run(args, connection, output).await,
-            Command::Quota(command) => quota::run(command, connection, output).await,
-            Command::Group(command) => group::run(command, connection, output).await,
-            Command::Transaction(command) => transaction::run(command, connection, output).await,
-            Command::Config(command) => config::run(command, connection, output).await,
-            Command::Schema(command) => schema::run(command, connection, output).await,
-            Command::Mirror(command) => mirror::run(command, connection, bucket, output).await,
-            Command::Backup(command) => backup::run(command, connection, bucket, output).await,
-            Command::Export(command) => export::run(command, connection, output).await,
-            // The other commands are handled above, or in `run`.
-            _ => Ok(()),
-        }
-    };
-    until_interrupted(work).await
+async fn run_admin_command(
+    command: Command,
+    connection: &ConnectionArgs,
+    bucket: &dyn BucketAccess,
+    output: Output,
+) -> CliResult {
+    match command {
+        Command::Cluster(command) => cluster::run(command, connection, bucket, output).await,
+        Command::Broker(command) => broker::run(command, connection, output).await,
+        Command::Logs(args) => logs::run_logs(args, connection, output).await,
+        Command::Audit(args) => logs::run_audit(args, connection, output).await,
+        Command::Topic(command) => topic::run(command, connection, output).await,
+        Command::Acl(command) => acl::run(command, connection, output).await,
+        Command::Apply(args) => apply::run(args, connection, output).await,
+        Command::User(command) => user::run(command, connection, output).await,
+        Command::Whoami => whoami::run(connection, output).await,
+        Command::Namespace(command) => namespace::run(command, connection, output).await,
+        Command::Limit(command) => limit::run(command, connection, output).await,
+        Command::Client(command) => client::run(command, &connection.admin().await?, output).await,
+        Command::ClientConfig(args) => client_config::run(args, connection, output).await,
+        Command::Quota(command) => quota::run(command, connection, output).await,
+        Command::Group(command) => group::run(command, connection, output).await,
+        Command::Transaction(command) => transaction::run(command, connection, output).await,
+        Command::Config(command) => config::run(command, connection, output).await,
+        Command::Schema(command) => schema::run(command, connection, output).await,
+        Command::Mirror(command) => mirror::run(command, connection, bucket, output).await,
+        Command::Backup(command) => backup::run(command, connection, bucket, output).await,
+        Command::Export(command) => export::run(command, connection, output).await,
+        // `run` and `run_client_command` have handled these.
+        Command::Init(_)
+        | Command::Provider(_)
+        | Command::Fleet(_)
+        | Command::Produce(_)
+        | Command::Consume(_)
+        | Command::Bench(_) => Ok(()),
+    }
 }
 
 /// Ends a command at Ctrl-C.

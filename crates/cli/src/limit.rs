@@ -65,7 +65,7 @@ pub(super) async fn run(command: LimitCommand, connection: &ConnectionArgs, outp
     }
 }
 
-/// Fails if there are `errors` of brokers whose part of a result is missing.
+/// Fails if a result is incomplete. `errors` has a message for each broker that did not contribute its part.
 pub(super) fn require_all_brokers(errors: &[String]) -> CliResult {
     if errors.is_empty() {
         return Ok(());
@@ -102,11 +102,11 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
     // A dry run comes first, so that the question can say what will be deleted.
     let mut freed = admin.free(&request).await?;
     if !args.dry_run && freed.total() > 0 {
-        let asked = Instant::now();
+        let asked_at = Instant::now();
         confirm(&format!("{}Delete {}?", group_lines(&freed), counts_text(&freed, args.keep_offsets)), args.yes)?;
 
         // Spare the groups that reached the idle time while the question was open: the user has not seen them.
-        request.idle_ms += asked.elapsed().as_millis() as i64;
+        request.idle_ms += asked_at.elapsed().as_millis() as i64;
         request.dry_run = false;
         freed = free_in_parts(admin, &request, &freed).await?;
     }
@@ -125,9 +125,9 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
     require_all_brokers(&freed.errors)
 }
 
-/// Repeats the request until nothing is left, or as much is deleted as the dry run has `found`. A client that keeps
-/// creating more must not keep this command running.
-async fn free_in_parts(admin: &Admin, request: &FreeRequest, found: &Freed) -> CliResult<Freed> {
+/// Repeats the request until nothing is left, or until it has deleted as much as the dry run has counted. Without that
+/// limit, a client that keeps creating groups would keep this command running.
+async fn free_in_parts(admin: &Admin, request: &FreeRequest, dry_run_counts: &Freed) -> CliResult<Freed> {
     let mut freed = Freed::default();
     loop {
         let part = admin.free(request).await?;
@@ -136,7 +136,7 @@ async fn free_in_parts(admin: &Admin, request: &FreeRequest, found: &Freed) -> C
         // Each response counts the same denied items again, so only the last count is kept.
         freed.denied = 0;
         freed.add(part);
-        if is_last || freed.total() >= found.total() {
+        if is_last || freed.total() >= dry_run_counts.total() {
             return Ok(freed);
         }
     }

@@ -77,6 +77,7 @@ pub struct ChangeArgs {
 }
 
 impl ChangeArgs {
+    /// Returns the namespace with the changes that the flags ask for.
     fn apply(self, mut namespace: Namespace) -> CliResult<Namespace> {
         for owner in &self.remove_owner {
             let was_owner = namespace.owners.remove(owner);
@@ -156,9 +157,9 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
         }
         NamespaceCommand::Alter(args) => {
             let request = NamespaceRequest::List { prefix: Some(args.prefix.clone()), with_violations: false };
-            let stored = admin.namespaces(&request).await?.pop().unwrap_or_default();
+            let current_status = admin.namespaces(&request).await?.pop().unwrap_or_default();
             let dry_run = args.dry_run;
-            let namespace = args.apply(stored.namespace)?;
+            let namespace = args.apply(current_status.namespace)?;
             let verb = if dry_run { "Would change" } else { "Changed" };
             change(&admin, NamespaceRequest::Update { namespace, dry_run }, verb, output).await
         }

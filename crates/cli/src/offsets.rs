@@ -15,22 +15,31 @@ use super::output::{Table, or_dash};
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The partitions of topics: those in `only`, or all. Fails if a topic does not exist.
+/// The selection for [`partitions`] that leaves out no partition.
+pub(super) const ALL_PARTITIONS: &[i32] = &[];
+
+/// Fails if the topic does not exist.
+pub(super) async fn require_topic(admin: &Admin, topic: &str) -> CliResult {
+    partitions(admin, &[topic.to_owned()], ALL_PARTITIONS).await?;
+    Ok(())
+}
+
+/// The partitions of topics: those with the indexes in `only`, or all if that is empty. Fails if a topic does not exist.
 pub(super) async fn partitions(admin: &Admin, topics: &[String], only: &[i32]) -> CliResult<Vec<TopicPartition>> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
     let mut partitions = Vec::new();
     for (name, topic) in admin.describe_topics(&names).await? {
         let Some(topic) = failures.collect(&format!("topic {name}"), topic) else { continue };
-        let known: Vec<i32> = topic.partitions.iter().map(|partition| partition.index).collect();
-        if let Some(missing) = only.iter().find(|index| !known.contains(index)) {
+        let indexes: Vec<i32> = topic.partitions.iter().map(|partition| partition.index).collect();
+        if let Some(missing) = only.iter().find(|index| !indexes.contains(index)) {
             return Err(CliError::Text(format!(
                 "The topic {name} has no partition {missing}; it has {}.",
-                known.len()
+                indexes.len()
             )));
         }
 
-        let wanted = known.into_iter().filter(|index| only.is_empty() || only.contains(index));
+        let wanted = indexes.into_iter().filter(|index| only.is_empty() || only.contains(index));
         partitions.extend(wanted.map(|partition| TopicPartition { topic: name.clone(), partition }));
     }
 
@@ -47,15 +56,16 @@ pub(super) async fn offsets(
     let began = Instant::now();
     let mut is_reported = false;
     loop {
-        let listed = admin.list_offsets(partitions, spec).await;
-        let cause = match &listed {
+        let response = admin.list_offsets(partitions, spec).await;
+        let failover_error = match &response {
             Ok(offsets) => offsets.values().filter_map(|offset| offset.as_ref().err()).find(|error| is_failover(error)),
             Err(error) if is_failover(error) => Some(error),
             Err(_) => None,
         };
-        let cause = match cause {
+        let cause = match failover_error {
             Some(cause) if began.elapsed() < FAILOVER_TIMEOUT => cause,
-            _ => return ItemErrors::all(listed?),
+            // There is no failover, or it has taken too long.
+            _ => return ItemErrors::all(response?),
         };
 
         if !is_reported {

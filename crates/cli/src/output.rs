@@ -45,13 +45,20 @@ impl Output {
 
     /// Prints the value as JSON, or the result of `table`.
     pub(super) fn print<T: Serialize, D: Printable>(self, value: &T, table: impl FnOnce() -> D) -> CliResult {
+        if self.json { self.print_json(value) } else { self.print_text(table()) }
+    }
+
+    pub(super) fn print_json(self, value: &impl Serialize) -> CliResult {
         let mut out = io::stdout().lock();
-        if self.json {
-            serde_json::to_writer_pretty(&mut out, value).map_err(io::Error::from)?;
-            out.write_all(b"\n")?;
-        } else {
-            out.write_all(table().into_text(self.layout).as_bytes())?;
-        }
+        serde_json::to_writer_pretty(&mut out, value).map_err(io::Error::from)?;
+        out.write_all(b"\n")?;
+        Ok(out.flush()?)
+    }
+
+    /// Prints a text or a table. The caller has checked that `--json` is not set.
+    pub(super) fn print_text(self, text: impl Printable) -> CliResult {
+        let mut out = io::stdout().lock();
+        out.write_all(text.into_text(self.layout).as_bytes())?;
         Ok(out.flush()?)
     }
 

@@ -20,7 +20,7 @@ use super::failure::{CliError, CliResult};
 use super::input::{Lines, read_lines};
 use super::line_warnings::LineWarnings;
 use super::missing_lines::MissingLines;
-use super::offsets::partitions;
+use super::offsets::{ALL_PARTITIONS, partitions};
 use super::output::Output;
 use super::progress::Progress;
 use super::record_line::{LineFormat, RecordContent};
@@ -218,7 +218,7 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
     let (lines, input_bytes) = read_lines(args.file.as_deref())?;
     let admin = connection.admin().await?;
     // This fails at once if the topic is missing. The producer would wait a minute for it.
-    let partition_count = partitions(&admin, std::slice::from_ref(&args.topic), &[]).await?.len() as i32;
+    let partition_count = partitions(&admin, std::slice::from_ref(&args.topic), ALL_PARTITIONS).await?.len() as i32;
     let encoder = args.encoding.encoder(&admin.schema_registry()).await?;
 
     let partitioner = match args.partitioner {
@@ -243,10 +243,10 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
     progress.finish();
 
     // All records are acknowledged or failed by now.
-    let closed = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
+    let close_result = producer.close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT)).await;
     print_result(&outcome.produced, output)?;
     outcome.result?;
-    closed.map_err(|error| admin.krafka_error("closing the producer", &error).into())
+    close_result.map_err(|error| admin.krafka_error("closing the producer", &error).into())
 }
 
 fn print_result(produced: &ProduceResult, output: Output) -> CliResult {

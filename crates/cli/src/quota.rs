@@ -126,6 +126,7 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
             let entity = entity.required_entity()?;
             let admin = connection.admin().await?;
 
+            // A change to `None` removes the rate.
             let mut changes: BTreeMap<String, Option<f64>> = keys.into_iter().map(|key| (key, None)).collect();
             if changes.is_empty() {
                 // Without keys, remove all rates of exactly this entity.

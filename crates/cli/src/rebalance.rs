@@ -66,7 +66,7 @@ async fn request_plan(
     deadline: Instant,
 ) -> CliResult<RebalancePlan> {
     let admin = connection.admin().await?;
-    let mut printed = String::new();
+    let mut printed_reason = String::new();
     loop {
         let reason = match admin.rebalance(args.dry_run).await {
             Err(error) if error.is_transient() => error.to_string(),
@@ -76,9 +76,9 @@ async fn request_plan(
             return Err(timed_out(args, &reason));
         }
 
-        if reason != printed {
+        if reason != printed_reason {
             eprintln!("Waiting for the cluster: {reason}");
-            printed = reason;
+            printed_reason = reason;
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -88,6 +88,7 @@ fn timed_out(args: &RebalanceArgs, reason: &str) -> CliError {
     CliError::Text(format!("Timed out after {} s: {reason}", args.timeout))
 }
 
+/// The reason to keep waiting, or `None` if all moves have finished.
 fn unfinished_moves(status: &ClusterStatus) -> Option<String> {
     let count = status.balancer.as_ref().map_or(0, |balancer| balancer.moves_in_progress + balancer.moves_planned);
     if count == 0 {

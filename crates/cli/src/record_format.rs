@@ -67,7 +67,7 @@ fn piece(name: char) -> Result<FormatPiece, String> {
 }
 
 impl RecordFormat {
-    /// Writes keys and values unchanged, and `null` for null.
+    /// Writes keys and values unchanged. For one that is null, it writes the text in `null`.
     pub(super) fn write(&self, record: &ConsumerRecord, null: &str, out: &mut impl Write) -> io::Result<()> {
         for piece in &self.0 {
             match piece {

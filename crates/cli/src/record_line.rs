@@ -17,7 +17,7 @@ pub(super) struct RecordContent {
     pub(super) headers: Vec<(String, Option<Bytes>)>,
     /// Milliseconds since 1970; by default the time of sending.
     pub(super) timestamp: Option<i64>,
-    /// Where `consume` has read the record.
+    /// The partition from which `consume` has read the record.
     pub(super) partition: Option<i32>,
     /// The line lacks the separator.
     pub(super) unseparated: bool,

@@ -1,4 +1,7 @@
 //! Converts keys and values between JSON and the formats of their schemas, for `produce` and `consume`.
+//!
+//! A *part* is a record's key or its value. An encoded part names its schema by an id, which is in front of the data or
+//! in a header: see [`framing`].
 
 use std::cell::Cell;
 use std::collections::hash_map::Entry;
@@ -257,6 +260,7 @@ impl RecordDecoder<'_> {
         }
     }
 
+    /// Whether the schema with this id is a version of the subject. False if the registry cannot tell.
     async fn belongs_to(&self, id: SchemaId, subject: &str) -> bool {
         let Ok(registered) = self.registry.by_id(id, subject).await else { return false };
         matches!(self.registry.look_up(subject, &registered.definition).await, Ok(Some(_)))

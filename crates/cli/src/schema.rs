@@ -150,11 +150,12 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
             print_column("VERSION", &registry.versions(&subject, deleted).await?, output)
         }
         SchemaCommand::Get { subject, number, id } => {
-            let found = match id {
-                Some(id) => registry.by_id(SchemaId::Id(id), "").await?,
+            let no_subject = "";
+            let schema = match id {
+                Some(id) => registry.by_id(SchemaId::Id(id), no_subject).await?,
                 None => registry.version(&subject.unwrap_or_default(), number).await?,
             };
-            output.print_line(&found, found.definition.schema.trim_end())
+            output.print_line(&schema, schema.definition.schema.trim_end())
         }
         SchemaCommand::Register(args) => register(&args, &registry, output).await,
         SchemaCommand::Check(args) => check(&args, &registry, output).await,

@@ -11,7 +11,8 @@ use unicode_width::UnicodeWidthChar;
 const GAP: usize = 2;
 /// Columns do not shrink below this many characters: narrower text is harder to read than a line that is too long.
 const MIN_WIDTH: usize = 12;
-/// Names are shortened to this length before a column is left out. It keeps an application's name and a thread's number.
+/// Names are shortened to this length before a column is left out. It is enough for the application's name at the start
+/// of a generated id, and for the thread's number at its end.
 const SHORT_NAME_WIDTH: usize = 40;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -131,7 +132,7 @@ impl Table {
             let mut min_width = MIN_WIDTH;
             for cell in self.rows.iter().filter_map(|row| row.get(index)) {
                 width = width.max(layout.width_of(cell));
-                // A part of a number would look like another number.
+                // Keep numbers whole, because a part of a number would look like another number.
                 if cell.parse::<i64>().is_ok() {
                     min_width = min_width.max(cell.len());
                 }
@@ -142,6 +143,7 @@ impl Table {
     }
 
     fn fit(&self, columns: &mut Vec<Column>, width: usize) {
+        // Leave out optional columns while the table is too wide, the least useful one first.
         for index in self.optional.iter().rev() {
             if line_width(columns.iter().map(Column::wanted_width)) > width {
                 columns.retain(|column| column.index != *index);

@@ -19,7 +19,7 @@ use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
 use super::output::{Output, Table, join_list, or_dash};
 
-/// How long `describe` waits for offsets and sizes, in case a leader hangs.
+/// How long `describe` waits for the *figures* of partitions, which are their offsets and sizes, in case a leader hangs.
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
@@ -209,16 +209,17 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     }
 
     add_configs(admin, &mut views, &mut failures).await?;
-    if tokio::time::timeout(FIGURES_TIMEOUT, add_figures(admin, &mut views)).await.is_err() {
+    let within_timeout = tokio::time::timeout(FIGURES_TIMEOUT, add_figures(admin, &mut views)).await;
+    if within_timeout.is_err() {
         eprintln!("lockgate: warning: offsets or sizes are missing: no answer within {FIGURES_TIMEOUT:?}");
     }
 
     if output.is_json() {
-        output.print_line(&views, "")?;
+        output.print_json(&views)?;
     } else {
         for view in &views {
-            output.print(&(), || summary(view))?;
-            output.print(&(), || partitions(view))?;
+            output.print_text(summary(view))?;
+            output.print_text(partitions(view))?;
         }
     }
     failures.into_result()
@@ -362,7 +363,9 @@ async fn alter(
     if let Some(total) = partitions {
         warn(Vec::from_iter(admin.moved_keys_warning(topic, &alteration.changes).await));
         let new = NewPartitions { topic: topic.to_owned(), total };
-        failures.succeeded("partitions of", admin.create_partitions(&[new], dry_run).await?);
+        for (name, result) in admin.create_partitions(&[new], dry_run).await? {
+            failures.collect(&format!("partitions of {name}"), result);
+        }
     }
 
     if !alteration.changes.is_empty() {

@@ -107,13 +107,13 @@ pub(super) async fn run(command: TransactionCommand, connection: &ConnectionArgs
 async fn list(admin: &Admin, filter: FilterArgs, output: Output) -> CliResult {
     let FilterArgs { states, producer_ids, longer_than: longer_than_ms, id_pattern } = filter;
     let filter = TransactionFilter { states, producer_ids, longer_than_ms, id_pattern };
-    let listed = admin.list_transactions(&filter).await?;
+    let listings = admin.list_transactions(&filter).await?;
 
-    let mut open = admin.describe_open_transactions(&listed).await?;
+    let mut open_transactions = admin.describe_open_transactions(&listings).await?;
     let mut transactions = Vec::new();
-    for listing in listed {
-        let described = open.remove(&listing.transactional_id).and_then(Result::ok);
-        let open_seconds = described.and_then(|transaction| transaction.open_seconds(SystemClock.now_ms()));
+    for listing in listings {
+        let description = open_transactions.remove(&listing.transactional_id).and_then(Result::ok);
+        let open_seconds = description.and_then(|transaction| transaction.open_seconds(SystemClock.now_ms()));
         transactions.push(ListedTransaction { listing, open_seconds });
     }
     output.print(&transactions, || list_table(&transactions))
@@ -213,6 +213,7 @@ async fn abort(admin: &Admin, partition: &TopicPartition, which: &WhichArgs, yes
 }
 
 impl WhichArgs {
+    /// Whether the flags select this producer's open transaction.
     fn names(&self, producer: &PartitionProducer) -> bool {
         let Some(start) = producer.transaction_start else { return false };
         self.start_offset == Some(start) || self.producer_id == Some(producer.producer_id)

@@ -13,6 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct ReadCheck {
     partitions: Vec<TopicPartition>,
+    /// When the next check is due.
     next: Instant,
     /// The last check failed. A single failure is ignored, since the broker may have just started.
     has_failed: bool,
@@ -35,12 +36,12 @@ impl ReadCheck {
             return Ok(());
         }
 
-        // The consumer itself waits for a broker that cannot be reached.
-        let checked = admin.check_readable(&self.partitions).await.unwrap_or_default();
+        // A failed request is ignored, because the consumer itself waits for a broker that cannot be reached.
+        let results = admin.check_readable(&self.partitions).await.unwrap_or_default();
         self.next = Instant::now() + INTERVAL;
 
         let mut refusal = None;
-        for (partition, result) in checked {
+        for (partition, result) in results {
             match result {
                 Ok(()) => {
                     self.reported.remove(&partition);

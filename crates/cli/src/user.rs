@@ -1,4 +1,4 @@
-//! `lockgate user`.
+//! `lockgate user`. The *first users* are those that a Lockgate cluster creates for its administration.
 
 use std::path::PathBuf;
 
@@ -108,17 +108,20 @@ async fn create(
     }
 
     let name = user.clone();
-    // The prompt blocks its thread, and Ctrl-C must still work.
-    let password = tokio::task::spawn_blocking(move || password::read_password(&name, password_file.as_ref()))
-        .await
-        .map_err(std::io::Error::other)??;
+    // The prompt blocks, so it gets a thread of its own, and Ctrl-C still works.
+    let prompt_task = tokio::task::spawn_blocking(move || password::read_password(&name, password_file.as_ref()));
+    let read_result = prompt_task.await.map_err(std::io::Error::other)?;
+    let password = read_result?;
 
     let upserts = mechanisms
         .into_iter()
         .map(|mechanism| ScramUpsert { user: user.clone(), mechanism, iterations, password: password.clone() })
         .collect();
     let mut failures = ItemErrors::default();
-    failures.succeeded("user", admin.alter_users(upserts, &[]).await?);
+    let no_deletions = &[];
+    for (user, result) in admin.alter_users(upserts, no_deletions).await? {
+        failures.collect(&format!("user {user}"), result);
+    }
     failures.into_result()?;
 
     let line = format!("Set the password of {user}.");

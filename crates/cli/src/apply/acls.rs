@@ -1,4 +1,8 @@
 //! Creates and deletes ACLs so that the cluster matches a list.
+//!
+//! Each entry of the list says whether its ACL is to be present or absent. With `--remove-unlisted PREFIX`, unlisted ACLs
+//! on resources with that prefix are deleted too. Deny ACLs and the caller's own rights are *spared* from that: they stay,
+//! and the report says why.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,22 +93,62 @@ fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
 }
 
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
-    let mut wanted = wanted_states(list)?;
-    let existing = BTreeSet::from_iter(admin.list_acls(&AclFilter::default()).await?);
+    let mut wanted_states = wanted_states(list)?;
+    let existing_acls = BTreeSet::from_iter(admin.list_acls(&AclFilter::default()).await?);
     let caller_principals = if args.remove_unlisted.is_some() { own_principals(admin).await? } else { Vec::new() };
 
     let mut report = Report::default();
-    let mut deleted = Vec::new();
-    for acl in &existing {
+    let to_delete = acls_to_delete(&existing_acls, &wanted_states, &caller_principals, args, &mut report);
+
+    wanted_states.retain(|_, state| *state == State::Present);
+    warn(wanted_states.keys().flat_map(LiteralStar::in_acl).map(|star| star.to_string()).collect());
+    let to_create: Vec<Acl> = wanted_states.into_keys().filter(|acl| !existing_acls.contains(acl)).collect();
+
+    let refusals: Vec<_> = to_create.iter().filter_map(refusal).collect();
+    if !refusals.is_empty() && admin.is_lockgate().await? {
+        return Err(CliError::Items(refusals));
+    }
+    let changed_acls = to_create.iter().chain(to_delete.iter().copied()).collect();
+    check_rights(admin, changed_acls).await?;
+
+    report.before.extend(to_delete.iter().map(|acl| (name(acl), ObjectState::Present)));
+    report.after.extend(to_create.iter().map(|acl| (name(acl), ObjectState::Present)));
+    if args.dry_run {
+        return Ok(report);
+    }
+
+    // Create first, so that an old right is deleted only after its replacements exist.
+    if !to_create.is_empty() {
+        let results = admin.create_acls(&to_create).await?;
+        ItemErrors::all(to_create.iter().map(name).zip(results).collect())?;
+    }
+    if !to_delete.is_empty() {
+        let filters: Vec<_> = to_delete.iter().copied().map(AclFilter::exactly).collect();
+        let results = admin.delete_acls(&filters).await?;
+        ItemErrors::all(to_delete.into_iter().map(name).zip(results).collect())?;
+    }
+    Ok(report)
+}
+
+/// Selects the existing ACLs that are to be deleted, and adds the spared ones to the report.
+fn acls_to_delete<'a>(
+    existing_acls: &'a BTreeSet<Acl>,
+    wanted_states: &BTreeMap<Acl, State>,
+    caller_principals: &[String],
+    args: &ApplyArgs,
+    report: &mut Report,
+) -> Vec<&'a Acl> {
+    let mut to_delete = Vec::new();
+    for acl in existing_acls {
         let has_prefix = args.remove_unlisted.as_ref().is_some_and(|prefix| acl.resource_name.starts_with(prefix));
         let is_covered_by_removal = has_prefix && acl.resource_type != AclResourceType::Cluster;
-        match wanted.get(acl) {
+        match wanted_states.get(acl) {
             Some(State::Present) => {}
-            Some(State::Absent) => deleted.push(acl),
+            Some(State::Absent) => to_delete.push(acl),
             None if !is_covered_by_removal => {
                 // A user who lists the operation All as absent may expect that to delete this ACL too.
                 let with_operation_all = Acl { operation: AclOperation::All, ..acl.clone() };
-                if wanted.get(&with_operation_all) == Some(&State::Absent) {
+                if wanted_states.get(&with_operation_all) == Some(&State::Absent) {
                     warn(vec![format!("All is an operation of its own, so this stays: {}.", name(acl))]);
                 }
             }
@@ -114,45 +158,22 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
             None if caller_principals.contains(&acl.principal) => {
                 report.spared.insert(name(acl), "own right");
             }
-            None => deleted.push(acl),
+            None => to_delete.push(acl),
         }
     }
-
-    wanted.retain(|_, state| *state == State::Present);
-    warn(wanted.keys().flat_map(LiteralStar::in_acl).map(|star| star.to_string()).collect());
-    let created: Vec<Acl> = wanted.into_keys().filter(|acl| !existing.contains(acl)).collect();
-
-    let refusals: Vec<_> = created.iter().filter_map(refusal).collect();
-    if !refusals.is_empty() && admin.is_lockgate().await? {
-        return Err(CliError::Items(refusals));
-    }
-    check_rights(admin, created.iter().chain(deleted.iter().copied()).collect()).await?;
-
-    report.before.extend(deleted.iter().map(|acl| (name(acl), ObjectState::Present)));
-    report.after.extend(created.iter().map(|acl| (name(acl), ObjectState::Present)));
-
-    // Create first, so that an old right is deleted only after its replacements exist.
-    if !args.dry_run && !created.is_empty() {
-        let results = admin.create_acls(&created).await?;
-        ItemErrors::all(created.iter().map(name).zip(results).collect())?;
-    }
-    if !args.dry_run && !deleted.is_empty() {
-        let filters: Vec<_> = deleted.iter().copied().map(AclFilter::exactly).collect();
-        let results = admin.delete_acls(&filters).await?;
-        ItemErrors::all(deleted.into_iter().map(name).zip(results).collect())?;
-    }
-    Ok(report)
+    to_delete
 }
 
-/// Without Alter on the cluster, the caller can change only Allow ACLs inside its own namespaces.
-async fn check_rights(admin: &Admin, changed: Vec<&Acl>) -> CliResult {
-    if changed.is_empty() || admin.may_on_cluster(AclOperation::Alter).await? {
+/// Fails if the caller may not change all of these ACLs. Without Alter on the cluster, the caller can change only Allow
+/// ACLs inside its own namespaces.
+async fn check_rights(admin: &Admin, changed_acls: Vec<&Acl>) -> CliResult {
+    if changed_acls.is_empty() || admin.may_on_cluster(AclOperation::Alter).await? {
         return Ok(());
     }
 
-    let own = if admin.is_lockgate().await? { admin.identity().await?.namespaces } else { Vec::new() };
+    let own_namespaces = if admin.is_lockgate().await? { admin.identity().await?.namespaces } else { Vec::new() };
     let mut own_prefixes = Vec::new();
-    for prefix in own {
+    for prefix in own_namespaces {
         let request = NamespaceRequest::List { prefix: Some(prefix), with_violations: false };
         for status in admin.namespaces(&request).await? {
             own_prefixes.extend(status.dead_letter_prefix);
@@ -161,7 +182,7 @@ async fn check_rights(admin: &Admin, changed: Vec<&Acl>) -> CliResult {
     }
 
     let mut refusals = Vec::new();
-    for acl in changed {
+    for acl in changed_acls {
         let is_in_own_namespace = own_prefixes.iter().any(|prefix| acl.resource_name.starts_with(prefix));
         if acl.permission == AclPermission::Deny || !is_in_own_namespace {
             refusals.push(format!("{}: this needs Alter on the cluster", name(acl)));
@@ -170,6 +191,7 @@ async fn check_rights(admin: &Admin, changed: Vec<&Acl>) -> CliResult {
     if refusals.is_empty() { Ok(()) } else { Err(CliError::Items(refusals)) }
 }
 
+/// The text that identifies an ACL in the report and in messages.
 fn name(acl: &Acl) -> String {
     format!("{} ({}, host {})", describe(acl), acl.pattern_type, acl.host)
 }

@@ -1,5 +1,5 @@
-//! `lockgate apply`: the lists of Ansible's modules `topic` and `acl`, with one connection and few requests. It reads a list
-//! as JSON from standard input, and prints the objects that change.
+//! `lockgate apply`: makes the cluster's topics or ACLs match a list, with one connection and few requests. Ansible's
+//! modules `topic` and `acl` call it. It reads the list as JSON from standard input, and prints the objects that change.
 
 mod acls;
 mod topics;
@@ -33,6 +33,7 @@ enum Kind {
     Acls,
 }
 
+/// Whether a listed object is to exist.
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum State {

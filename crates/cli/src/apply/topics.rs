@@ -1,4 +1,7 @@
-//! Makes the cluster's topics match a list. The cluster validates all changes before the first one is made.
+//! Makes the cluster's topics match a list.
+//!
+//! The differences between the list and the cluster are collected in a [`Plan`], which is sent twice: first only to be
+//! validated, so that an invalid change is found before the first change is made, and then to be applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +39,7 @@ impl ListEntry for Entry {
     }
 }
 
+/// A topic as the cluster has it now.
 pub(super) struct Existing {
     partitions: i32,
     replication_factor: usize,
@@ -43,12 +47,18 @@ pub(super) struct Existing {
     pub(super) configs: Vec<ConfigEntry>,
 }
 
+/// The changes that make the cluster match the list.
 #[derive(Default)]
 struct Plan {
+    /// The topics to create.
     created: Vec<NewTopic>,
+    /// The topics that get more partitions.
     grown: Vec<NewPartitions>,
+    /// The changes to the configs of existing topics.
     altered: Vec<Alteration>,
+    /// The names of the topics to delete.
     deleted: Vec<String>,
+    /// A message for each change that is not allowed. If there is one, nothing is sent.
     refusals: Vec<String>,
     report: Report,
 }
@@ -69,10 +79,10 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
         }
     }
 
-    let existing = describe(admin, &Vec::from_iter(names.iter().copied())).await?;
+    let existing_topics = describe(admin, &Vec::from_iter(names.iter().copied())).await?;
     let mut plan = Plan::default();
     for entry in &list {
-        match (entry.state, existing.get(&entry.name)) {
+        match (entry.state, existing_topics.get(&entry.name)) {
             (State::Present, None) => plan.create(entry),
             (State::Present, Some(topic)) => plan.alter(admin, entry, topic).await,
             (State::Absent, None) => {}
@@ -126,14 +136,17 @@ async fn warn_about_creation(admin: &Admin, created: &[NewTopic]) {
 
 /// Describes the topics with their own configs. Topics that do not exist are left out.
 pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMap<String, Existing>> {
-    let mut described = admin.describe_topics(names).await?;
-    described.retain(|_, topic| !topic.as_ref().is_err_and(|error| error.is_not_found()));
-    let topics = ItemErrors::all(described)?;
+    let mut descriptions = admin.describe_topics(names).await?;
+    descriptions.retain(|_, description| match description {
+        Ok(_) => true,
+        Err(error) => !error.is_not_found(),
+    });
+    let topics = ItemErrors::all(descriptions)?;
 
     let resources: Vec<_> = topics.keys().cloned().map(ConfigResource::Topic).collect();
     let mut all_configs = BTreeMap::new();
-    for resources in resources.chunks(BATCH_SIZE) {
-        let results = admin.describe_config_values(resources).await?;
+    for batch in resources.chunks(BATCH_SIZE) {
+        let results = admin.describe_config_values(batch).await?;
         all_configs.extend(ItemErrors::all(results.into_iter().collect())?);
     }
 
@@ -147,8 +160,23 @@ pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMa
     Ok(existing)
 }
 
+/// Warns if the entry asks for another replication factor than the existing topic has.
+fn warn_about_replication_factor(entry: &Entry, topic: &Existing) {
+    let name = &entry.name;
+    if let Some(wanted) = entry.replication_factor
+        && usize::try_from(wanted).is_ok_and(|wanted| wanted != topic.replication_factor)
+    {
+        let present = topic.replication_factor;
+        warn(vec![format!(
+            "Topic {name} keeps its replication factor of {present}: {wanted} applies only to new topics of Kafka."
+        )]);
+    }
+}
+
 impl Plan {
-    fn create(&mut self, Entry { name, partitions, replication_factor, config, .. }: &Entry) {
+    /// Plans the creation of a topic.
+    fn create(&mut self, entry: &Entry) {
+        let Entry { name, partitions, replication_factor, config, .. } = entry;
         let configs = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
         let new =
             NewTopic { name: name.clone(), partitions: *partitions, replication_factor: *replication_factor, configs };
@@ -160,16 +188,10 @@ impl Plan {
         self.report.after.insert(name.clone(), ObjectState::Topic(state));
     }
 
+    /// Plans the changes that make an existing topic match its entry.
     async fn alter(&mut self, admin: &Admin, entry: &Entry, topic: &Existing) {
         let name = &entry.name;
-        if let Some(wanted) = entry.replication_factor
-            && usize::try_from(wanted).is_ok_and(|wanted| wanted != topic.replication_factor)
-        {
-            let present = topic.replication_factor;
-            warn(vec![format!(
-                "Topic {name} keeps its replication factor of {present}: {wanted} applies only to new topics of Kafka."
-            )]);
-        }
+        warn_about_replication_factor(entry, topic);
 
         let mut wanted_configs = entry.config.clone();
         if entry.reset_unlisted {
@@ -178,9 +200,9 @@ impl Plan {
             }
         }
 
-        let total = entry.partitions.unwrap_or(topic.partitions);
+        let wanted_partitions = entry.partitions.unwrap_or(topic.partitions);
         let mut before = TopicState { config: None, partitions: Some(topic.partitions) };
-        let mut after = TopicState { config: None, partitions: Some(total) };
+        let mut after = TopicState { config: None, partitions: Some(wanted_partitions) };
         let mut changes = Vec::new();
         for (key, value) in &wanted_configs {
             let old = topic.configs.iter().find(|config| config.name == *key);
@@ -201,19 +223,22 @@ impl Plan {
         self.report.before.insert(name.clone(), ObjectState::Topic(before));
         self.report.after.insert(name.clone(), ObjectState::Topic(after));
 
-        if total < topic.partitions {
-            self.refusals
-                .push(format!("Topic {name} has {} partitions, which cannot be reduced to {total}.", topic.partitions));
+        if wanted_partitions < topic.partitions {
+            self.refusals.push(format!(
+                "Topic {name} has {} partitions, which cannot be reduced to {wanted_partitions}.",
+                topic.partitions
+            ));
         }
-        if total > topic.partitions {
+        if wanted_partitions > topic.partitions {
             warn(Vec::from_iter(admin.moved_keys_warning(name, &changes).await));
-            self.grown.push(NewPartitions { topic: name.clone(), total });
+            self.grown.push(NewPartitions { topic: name.clone(), total: wanted_partitions });
         }
         if !changes.is_empty() {
             self.alter_configs(admin, entry, changes).await;
         }
     }
 
+    /// Plans the changes of a topic's configs, and warns about their effects.
     async fn alter_configs(&mut self, admin: &Admin, entry: &Entry, changes: Vec<(String, ConfigChange)>) {
         let name = &entry.name;
         let alteration = Alteration { resource: ConfigResource::Topic(name.clone()), changes };
@@ -243,19 +268,24 @@ impl Plan {
             ItemErrors::all(admin.alter_configs(&self.altered, validate_only).await?.into_iter().collect())?;
         }
 
-        let deleted = Vec::from_iter(self.deleted.iter().map(String::as_str));
-        if deleted.is_empty() {
-            return Ok(());
-        }
-        if pass == Pass::Apply {
-            return ItemErrors::all(admin.delete_topics(&deleted).await?).map(drop);
-        }
-
-        // DeleteTopics has no way to only validate, so check the caller's rights instead.
-        let refused = admin.undeletable_topics(&deleted).await?;
-        if !refused.is_empty() {
-            return Err(CliError::Text(format!("The right Delete is missing for: {}", refused.join(", "))));
+        if !self.deleted.is_empty() {
+            let names = Vec::from_iter(self.deleted.iter().map(String::as_str));
+            match pass {
+                Pass::Validate => check_right_to_delete(admin, &names).await?,
+                Pass::Apply => {
+                    ItemErrors::all(admin.delete_topics(&names).await?)?;
+                }
+            }
         }
         Ok(())
     }
+}
+
+/// DeleteTopics has no way to only validate, so this checks the caller's rights instead.
+async fn check_right_to_delete(admin: &Admin, topics: &[&str]) -> CliResult {
+    let refused_topics = admin.undeletable_topics(topics).await?;
+    if !refused_topics.is_empty() {
+        return Err(CliError::Text(format!("The right Delete is missing for: {}", refused_topics.join(", "))));
+    }
+    Ok(())
 }

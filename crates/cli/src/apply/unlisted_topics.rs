@@ -15,12 +15,12 @@ pub(super) async fn find(
     listed: &BTreeSet<&str>,
     report: &mut Report,
 ) -> CliResult<Vec<String>> {
-    let all = admin.list_topics().await?;
-    let names = all.iter().filter(|topic| !topic.internal).map(|topic| topic.name.as_str());
+    let all_topics = admin.list_topics().await?;
+    let names = all_topics.iter().filter(|topic| !topic.internal).map(|topic| topic.name.as_str());
     let unlisted: Vec<_> = names.clone().filter(|name| name.starts_with(prefix) && !listed.contains(name)).collect();
 
-    // MirrorMaker's copies begin with the name of their source, as its topic of checkpoints does.
-    let sources: Vec<_> = names.filter_map(|name| name.strip_suffix("checkpoints.internal")).collect();
+    // MirrorMaker creates `SOURCE.checkpoints.internal`, and names its copies `SOURCE.TOPIC`.
+    let mirror_maker_prefixes: Vec<_> = names.filter_map(|name| name.strip_suffix("checkpoints.internal")).collect();
     let mut mirrored = BTreeSet::new();
     if admin.is_lockgate().await? {
         let mirrors = admin.list_mirrors().await.map_err(|error| {
@@ -31,7 +31,7 @@ pub(super) async fn find(
 
     let mut deleted = Vec::new();
     for (name, topic) in describe(admin, &unlisted).await? {
-        if mirrored.contains(&name) || sources.iter().any(|source| name.starts_with(source)) {
+        if mirrored.contains(&name) || mirror_maker_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
             report.spared.insert(name, "mirrored");
         } else if retried_topic(&name).is_some_and(|topic| listed.contains(topic)) {
             report.spared.insert(name, "retries");
@@ -44,7 +44,8 @@ pub(super) async fn find(
     Ok(deleted)
 }
 
-/// The topic for which Spring creates one of this name. It appends `-retry`, and then a delay, an index or both.
+/// If `name` is a retry topic of Spring, the name of its main topic. Spring appends `-retry`, and then a delay, an index
+/// or both.
 fn retried_topic(name: &str) -> Option<&str> {
     let (topic, numbers) = name.rsplit_once("-retry")?;
     let is_numbered = numbers.starts_with('-') && numbers.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit());
@@ -53,11 +54,12 @@ fn retried_topic(name: &str) -> Option<&str> {
 
 fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
-    let ends_with = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
-    let has = |key: &str, value| topic.configs.iter().any(|config| config.name == key && config.has_value(value));
+    let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
+    let has_config =
+        |key: &str, value| topic.configs.iter().any(|config| config.name == key && config.has_value(value));
 
-    let is_of_connect = ends_with(&["-configs", "-offsets", "-status"]) && has("cleanup.policy", "compact");
-    if name.starts_with('_') || name.ends_with(".internal") || is_of_connect {
+    let is_connect_topic = ends_with(&["-configs", "-offsets", "-status"]) && has_config("cleanup.policy", "compact");
+    if name.starts_with('_') || name.ends_with(".internal") || is_connect_topic {
         return Some("internal");
     }
 
@@ -66,7 +68,7 @@ fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {
     }
 
     let has_dead_letter_name = name.split(['.', '-', '_']).any(|word| matches!(word, "dlq" | "dlt"));
-    if has_dead_letter_name || has("errors.deadletterqueue.group.enable", "true") {
+    if has_dead_letter_name || has_config("errors.deadletterqueue.group.enable", "true") {
         return Some("dead letters");
     }
     None

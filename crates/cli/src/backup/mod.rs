@@ -1,4 +1,8 @@
 //! `lockgate backup`.
+//!
+//! A *restore point*, or *point*, is the state of the whole cluster at one time, kept in the cluster's bucket. A *backup*
+//! is another URL to which points are copied. Brokers create, list and delete a cluster's points. The other commands
+//! work on the buckets directly, through [`BucketAccess`].
 
 mod restore_topic;
 
@@ -152,14 +156,7 @@ pub(super) async fn run(
     output: Output,
 ) -> CliResult {
     match command {
-        BackupCommand::Create { retention } => {
-            let mut settings = connection.resolved()?;
-            settings.request_timeout.get_or_insert(CREATE_TIMEOUT);
-            let request = BackupRequest::Create { retention_ms: retention };
-            let point = ask_broker(settings, &request).await?.pop().unwrap_or_default();
-            let until = or_dash(point.expires_ms.map(format_time));
-            output.print_line(&point, &format!("Created the restore point {}. It is kept until {until}.", point.id))
-        }
+        BackupCommand::Create { retention } => create(retention, connection, output).await,
         BackupCommand::List { from } => {
             let points = match &from {
                 Some(url) => bucket.list_points(url).await?,
@@ -194,14 +191,25 @@ pub(super) async fn run(
             let options = RestoreOptions { dry_run, disable_retention };
             let report = with_notices(&transfer, bucket.restore(&transfer, &to, options)).await?;
 
-            let printed = output.print(&report, || restore_text(&report, options));
+            let print_result = output.print(&report, || restore_text(&report, options));
+            // Damage is reported even if printing has failed.
             if report.point.is_damaged() {
                 return Err(damaged_restore_error(&report, &to, dry_run));
             }
-            printed
+            print_result
         }
         BackupCommand::RestoreTopic(args) => restore_topic::run(args, connection, bucket, output).await,
     }
+}
+
+async fn create(retention_ms: Option<u64>, connection: &ConnectionArgs, output: Output) -> CliResult {
+    let mut settings = connection.resolved()?;
+    settings.request_timeout.get_or_insert(CREATE_TIMEOUT);
+    let request = BackupRequest::Create { retention_ms };
+    let point = ask_broker(settings, &request).await?.pop().unwrap_or_default();
+
+    let until = or_dash(point.expires_ms.map(format_time));
+    output.print_line(&point, &format!("Created the restore point {}. It is kept until {until}.", point.id))
 }
 
 async fn verify(
@@ -218,16 +226,16 @@ async fn verify(
     }
 
     let hint = if checksums { "" } else { "The content of objects was not verified; --checksums does that.\n" };
-    let printed = output
+    let print_result = output
         .print(&points, || format!("{}{}{hint}", table(&points).text(output.layout()), damage::points_text(&points)));
-    let damaged = Vec::from_iter(points.into_iter().filter(RestorePointStatus::is_damaged));
-    if damaged.is_empty() {
-        return printed;
+    let damaged_points = Vec::from_iter(points.into_iter().filter(RestorePointStatus::is_damaged));
+    if damaged_points.is_empty() {
+        return print_result;
     }
 
     let cluster = connection.resolved().ok().and_then(|settings| settings.cluster);
     let mut lines = vec!["Damage found.".to_owned()];
-    lines.extend(bucket.advise(&transfer.from, &damaged, cluster.as_deref()).await?);
+    lines.extend(bucket.advise(&transfer.from, &damaged_points, cluster.as_deref()).await?);
     Err(CliError::Items(lines))
 }
 
@@ -312,7 +320,9 @@ fn notice(progress: TransferProgress, elapsed: Duration) -> String {
 
     let mut line = format!("So far: {}; {} of {} MiB verified", counts(copied), done_bytes / MIB, total_bytes / MIB);
     if done_bytes > 0 {
-        let seconds = (elapsed.as_secs_f64() * (total_bytes - done_bytes) as f64 / done_bytes as f64) as u64;
+        // Assume that the rest goes at the same rate.
+        let remaining_bytes = total_bytes - done_bytes;
+        let seconds = (elapsed.as_secs_f64() * remaining_bytes as f64 / done_bytes as f64) as u64;
         let _ = write!(line, ", about {}:{:02}:{:02} left", seconds / 3_600, seconds / 60 % 60, seconds % 60);
     }
     line
@@ -386,9 +396,11 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
 fn topic_lines(report: &RestoreReport) -> Vec<String> {
     let mut topics = Vec::new();
     for topic in &report.topic_ends {
-        let ends = match topic.end_offsets.as_slice() {
-            ends if ends.len() <= LISTED_PARTITIONS => join_list(ends),
-            ends => format!("{} in all {} partitions", ends.iter().copied().map(i128::from).sum::<i128>(), ends.len()),
+        let ends = if topic.end_offsets.len() <= LISTED_PARTITIONS {
+            join_list(topic.end_offsets.as_slice())
+        } else {
+            let sum: i128 = topic.end_offsets.iter().copied().map(i128::from).sum();
+            format!("{sum} in all {} partitions", topic.end_offsets.len())
         };
         let newest = or_dash(topic.newest_record_ms.map(format_time));
         topics.push(format!("{}: end offsets {ends}; newest record {newest}", topic.name));

@@ -47,7 +47,7 @@ pub(super) async fn run(
     let report = loop {
         match tokio::time::timeout(NOTICE_INTERVAL, &mut work).await {
             Ok(report) => break report?,
-            Err(_) => eprintln!("{}", notice(*restore.transfer.progress.borrow())),
+            Err(_elapsed) => eprintln!("{}", notice(*restore.transfer.progress.borrow())),
         }
     };
 
@@ -57,9 +57,9 @@ pub(super) async fn run(
             failures.push(format!("partition {}: {error}", partition.partition));
         }
     }
-    let printed = output.print(&report, || text(&report, restore.dry_run));
+    let print_result = output.print(&report, || text(&report, restore.dry_run));
     if failures.is_empty() {
-        return printed;
+        return print_result;
     }
 
     let command = restore.command(&report.point.id);
@@ -77,20 +77,20 @@ fn notice(TransferProgress { done_bytes, total_bytes, .. }: TransferProgress) ->
 fn text(report: &TopicRestoreReport, dry_run: bool) -> String {
     let TopicRestoreReport { point, topic, new_topic, original_configs, partitions } = report;
     let mut table = Table::new(&["PARTITION", "START", "END", "COMMITTED", "RESTORED"]);
-    for one in partitions {
+    for partition in partitions {
         table.add_row(vec![
-            one.partition.to_string(),
-            one.start_offset.to_string(),
-            one.end_offset.to_string(),
-            or_dash(one.records),
-            or_dash(one.restored),
+            partition.partition.to_string(),
+            partition.start_offset.to_string(),
+            partition.end_offset.to_string(),
+            or_dash(partition.records),
+            or_dash(partition.restored),
         ]);
     }
 
-    let records: i64 = partitions.iter().filter_map(|one| one.restored).sum();
+    let records: i64 = partitions.iter().filter_map(|partition| partition.restored).sum();
     let result = if dry_run {
         "Would restore the committed records".to_owned()
-    } else if partitions.iter().any(|one| one.error.is_some()) {
+    } else if partitions.iter().any(|partition| partition.error.is_some()) {
         "Did not restore all records".to_owned()
     } else {
         format!("Restored all {records} records")
@@ -98,11 +98,11 @@ fn text(report: &TopicRestoreReport, dry_run: bool) -> String {
     let time = format_time(point.created_ms);
     let mut text = format!("{table}\n{result} of {topic} into {new_topic}, from the point {} of {time}.\n", point.id);
 
-    let before: i64 = partitions.iter().map(|one| one.restored_before).sum();
-    if before > 0 {
-        let _ = writeln!(text, "{before} records were there already.");
+    let earlier_records: i64 = partitions.iter().map(|partition| partition.restored_before).sum();
+    if earlier_records > 0 {
+        let _ = writeln!(text, "{earlier_records} records were there already.");
     }
-    let uncommitted: i64 = partitions.iter().map(|one| one.uncommitted).sum();
+    let uncommitted: i64 = partitions.iter().map(|partition| partition.uncommitted).sum();
     if uncommitted > 0 {
         let _ = writeln!(text, "{uncommitted} records of aborted or open transactions were left out.");
     }
@@ -124,5 +124,6 @@ fn default_name(topic: &TopicName) -> String {
     }
 
     let hash = lockgate_fleet::sha256(name.as_bytes());
-    format!("{}-{}", &name[..TopicName::MAX_LEN - HASH_DIGITS - 1], &hash[..HASH_DIGITS])
+    let kept_length = TopicName::MAX_LEN - "-".len() - HASH_DIGITS;
+    format!("{}-{}", &name[..kept_length], &hash[..HASH_DIGITS])
 }

@@ -189,30 +189,29 @@ async fn print_status(args: StatusArgs, connection: &ConnectionArgs, output: Out
     output.print(&status, || status::text(&status, output.layout()))
 }
 
-/// Polls the cluster's status until `missing`, which says what the status still lacks, returns `None`. Transient errors
-/// are retried.
+/// Polls the cluster's status until `reason_to_wait` returns `None` for it. Transient errors are retried.
 pub(super) async fn wait_for_status(
     connection: &ConnectionArgs,
     timeout: Duration,
-    missing: impl Fn(&ClusterStatus) -> Option<String>,
+    reason_to_wait: impl Fn(&ClusterStatus) -> Option<String>,
 ) -> CliResult<ClusterStatus> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut admin = None;
     let mut has_printed_notice = false;
-    let failures = StartFailureReader::new(&connection.resolved()?);
-    let mut next_failure_check = began + NOTICE_DELAY;
-    let mut last_failure = String::new();
+    let failure_reader = StartFailureReader::new(&connection.resolved()?);
+    let mut next_failure_check = started_at + NOTICE_DELAY;
+    let mut last_failure: Option<String> = None;
 
     loop {
         let reason = match fetch_status(connection, &mut admin).await {
-            Ok(status) => match missing(&status) {
+            Ok(status) => match reason_to_wait(&status) {
                 None => return Ok(status),
                 Some(reason) => reason,
             },
             Err(CliError::Client(error)) if error.is_transient() => {
-                // The addresses may be outdated, so they are read again from the cluster's URL.
+                // The addresses may be outdated. Drop the client, so that the next attempt reads them again.
                 admin = None;
-                if !has_printed_notice && began.elapsed() >= NOTICE_DELAY {
+                if !has_printed_notice && started_at.elapsed() >= NOTICE_DELAY {
                     has_printed_notice = true;
                     eprintln!("Waiting for the cluster, up to {} s: {error}", timeout.as_secs());
                 }
@@ -225,23 +224,34 @@ pub(super) async fn wait_for_status(
         if Instant::now() >= next_failure_check {
             next_failure_check = Instant::now() + FAILURE_INTERVAL;
             let is_unreachable = admin.is_none();
-            let newest_first = timeout_at(began + timeout, failures.read()).await.unwrap_or_default();
-            if let Some(failure) = newest_first.first()
-                && (is_unreachable || failure.time_ms > SystemClock.now_ms() - RECENT_FAILURE_MS)
+            if let Some(failure) = newest_start_failure(&failure_reader, started_at + timeout, is_unreachable).await
+                && last_failure.as_ref() != Some(&failure)
             {
-                let text = format!("\nLast failed start of a broker, at {}: {failure}", format_time(failure.time_ms));
-                if text != last_failure {
-                    eprintln!("{}", text.trim_start());
-                }
-                last_failure = text;
+                eprintln!("{failure}");
+                last_failure = Some(failure);
             }
         }
 
-        if began.elapsed() + POLL_INTERVAL > timeout {
-            // `lockgate fleet` shows what follows the colon.
-            return Err(CliError::Text(format!("Timed out after {} s: {reason}{last_failure}", timeout.as_secs())));
+        if started_at.elapsed() + POLL_INTERVAL > timeout {
+            // Keep this format: `lockgate fleet` takes the reason from after the colon.
+            let mut message = format!("Timed out after {} s: {reason}", timeout.as_secs());
+            if let Some(failure) = last_failure {
+                message += &format!("\n{failure}");
+            }
+            return Err(CliError::Text(message));
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Describes the newest failed start of a broker. An old failure counts only while the cluster is unreachable.
+async fn newest_start_failure(reader: &StartFailureReader, deadline: Instant, is_unreachable: bool) -> Option<String> {
+    let failures = timeout_at(deadline, reader.read()).await.unwrap_or_default();
+    let newest = failures.first()?;
+    if is_unreachable || newest.time_ms > SystemClock.now_ms() - RECENT_FAILURE_MS {
+        Some(format!("Last failed start of a broker, at {}: {newest}", format_time(newest.time_ms)))
+    } else {
+        None
     }
 }
 

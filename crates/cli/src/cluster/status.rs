@@ -107,8 +107,9 @@ fn state(broker: &BrokerStatus, shards: &[u32]) -> &'static str {
     }
 }
 
-fn behind(newest: u64, applied: u64) -> String {
-    match newest.saturating_sub(applied) {
+/// How many versions a broker's catalog is behind the newest one.
+fn behind(newest_version: u64, applied_version: u64) -> String {
+    match newest_version.saturating_sub(applied_version) {
         0 => "current".to_owned(),
         missing => format!("{missing} behind"),
     }
@@ -138,6 +139,7 @@ fn shards(status: &ClusterStatus) -> Table {
     table
 }
 
+/// The journal members that shards are waiting for, and when each wait will end.
 fn journal_waits(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&["SHARD", "WAITS FOR JOURNAL MEMBER", "STATE", "WAITED", "COUNTS AS LOST"]);
     for shard in &status.shards {

@@ -1,4 +1,4 @@
-//! Flags for the connection to a cluster.
+//! Flags for the connection to a cluster. Flags override the properties file, and the environment fills in the rest.
 
 mod sasl;
 
@@ -81,10 +81,12 @@ impl ConnectionArgs {
 
     /// The settings from flags and files. Missing ones are taken from the environment.
     pub(super) fn resolved(&self) -> CliResult<Settings> {
-        let settings = self.settings()?.or(Settings::from_env(|name| std::env::var(name).ok())?)?;
+        let explicit_settings = self.settings()?;
+        let environment_settings = Settings::from_env(|name| std::env::var(name).ok())?;
+        let settings = explicit_settings.or(environment_settings)?;
         let Some(path) = &self.properties else { return Ok(settings) };
 
-        // Kafka's tools need the servers in addition to a properties file, which may therefore lack them.
+        // A file that was written for Kafka's tools may lack the servers, because those tools take them from a flag.
         if settings.is_empty() {
             let missing = format!("{} has no bootstrap.servers: add it, or give --bootstrap-servers.", path.display());
             return Err(CliError::Text(missing));
@@ -97,19 +99,10 @@ impl ConnectionArgs {
         Ok(settings)
     }
 
+    /// The settings from the properties file and the flags, without those of the environment.
     fn settings(&self) -> CliResult<Settings> {
         let mut settings = match &self.properties {
-            Some(path) => {
-                let Properties { settings, unused } = lockgate_client::properties::load(path)?;
-                // Some commands resolve their settings twice, but the note is printed once.
-                static NOTE: Once = Once::new();
-                if let Some(keys) = unused {
-                    NOTE.call_once(|| {
-                        eprintln!("Note: these settings of {} have no effect here: {keys}.", path.display())
-                    });
-                }
-                settings
-            }
+            Some(path) => load_properties(path)?,
             None => Settings::default(),
         };
 
@@ -123,6 +116,7 @@ impl ConnectionArgs {
         Ok(settings)
     }
 
+    /// The tunnel that the flags describe, or `None` if there is no SSH flag.
     fn ssh(&self) -> Option<SshTunnel> {
         let mut tunnel = SshTunnel { address: self.ssh.clone(), ..SshTunnel::default() };
         tunnel.settings.private_key_file = self.ssh_private_key_file.clone();
@@ -131,13 +125,14 @@ impl ConnectionArgs {
 
     /// Each flag overrides the same setting of the properties file.
     fn add_tls(&self, tls: &mut Option<TlsSettings>) {
-        let given = self.tls_ca_file.is_some()
+        let has_tls_settings = self.tls_ca_file.is_some()
             || self.tls_system_ca
             || self.tls_client_cert_file.is_some()
             || self.tls_client_key_file.is_some()
             || self.tls_server_name.is_some();
-        if !given {
-            // With --tls alone, the TLS settings of the environment apply if it has a CA.
+        if !has_tls_settings {
+            // --tls alone turns TLS on with defaults. If the environment has a CA, `tls` stays unset instead, so that the
+            // environment's TLS settings apply.
             if self.tls && tls.is_none() && !environment_has_ca() {
                 *tls = Some(TlsSettings::default());
             }
@@ -166,6 +161,18 @@ impl ConnectionArgs {
             tls.server_name = self.tls_server_name.clone();
         }
     }
+}
+
+/// Reads a properties file, and notes the keys in it that have no effect.
+fn load_properties(path: &Path) -> CliResult<Settings> {
+    // Some commands resolve their settings twice, but the note is printed once.
+    static NOTE: Once = Once::new();
+
+    let Properties { settings, unused } = lockgate_client::properties::load(path)?;
+    if let Some(keys) = unused {
+        NOTE.call_once(|| eprintln!("Note: these settings of {} have no effect here: {keys}.", path.display()));
+    }
+    Ok(settings)
 }
 
 fn environment_has_ca() -> bool {

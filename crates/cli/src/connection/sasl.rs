@@ -68,7 +68,7 @@ impl SaslArgs {
 
         let flags = self.clone();
         let mut file = settings.take().unwrap_or_default();
-        // The file's password belongs to the file's user.
+        // If the flag names another user than the properties file, the file's password is not that user's.
         if flags.sasl_username.is_some() && file.username.is_some() && flags.sasl_username != file.username {
             file.password = None;
         }
@@ -100,7 +100,7 @@ impl SaslArgs {
 }
 
 fn read_password_file(path: &Path) -> CliResult<String> {
-    // Some commands resolve their settings twice.
+    // Some commands resolve their settings twice, but the warning is printed once.
     static WARNING: Once = Once::new();
 
     let password = text::read_secret(path).map_err(|error| unreadable(path, error))?;

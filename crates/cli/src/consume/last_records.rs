@@ -40,6 +40,7 @@ impl LogReader {
             starts.insert(partition, log_start);
         }
 
+        // Pause all partitions. `read_windows` resumes only those that are searched.
         self.pause_at(&starts).await?;
         while !searches.is_empty() {
             self.read_windows(&mut searches).await?;
@@ -59,11 +60,12 @@ impl LogReader {
 
     /// Reads the current window of every search, and pauses each partition at the end of its window.
     async fn read_windows(&mut self, searches: &mut BTreeMap<TopicPartition, Search>) -> CliResult {
-        let mut unread: Offsets =
+        // The start offsets of the windows that are not yet read to their end.
+        let mut unread_windows: Offsets =
             searches.iter().map(|(partition, search)| (partition.clone(), search.window.start)).collect();
-        self.seek(&unread).await?;
+        self.seek(&unread_windows).await?;
 
-        while !unread.is_empty() {
+        while !unread_windows.is_empty() {
             for record in self.poll(POLL_TIMEOUT).await? {
                 if let Some(search) = searches.get_mut(&partition_of(&record)) {
                     search.add(record.offset);
@@ -71,12 +73,12 @@ impl LogReader {
             }
 
             for (key, search) in &*searches {
-                if unread.contains_key(key)
+                if unread_windows.contains_key(key)
                     && let Some(position) = self.consumer.position(&key.topic, key.partition).await
                     && position >= search.window.end
                 {
                     self.pause_at(&Offsets::from([(key.clone(), search.window.end)])).await?;
-                    unread.remove(key);
+                    unread_windows.remove(key);
                 }
             }
         }
@@ -101,6 +103,7 @@ impl Search {
         Self { first: log.start, window, missing: usize::try_from(count).unwrap_or(usize::MAX), found: VecDeque::new() }
     }
 
+    /// Notes a record of the window. Only the last `missing` records are remembered.
     fn add(&mut self, offset: i64) {
         if self.window.contains(&offset) {
             if self.found.len() == self.missing {

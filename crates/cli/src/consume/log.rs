@@ -1,6 +1,8 @@
 //! Reads partitions in order: alone, or as a member of a consumer group.
 //!
 //! The *period* is the time between `--since` and `--until`. An *end* is an end offset: the first offset not to be read.
+//! A partition can get an end from `--exit-at-end` and one from `--until`, and the lower one counts. Reading is finished
+//! when all partitions have reached their ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,6 +53,7 @@ impl LogReader {
         let mut reader =
             Self { admin, consumer, read_check, partitions, end, period, first_ends, period_ends: Offsets::new() };
 
+        // The member of a group gets its partitions and start offsets from the group.
         if args.group.is_none() {
             reader.assign().await?;
             let starts = reader.starts(args).await?;
@@ -66,29 +69,35 @@ impl LogReader {
         }
 
         for (topic, partitions) in by_topic {
-            let assigned = self.consumer.assign(topic, partitions).await;
-            assigned.map_err(|error| self.admin.krafka_error("starting the consumer", &error))?;
+            self.consumer
+                .assign(topic, partitions)
+                .await
+                .map_err(|error| self.admin.krafka_error("starting the consumer", &error))?;
         }
         Ok(())
     }
 
     /// The start offset of each partition.
     async fn starts(&mut self, args: &ConsumeArgs) -> CliResult<Offsets> {
-        let Some(offset) = args.offset else {
-            return match self.period.since {
-                Some(since) => self.offsets(OffsetSpec::AtTime(since)).await,
-                None if args.from_beginning || args.until.is_some() => self.offsets(OffsetSpec::Earliest).await,
-                None => self.offsets(OffsetSpec::Latest).await,
-            };
-        };
-
-        let log_starts = self.offsets(OffsetSpec::Earliest).await?;
-        // A negative offset asks for the last records of each partition.
-        if offset < 0 {
-            let ends = self.offsets(self.end).await?;
-            return self.find_last_records(offset.saturating_neg(), &log_starts, ends).await;
+        match (args.offset, self.period.since) {
+            // A negative offset asks for the last records of each partition.
+            (Some(offset), _) if offset < 0 => self.starts_of_last_records(offset.saturating_neg()).await,
+            (Some(offset), _) => self.starts_nearest_to(offset).await,
+            (None, Some(since)) => self.offsets(OffsetSpec::AtTime(since)).await,
+            (None, None) if args.from_beginning || args.until.is_some() => self.offsets(OffsetSpec::Earliest).await,
+            (None, None) => self.offsets(OffsetSpec::Latest).await,
         }
+    }
 
+    async fn starts_of_last_records(&mut self, count: i64) -> CliResult<Offsets> {
+        let log_starts = self.offsets(OffsetSpec::Earliest).await?;
+        let ends = self.offsets(self.end).await?;
+        self.find_last_records(count, &log_starts, ends).await
+    }
+
+    /// Returns `offset` for each partition. Where it is out of range, prints a note and takes the nearest valid offset.
+    async fn starts_nearest_to(&self, offset: i64) -> CliResult<Offsets> {
+        let log_starts = self.offsets(OffsetSpec::Earliest).await?;
         let mut starts = Offsets::new();
         for (partition, end) in self.offsets(OffsetSpec::Latest).await? {
             let first = log_starts.get(&partition).copied().unwrap_or(0).min(end);
@@ -108,8 +117,10 @@ impl LogReader {
     /// Continues at these offsets, also in paused partitions.
     pub(super) async fn seek(&self, offsets: &Offsets) -> CliResult {
         for (TopicPartition { topic, partition }, offset) in offsets {
-            let sought = self.consumer.seek(topic, *partition, *offset).await;
-            sought.map_err(|error| self.admin.krafka_error("seeking to a record", &error))?;
+            self.consumer
+                .seek(topic, *partition, *offset)
+                .await
+                .map_err(|error| self.admin.krafka_error("seeking to a record", &error))?;
             self.consumer.resume(topic, &[*partition]).await;
         }
         Ok(())
@@ -126,35 +137,41 @@ impl LogReader {
     }
 
     pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
-        let read = printer.print_all(&mut self).await;
+        let print_result = printer.print_all(&mut self).await;
         // Commits the printed records and leaves the group, also after an error.
-        let closed = self.consumer.close().await;
-        read?;
-        closed.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
+        let close_result = self.consumer.close().await;
+        print_result?;
+        close_result.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
     }
 
-    /// Whether `--exit-at-end` or `--until` ends the command now. Completes `period_ends` once the period is over.
-    async fn is_at_end(&mut self) -> CliResult<bool> {
-        let Some(until) = self.period.until else {
-            return Ok(match &self.first_ends {
-                Some(ends) => at_end(&self.consumer, ends).await,
-                None => false,
-            });
-        };
+    /// Completes `period_ends` once the period is over. Before that, more records of the period may arrive.
+    async fn look_up_period_ends(&mut self) -> CliResult {
+        let Some(until) = self.period.until else { return Ok(()) };
 
-        // Look up the missing end offsets only after the period is over. Before that, more of its records may arrive.
         let has_unknown_ends = self.period_ends.len() < self.partitions.len();
         if has_unknown_ends && self.period.has_ended(SystemClock.now_ms()) {
+            // The period ends at the first record after it, and at the latest where the partition now ends.
             for spec in [OffsetSpec::AtTime(until), self.end] {
                 let ends = self.offsets(spec).await?;
                 keep_lower(&mut self.period_ends, &ends);
             }
         }
+        Ok(())
+    }
+
+    /// Whether `--exit-at-end` or `--until` ends the command now.
+    async fn is_at_end(&self) -> bool {
+        if self.period.until.is_none() {
+            return match &self.first_ends {
+                Some(ends) => at_end(&self.consumer, ends).await,
+                None => false,
+            };
+        }
 
         let mut ends = self.first_ends.clone().unwrap_or_default();
         keep_lower(&mut ends, &self.period_ends);
         let are_all_ends_known = ends.len() == self.partitions.len();
-        Ok(are_all_ends_known && at_end(&self.consumer, &ends).await)
+        are_all_ends_known && at_end(&self.consumer, &ends).await
     }
 
     /// The next records. May be empty.
@@ -177,17 +194,18 @@ impl LogReader {
     async fn skip_deleted(&self, partitions: Vec<(String, i32)>) -> CliResult {
         let partitions: Vec<_> =
             partitions.into_iter().map(|(topic, partition)| TopicPartition { topic, partition }).collect();
-        let firsts = offsets(&self.admin, &partitions, OffsetSpec::Earliest).await?;
-        for (partition, first) in &firsts {
-            eprintln!("lockgate: records of {partition} were deleted before they were read; continuing at {first}");
+        let log_starts = offsets(&self.admin, &partitions, OffsetSpec::Earliest).await?;
+        for (partition, log_start) in &log_starts {
+            eprintln!("lockgate: records of {partition} were deleted before they were read; continuing at {log_start}");
         }
-        self.seek(&firsts).await
+        self.seek(&log_starts).await
     }
 }
 
 impl RecordSource for LogReader {
     async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
-        if self.is_at_end().await? {
+        self.look_up_period_ends().await?;
+        if self.is_at_end().await {
             return Ok(None);
         }
 
@@ -239,7 +257,7 @@ async fn consumer(args: &ConsumeArgs, isolation: IsolationLevel, admin: &Admin) 
 
     let kafka = admin.kafka().await?;
     let Some(group) = &args.group else {
-        // Without a reset policy, krafka returns an error if the next records are deleted.
+        // No reset policy, so that krafka reports deleted records as `NoOffset`, which `LogReader::poll` handles.
         let builder = kafka.consumer_without_group().auto_offset_reset(AutoOffsetReset::None).enable_auto_commit(false);
         return builder.isolation_level(isolation).metrics_push(false).build().await.map_err(failed);
     };

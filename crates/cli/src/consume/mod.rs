@@ -1,4 +1,7 @@
 //! `lockgate consume`.
+//!
+//! A [`Printer`] takes records from a [`RecordSource`], prints them, and tells the source which ones it has printed. The
+//! source is a [`ShareReader`] for a share group, and otherwise a [`LogReader`].
 
 mod last_records;
 mod log;
@@ -155,7 +158,8 @@ enum Reader {
 /// The group, if it is a share group or is to become one.
 async fn share_group<'a>(args: &'a ConsumeArgs, admin: &Admin) -> CliResult<Option<&'a str>> {
     let Some(group) = args.group.as_deref() else { return Ok(None) };
-    let is_share = group_kind(admin, group, args.share).await? == Some(GroupKind::Share) || args.share;
+    let existing_kind = group_kind(admin, group, args.share).await?;
+    let is_share = existing_kind == Some(GroupKind::Share) || args.share;
     if is_share && args.isolation_level.is_some() {
         return Err(CliError::Usage(format!(
             "a share group has one isolation level for all members; set it with `lockgate config set --group {group} \
@@ -236,13 +240,13 @@ fn partition_of(record: &ConsumerRecord) -> TopicPartition {
     TopicPartition::new(&record.topic, record.partition)
 }
 
-/// Whether the reader of the output has closed the pipe (`lockgate consume … | head`). Without records to print, no
-/// write would fail.
+/// Whether the reader of the output has closed the pipe (`lockgate consume … | head`). A failed write would show that
+/// too, but nothing is written while no records arrive.
 fn is_stdout_closed() -> bool {
     let out = io::stdout();
     // Errors and hang-ups are always reported, so no other events are requested.
     let mut fds = [PollFd::new(&out, PollFlags::empty())];
     let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
-    let polled = rustix::event::poll(&mut fds, Some(&no_wait));
-    polled.is_ok() && fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+    let poll_result = rustix::event::poll(&mut fds, Some(&no_wait));
+    poll_result.is_ok() && fds[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }

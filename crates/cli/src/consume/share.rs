@@ -19,8 +19,8 @@ use crate::unreadable::ReadCheck;
 
 /// Records that one fetch acquires, as in Kafka's clients.
 const MAX_POLL_RECORDS: u16 = 500;
-/// Kafka stores a start offset only with the first acknowledgement. A partition without one has nothing to deliver if no record
-/// has come for this long.
+/// Kafka stores a start offset only with the first acknowledgement. So a partition without a start offset counts as read
+/// to its end if no record has come for this long.
 const IDLE_WITHOUT_START: Duration = Duration::from_secs(10);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -91,13 +91,13 @@ impl ShareReader {
 
     pub(super) async fn run(mut self, printer: Printer<'_>) -> CliResult {
         let leader_task = tokio::spawn(follow_leaders(self.kafka.admin(), self.consumer.clone()));
-        let read = printer.print_all(&mut self).await;
+        let print_result = printer.print_all(&mut self).await;
         leader_task.abort();
 
         // Releases the records that were not printed and leaves the group, also after an error.
-        let closed = self.consumer.close().await;
-        read?;
-        closed.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
+        let close_result = self.consumer.close().await;
+        print_result?;
+        close_result.map_err(|error| self.admin.krafka_error("leaving the group", &error).into())
     }
 
     async fn acknowledge(&self, records: &[ConsumerRecord]) -> CliResult {
@@ -105,23 +105,24 @@ impl ShareReader {
             return Ok(());
         }
 
+        // Mark each record in the consumer. The commit below sends the acknowledgements.
         let mut errors = Vec::new();
         for record in records {
-            let noted = match self.acknowledgement {
+            let result = match self.acknowledgement {
                 Acknowledgement::Accept => self.consumer.ack(record),
                 Acknowledgement::Release => self.consumer.release(record),
                 Acknowledgement::Reject => self.consumer.reject(record),
             };
-            if let Err(error) = noted {
+            if let Err(error) = result {
                 errors.push(error);
             }
         }
 
-        let failed = |error: &KrafkaError| self.admin.krafka_error("acknowledging records", error);
-        let committed = self.consumer.commit().await.map_err(|error| failed(&error))?;
-        errors.extend(committed.into_values().filter_map(Result::err));
+        let to_client_error = |error: &KrafkaError| self.admin.krafka_error("acknowledging records", error);
+        let commit_results = self.consumer.commit().await.map_err(|error| to_client_error(&error))?;
+        errors.extend(commit_results.into_values().filter_map(Result::err));
 
-        match errors.first().map(failed) {
+        match errors.first().map(to_client_error) {
             Some(error) if error.is_denied() => return Err(error.into()),
             // A lock has expired or a leader has changed, which at-least-once delivery allows for.
             Some(error) => eprintln!("lockgate: warning: printed records may be delivered again: {error}"),
@@ -130,14 +131,8 @@ impl ShareReader {
         Ok(())
     }
 
-    /// Whether the whole group is done with the records before `ends`. Asks the broker at most once per `POLL_TIMEOUT`.
-    async fn is_at_end(&mut self) -> CliResult<bool> {
-        let Some(ends) = &self.ends else { return Ok(false) };
-        if Instant::now() < self.next_end_check {
-            return Ok(false);
-        }
-        self.next_end_check = Instant::now() + POLL_TIMEOUT;
-
+    /// Asks the broker whether the whole group is done with the records before `ends`.
+    async fn is_at_end(&self, ends: &Offsets) -> CliResult<bool> {
         let starts = match self.admin.share_group_offsets(&self.group).await {
             Err(error) if error.is_transient() => return Ok(false),
             starts => starts?,
@@ -152,15 +147,20 @@ impl ShareReader {
 
 impl RecordSource for ShareReader {
     async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
-        if self.is_at_end().await? {
-            return Ok(None);
+        if let Some(ends) = &self.ends
+            && Instant::now() >= self.next_end_check
+        {
+            self.next_end_check = Instant::now() + POLL_TIMEOUT;
+            if self.is_at_end(ends).await? {
+                return Ok(None);
+            }
         }
 
-        // The poll runs on the thread of krafka's tasks: see `ConsumeArgs::needs_one_thread`.
+        // The poll is spawned so that it runs on the same thread as krafka's tasks: see `ConsumeArgs::needs_one_thread`.
         let consumer = self.consumer.clone();
-        let polled =
-            tokio::spawn(async move { consumer.poll(POLL_TIMEOUT).await }).await.expect("a poll does not panic");
-        let records = polled.map_err(|error| self.admin.krafka_error("reading", &error))?;
+        let poll_task = tokio::spawn(async move { consumer.poll(POLL_TIMEOUT).await });
+        let poll_result = poll_task.await.expect("a poll does not panic");
+        let records = poll_result.map_err(|error| self.admin.krafka_error("reading", &error))?;
 
         if !records.is_empty() || self.consumer.assignment().is_empty() {
             self.idle_since = Instant::now();
@@ -215,8 +215,9 @@ async fn start_at_beginning(admin: &Admin, group: &str, partitions: &[TopicParti
             "lockgate: warning: --from-beginning has no effect while the share group {group} has members; its config \
              share.auto.offset.reset decides where it starts"
         ),
-        results => {
-            ItemErrors::all(results?)?;
+        Err(error) => return Err(error.into()),
+        Ok(results) => {
+            ItemErrors::all(results)?;
         }
     }
     Ok(())

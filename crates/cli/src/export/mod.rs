@@ -1,4 +1,7 @@
 //! `lockgate export`: writes a cluster's objects as configuration of another tool.
+//!
+//! A *page* ([`ExportFile`]) is the Terraform file for one kind of object, such as `topics.tf`. Its *attachments* are
+//! further files that it refers to, such as schemas.
 
 mod provider_block;
 
@@ -66,7 +69,7 @@ struct ExportSummary {
 pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     let ExportCommand::Terraform(args) = command;
     let folder = OutputFolder::new(args.output, args.force, "overwrite with --force");
-    // Checked before the export, which may take long.
+    // Fail early if files are in the way, because the export may take long.
     folder.check(&FILES)?;
 
     let settings = connection.resolved()?;
@@ -75,7 +78,10 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
 
     let admin = Admin::open(settings).await?;
     let registry = match &args.schema_registry_url {
-        Some(url) => Registry::at_url(url, std::env::var("LOCKGATE_SCHEMA_REGISTRY_USER_INFO").ok().as_deref())?,
+        Some(url) => {
+            let user_info = std::env::var("LOCKGATE_SCHEMA_REGISTRY_USER_INFO").ok();
+            Registry::at_url(url, user_info.as_deref())?
+        }
         None => admin.schema_registry(),
     };
     let pages = export_pages(&admin, &registry, &folder).await?;
@@ -85,6 +91,7 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
     files.push((provider_block::FILE.to_owned(), provider_file));
     files.push((IMPORTS_FILE.to_owned(), export::imports(&pages)));
 
+    // Check again now that all names are known, so that a conflict is found before the first file is written.
     let names: Vec<_> = files.iter().map(|(name, _)| name.as_str()).collect();
     folder.check(&names)?;
     for (name, text) in &files {
@@ -103,13 +110,13 @@ async fn export_pages(admin: &Admin, registry: &Registry, folder: &OutputFolder)
     ];
     pages.extend(export::export_schemas(registry).await?);
 
-    // An empty one of these files is written only to replace that of an earlier export.
-    let optional = [
+    // These pages are left out when they are empty, unless they have to replace the file of an earlier export.
+    let optional_pages = [
         export::export_configs(admin).await?,
         export::export_mirrors(admin).await?,
         export::export_namespaces(admin).await?,
     ];
-    for page in optional {
+    for page in optional_pages {
         let has_content = !page.blocks.is_empty() || !page.left_out.is_empty();
         if has_content || was_exported_before(folder, page.file) {
             pages.push(page);
@@ -147,15 +154,15 @@ fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> 
         not_exported,
     };
 
-    let mut others = String::new();
+    let mut optional_counts = String::new();
     for name in ["schemas", "configs", "mirrors", "namespaces"] {
         if count(name) > 0 {
-            others += &format!(" {} {name},", count(name));
+            optional_counts += &format!(" {} {name},", count(name));
         }
     }
     let ExportSummary { topics, acls, users, quotas, .. } = &summary;
     let line = format!(
-        "Wrote {topics} topics,{others} {acls} ACL resources, {users} users and {quotas} quotas to {}.",
+        "Wrote {topics} topics,{optional_counts} {acls} ACL resources, {users} users and {quotas} quotas to {}.",
         folder.path().display()
     );
     output.print_line(&summary, &line)

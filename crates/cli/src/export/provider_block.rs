@@ -24,6 +24,7 @@ terraform {
 
 "#;
 
+// Comments that the file gets in place of secrets.
 const PASSWORD: &str = "# The password comes from the environment: LOCKGATE_SASL_PASSWORD.\n";
 const TOKEN_COMMAND: &str = "# The token command comes from the environment: LOCKGATE_SASL_TOKEN_COMMAND.\n";
 const PEM: &str = "# CA and client certificate come from the environment: LOCKGATE_TLS_CA_PEM, LOCKGATE_TLS_CLIENT_CERT_PEM and\n\
@@ -31,6 +32,7 @@ const PEM: &str = "# CA and client certificate come from the environment: LOCKGA
 const SSH_KEY: &str = "# The SSH key comes from the environment: LOCKGATE_SSH_PRIVATE_KEY.\n";
 const SSH_PASSPHRASE: &str = "# The passphrase of the SSH key comes from the environment: LOCKGATE_SSH_PASSPHRASE.\n";
 
+/// The text of `provider.tf`. `source` is the provider's source address.
 pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<String> {
     let mut comments = String::new();
     let mut attributes = Vec::new();
@@ -76,8 +78,8 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     Ok(format!("{}{comments}{block}", HEAD.replace("SOURCE", source)))
 }
 
-/// The files of the TLS settings. `None` if one of them is given as text: a key is a secret, and all PEM texts have to
-/// come from the same source.
+/// The `tls` attribute, which names files. Returns `None` if a certificate or key is given as PEM text. All of them then
+/// have to come from the environment, because a key is a secret and they must share one source.
 fn tls_object(tls: &TlsSettings) -> CliResult<Option<HclExpression>> {
     if tls.ca_pem.is_some() || tls.client_cert_pem.is_some() || tls.client_key_pem.is_some() {
         return Ok(None);
@@ -126,7 +128,7 @@ fn sasl_object(sasl: &SaslSettings) -> CliResult<HclExpression> {
         ("service_name", sasl.service_name.clone()),
     ];
 
-    let mut attributes = text_attributes(texts.into_iter().filter_map(|(name, text)| Some((name, text?))));
+    let mut attributes = text_attributes(without_unset(texts));
     if !sasl.extensions.is_empty() {
         let extensions = sasl.extensions.iter().map(|(name, value)| (name.as_str(), value.clone()));
         attributes.push(("extensions".to_owned(), object(extensions)));
@@ -142,7 +144,14 @@ fn aws_object(aws: &AwsIdentity) -> HclExpression {
         ("external_id", role.and_then(|role| role.external_id.clone())),
         ("session_name", role.and_then(|role| role.session_name.clone())),
     ];
-    object(texts.into_iter().filter_map(|(name, text)| Some((name, text?))))
+    object(without_unset(texts))
+}
+
+/// Leaves out the attributes that have no value.
+fn without_unset<'a>(
+    attributes: impl IntoIterator<Item = (&'a str, Option<String>)>,
+) -> impl Iterator<Item = (&'a str, String)> {
+    attributes.into_iter().filter_map(|(name, text)| Some((name, text?)))
 }
 
 /// The `ssh` attribute, with what the command line and its variables can set, except for secrets.

@@ -1,4 +1,4 @@
-//! Errors of the engine as errors of commands.
+//! Converts the errors of `lockgate_fleet` to errors of commands.
 
 use lockgate_fleet::{FleetError, HostProblem};
 use serde::Serialize;

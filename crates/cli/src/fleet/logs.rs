@@ -20,24 +20,25 @@ struct LogLine<'a> {
     line: &'a str,
 }
 
+/// Runs two futures that an in-memory pipe connects: one reads the hosts' logs, and the other prints them.
 pub(super) async fn print(fleet: &Fleet, options: &LogOptions, output: Output) -> CliResult {
     let (mut writer, reader) = tokio::io::duplex(PIPE_BYTES);
     // This future owns the writer, so the printer reaches the end of its input when the reading is done.
     let mut reading = pin!(async move { fleet.logs(options, &mut writer).await });
     let mut printing = pin!(print_lines(BufReader::new(reader), output));
 
-    let read = tokio::select! {
-        read = &mut reading => {
+    let read_result = tokio::select! {
+        read_result = &mut reading => {
             printing.await?;
-            read
+            read_result
         }
-        // A closed pipe (`… | head`) ends the command, also with --follow.
-        printed = &mut printing => {
-            printed?;
+        // Printing fails if standard output is closed (`… | head`). That ends the command, also with --follow.
+        print_result = &mut printing => {
+            print_result?;
             reading.await
         }
     };
-    read.map_err(|error| into_cli_error(error, output))
+    read_result.map_err(|error| into_cli_error(error, output))
 }
 
 async fn print_lines(mut reader: impl AsyncBufRead + Unpin, output: Output) -> io::Result<()> {

@@ -123,7 +123,7 @@ struct ArchiveResult<'a> {
 }
 
 impl FleetCommand {
-    /// Whether another run continues an interrupted one.
+    /// Whether running this command again continues an interrupted run.
     fn is_continued(&self) -> bool {
         matches!(self, Self::Apply { .. } | Self::Upgrade | Self::Restart | Self::Remove { .. } | Self::Stop { .. })
     }
@@ -165,19 +165,11 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
     }
 
     match command {
-        FleetCommand::Plan { detailed_exitcode } => {
-            let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(failed)?;
-            output.print(&plan, || plan::text(&plan))?;
-            print_warnings(&plan.warnings);
-            if detailed_exitcode && !plan.is_empty() {
-                return Ok(ExitCode::from(EXIT_CHANGES));
-            }
-        }
+        FleetCommand::Plan { detailed_exitcode } => return print_plan(&fleet, detailed_exitcode, output).await,
         FleetCommand::Apply { yes } => apply(&fleet, yes, output).await?,
         FleetCommand::Upgrade => {
-            let changed = fleet.upgrade(&*watch(output, Watched::Changing)).await.map_err(failed)?;
-            let with_details = true;
-            print_changed(&changed, with_details, output)?;
+            let changes = fleet.upgrade(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+            print_changed(&changes, Details::Show, output)?;
         }
         FleetCommand::Restart => {
             fleet.restart(&*watch(output, Watched::Changing)).await.map_err(failed)?;
@@ -209,9 +201,21 @@ async fn run_command(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+async fn print_plan(fleet: &Fleet, detailed_exitcode: bool, output: Output) -> CliResult<ExitCode> {
+    let plan = fleet.plan(&*watch(output, Watched::Reading)).await.map_err(|error| into_cli_error(error, output))?;
+    output.print(&plan, || plan::text(&plan))?;
+    print_warnings(&plan.warnings);
+
+    if detailed_exitcode && !plan.is_empty() {
+        return Ok(ExitCode::from(EXIT_CHANGES));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Loads the fleet's file, and takes the SSH secrets and the jump host from the environment.
 fn open(file: &Path) -> Result<Fleet, FleetError> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let address = match variable("LOCKGATE_SSH").map(|text| text.parse()) {
+    let jump_address = match variable("LOCKGATE_SSH").map(|text| text.parse()) {
         Some(Ok(address)) => Some(address),
         Some(Err(reason)) => return Err(FleetError::Definition(vec![format!("The variable LOCKGATE_SSH: {reason}.")])),
         None => None,
@@ -220,7 +224,7 @@ fn open(file: &Path) -> Result<Fleet, FleetError> {
     let secrets = FleetSecrets {
         private_key: variable("LOCKGATE_SSH_PRIVATE_KEY").map(Into::into),
         passphrase: variable("LOCKGATE_SSH_PASSPHRASE").map(Into::into),
-        jump_host: address.map(|address| DefaultJumpHost {
+        jump_host: jump_address.map(|address| DefaultJumpHost {
             address,
             private_key_file: variable("LOCKGATE_SSH_PRIVATE_KEY_FILE").map(Into::into),
             known_hosts_file: variable("LOCKGATE_SSH_KNOWN_HOSTS_FILE").map(Into::into),
@@ -238,10 +242,10 @@ async fn print_status(fleet: &Fleet, check: bool, output: Output) -> CliResult {
     status::print(&fleet.status().await.map_err(failed)?, output)?;
 
     if check {
-        let checked = fleet.check().await.map_err(failed)?;
-        print_warnings(&checked.warnings);
-        if !checked.problems.is_empty() {
-            return Err(CliError::Items(checked.problems.iter().map(HostProblem::describe).collect()));
+        let report = fleet.check().await.map_err(failed)?;
+        print_warnings(&report.warnings);
+        if !report.problems.is_empty() {
+            return Err(CliError::Items(report.problems.iter().map(HostProblem::describe).collect()));
         }
     }
     Ok(())
@@ -259,19 +263,21 @@ async fn apply(fleet: &Fleet, yes: bool, output: Output) -> CliResult {
     }
 
     // The apply runs even without changes: an interrupted run may have left a broker that is not ready yet.
-    let changed = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(failed)?;
+    let changes = fleet.apply(&*watch(output, Watched::Changing)).await.map_err(failed)?;
     // Without --yes, the plan has shown the details already.
-    let with_details = yes;
-    print_changed(&changed, with_details, output)
+    let details = if yes { Details::Show } else { Details::Omit };
+    print_changed(&changes, details, output)
 }
 
-/// Asks on its own thread, so that Ctrl-C works.
+/// Asks for confirmation. It waits for the answer on another thread, so that Ctrl-C works meanwhile.
 async fn ask(question: String, yes: bool) -> CliResult {
     if !yes && !io::stdin().is_terminal() {
         return Err(CliError::Usage("this command asks first, and there is no terminal: add --yes".to_owned()));
     }
-    let asked = tokio::task::spawn_blocking(move || confirm(&question, yes)).await;
-    asked.map_err(|error| CliError::Text(error.to_string()))?
+    match tokio::task::spawn_blocking(move || confirm(&question, yes)).await {
+        Ok(confirmation) => confirmation,
+        Err(join_error) => Err(CliError::Text(join_error.to_string())),
+    }
 }
 
 async fn run_archive(fleet: &Fleet, action: ArchiveAction, archive: &ArchiveArgs, output: Output) -> CliResult {
@@ -284,14 +290,23 @@ async fn run_archive(fleet: &Fleet, action: ArchiveAction, archive: &ArchiveArgs
     Ok(())
 }
 
-/// Prints what has changed. `with_details` is for changes that were not shown before.
-fn print_changed(changed: &FleetPlan, with_details: bool, output: Output) -> CliResult {
-    print_warnings(&changed.warnings);
+/// Whether the changes of each host are listed before the summary.
+enum Details {
+    Show,
+    Omit,
+}
+
+/// Prints what has changed.
+fn print_changed(changes: &FleetPlan, details: Details, output: Output) -> CliResult {
+    print_warnings(&changes.warnings);
     if output.is_json() {
-        progress::print_json_line(changed);
+        progress::print_json_line(changes);
     } else {
-        let details = if with_details { plan::changes_text(changed) } else { String::new() };
-        output.print_line(changed, &format!("{details}{}", plan::summary_after(changed)))?;
+        let details_text = match details {
+            Details::Show => plan::changes_text(changes),
+            Details::Omit => String::new(),
+        };
+        output.print_line(changes, &format!("{details_text}{}", plan::summary_after(changes)))?;
     }
     Ok(())
 }

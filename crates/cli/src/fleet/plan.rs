@@ -16,10 +16,10 @@ pub(super) fn text(plan: &FleetPlan) -> String {
     text
 }
 
-/// The changes, once for all hosts that have the same ones, and an empty line. Empty if there are none.
+/// Lists the changes, followed by an empty line. Hosts with the same changes share an entry. Empty without changes.
 pub(super) fn changes_text(plan: &FleetPlan) -> String {
     let mut text = String::new();
-    for (hosts, changes) in group_hosts(plan) {
+    for HostGroup { hosts, changes } in group_hosts(plan) {
         let _ = writeln!(text, "{}: {changes}", hosts.join(", "));
     }
     if !text.is_empty() {
@@ -28,14 +28,20 @@ pub(super) fn changes_text(plan: &FleetPlan) -> String {
     text
 }
 
-/// Names of hosts with the text of their changes, in the order of the first host's name.
-fn group_hosts(plan: &FleetPlan) -> Vec<(Vec<&str>, String)> {
-    let mut groups: Vec<(Vec<&str>, String)> = Vec::new();
+/// Hosts that have the same changes.
+struct HostGroup<'a> {
+    hosts: Vec<&'a str>,
+    changes: String,
+}
+
+/// Groups the hosts that change. The groups are ordered by the name of their first host.
+fn group_hosts(plan: &FleetPlan) -> Vec<HostGroup<'_>> {
+    let mut groups: Vec<HostGroup<'_>> = Vec::new();
     for (name, host) in plan.hosts.iter().filter(|(_, host)| is_changed(host)) {
         let changes = host_text(host);
-        match groups.iter_mut().find(|(_, text)| *text == changes) {
-            Some((hosts, _)) => hosts.push(name),
-            None => groups.push((vec![name], changes)),
+        match groups.iter_mut().find(|group| group.changes == changes) {
+            Some(group) => group.hosts.push(name),
+            None => groups.push(HostGroup { hosts: vec![name], changes }),
         }
     }
     groups
@@ -47,7 +53,7 @@ fn is_changed(host: &HostPlan) -> bool {
 
 fn host_text(host: &HostPlan) -> String {
     if host.state == HostState::New {
-        // All settings are new too, so only the version is shown.
+        // On a new host every setting is a change. Show only the version.
         let version = host.changes.iter().find_map(|change| match change {
             Change::Version { to, .. } => Some(to.as_str()),
             _ => None,
@@ -99,9 +105,9 @@ fn summary(plan: &FleetPlan) -> String {
 }
 
 /// What has changed, in one sentence.
-pub(super) fn summary_after(changed: &FleetPlan) -> String {
-    match changed.hosts.values().filter(|host| is_changed(host)).count() {
-        0 => unchanged(changed),
+pub(super) fn summary_after(applied_plan: &FleetPlan) -> String {
+    match applied_plan.hosts.values().filter(|host| is_changed(host)).count() {
+        0 => unchanged(applied_plan),
         hosts => format!("Done: {} changed.", count(hosts, "host")),
     }
 }

@@ -18,18 +18,20 @@ const MIB: u64 = 1 << 20;
 /// The kind of operation whose progress is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watched {
-    /// An operation that changes nothing. Only terminals show it, until it ends.
+    /// An operation that changes nothing. Only a terminal shows its progress, and clears it at the end.
     Reading,
+    /// An operation that changes hosts. Its progress is always shown, and stays.
     Changing,
 }
 
-/// The progress for this output.
+/// Chooses how to show the progress of an operation.
 pub(super) fn watch(output: Output, watched: Watched) -> Box<dyn Progress> {
     if !output.is_json() && io::stderr().is_terminal() {
         return Box::new(HostBars::new(watched));
     }
 
     match watched {
+        // `()` ignores all events.
         Watched::Reading => Box::new(()),
         Watched::Changing if output.is_json() => Box::new(JsonLines),
         Watched::Changing => Box::new(PlainLines::default()),
@@ -52,7 +54,7 @@ impl Progress for JsonLines {
     }
 }
 
-/// Lines on standard error, for logs. Hosts that stay as they are have none.
+/// Lines on standard error, for logs. A host that does not change gets no line.
 #[derive(Default)]
 struct PlainLines(Mutex<StepFilter>);
 
@@ -73,6 +75,7 @@ struct StepFilter {
 }
 
 impl StepFilter {
+    /// Returns the line to print for an event, and remembers it. `None` for routine steps and for a repeated line.
     fn next_line(&mut self, event: &Event) -> Option<String> {
         let host = event.host.as_deref().unwrap_or(FLEET);
         let text = match &event.step {
@@ -127,8 +130,9 @@ impl Progress for HostBars {
         match &event.step {
             Step::Done if !host.changed => host.bar.finish_and_clear(),
             Step::Done | Step::Failed { .. } => host.bar.finish_with_message(step_text(&event.step)),
+            Step::Connecting | Step::Checking => host.bar.set_message(step_text(&event.step)),
             step => {
-                host.changed |= !matches!(step, Step::Connecting | Step::Checking);
+                host.changed = true;
                 host.bar.set_message(step_text(step));
             }
         }
@@ -140,6 +144,7 @@ impl Drop for HostBars {
         for host in lock(&self.hosts).values() {
             match self.watched {
                 Watched::Reading => host.bar.finish_and_clear(),
+                // `abandon` leaves the unfinished step on the screen.
                 Watched::Changing if !host.bar.is_finished() => host.bar.abandon(),
                 Watched::Changing => {}
             }

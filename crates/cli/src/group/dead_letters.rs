@@ -1,4 +1,8 @@
 //! `lockgate group resend-dead-letters`, and the waiting dead letters in `describe`.
+//!
+//! When a share group gives up on a record, the broker writes a *dead letter*, or *letter*, to the group's dead letter
+//! topic. Its headers name the record's topic, partition and group, and it may have a copy of the key and the value.
+//! [`Letters`] reads that topic, and [`Resend`] writes the copies back to the original topic.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +18,7 @@ use serde::Serialize;
 use crate::consume::{POLL_TIMEOUT, at_end};
 use crate::failure::{CliError, CliResult};
 use crate::input::confirm;
-use crate::offsets::{offsets, partitions, time_ms};
+use crate::offsets::{ALL_PARTITIONS, offsets, partitions, time_ms};
 use crate::output::{Output, Table};
 use crate::produce::RECORD_BYTES;
 use crate::refused::explain_refusal;
@@ -52,6 +56,7 @@ struct Counts {
     dry_run: bool,
 }
 
+/// The dead letters of a group that are not yet written to its dead letter topic. An error only causes a warning.
 pub(super) async fn waiting(admin: &Admin, group: &Group) -> Vec<WaitingLetters> {
     if group.kind() != GroupKind::Share {
         return Vec::new();
@@ -82,7 +87,7 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
         )));
     }
 
-    let partition_count = partitions(admin, std::slice::from_ref(topic), &[]).await?.len() as i32;
+    let partition_count = partitions(admin, std::slice::from_ref(topic), ALL_PARTITIONS).await?.len() as i32;
     let since = args.since.map(time_ms);
     let mut letters = Letters::open(admin, &from, since).await?;
 
@@ -92,9 +97,7 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
             &format!("Send dead letters from {from} to {topic}? Every group of {topic} reads them again."),
             args.yes,
         )?;
-        let builder = admin.kafka().await?.producer().acks(Acks::All).idempotent(true).metrics_push(false);
-        let built = builder.buffer_memory(RECORD_BYTES).max_request_size(RECORD_BYTES).build().await;
-        producer = Some(built.map_err(|error| admin.krafka_error(&format!("writing to {topic}"), &error))?);
+        producer = Some(start_producer(admin, topic).await?);
     }
 
     let mut resend = Resend {
@@ -107,6 +110,12 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
     let outcome = resend.send_all(&mut letters).await;
     print_counts(&resend.counts, &from, topic, output)?;
     outcome
+}
+
+async fn start_producer(admin: &Admin, topic: &str) -> CliResult<Producer> {
+    let builder = admin.kafka().await?.producer().acks(Acks::All).idempotent(true).metrics_push(false);
+    let result = builder.buffer_memory(RECORD_BYTES).max_request_size(RECORD_BYTES).build().await;
+    result.map_err(|error| admin.krafka_error(&format!("writing to {topic}"), &error).into())
 }
 
 fn print_counts(counts: &Counts, from: &str, topic: &str, output: Output) -> CliResult {
@@ -128,12 +137,12 @@ fn print_counts(counts: &Counts, from: &str, topic: &str, output: Output) -> Cli
     Ok(())
 }
 
+/// The dead letter topic in the group's configs.
 async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
     let missing = |why: String| CliError::Text(format!("{why} Name the dead letter topic with --from."));
-    let described = admin.describe_config_values(&[ConfigResource::Group(group.to_owned())]).await?.pop();
-    let entries = match described {
-        Some((_, Ok(entries))) => entries,
-        Some((_, Err(error))) => return Err(missing(format!("configs of group {group}: {error}"))),
+    let mut results = admin.describe_config_values(&[ConfigResource::Group(group.to_owned())]).await?;
+    let entries = match results.pop() {
+        Some((_resource, result)) => result.map_err(|error| missing(format!("configs of group {group}: {error}")))?,
         None => Vec::new(),
     };
 
@@ -144,7 +153,8 @@ async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
     }
 }
 
-/// Reads a dead letter topic up to the ends that it had at first, so that records which fail again are not sent again.
+/// Reads a dead letter topic up to the end offsets that it had when it was opened. A resent record may fail again and
+/// get a new letter, which must not be resent in the same run.
 struct Letters<'a> {
     admin: &'a Admin,
     consumer: Consumer,
@@ -156,7 +166,7 @@ struct Letters<'a> {
 impl<'a> Letters<'a> {
     async fn open(admin: &'a Admin, topic: &str, since: Option<i64>) -> CliResult<Self> {
         let failed = |error: KrafkaError| admin.krafka_error(&format!("reading {topic}"), &error);
-        let partitions = partitions(admin, &[topic.to_owned()], &[]).await?;
+        let partitions = partitions(admin, &[topic.to_owned()], ALL_PARTITIONS).await?;
         let read_check = ReadCheck::start(admin, partitions.clone()).await?;
         let ends = offsets(admin, &partitions, OffsetSpec::Latest).await?;
         let starts = offsets(admin, &partitions, since.map_or(OffsetSpec::Earliest, OffsetSpec::AtTime)).await?;
@@ -178,8 +188,8 @@ impl<'a> Letters<'a> {
             return Ok(None);
         }
 
-        let polled = self.consumer.poll(POLL_TIMEOUT).await;
-        let mut letters = polled.map_err(|error| self.admin.krafka_error("reading dead letters", &error))?;
+        let poll_result = self.consumer.poll(POLL_TIMEOUT).await;
+        let mut letters = poll_result.map_err(|error| self.admin.krafka_error("reading dead letters", &error))?;
         if letters.is_empty() {
             self.read_check.check_after_empty_poll(self.admin).await?;
         }
@@ -192,6 +202,15 @@ impl<'a> Letters<'a> {
     }
 }
 
+/// Why a letter is not resent.
+enum SkipReason {
+    OtherTopic,
+    OtherGroup,
+    /// The letter has neither the key nor the value of its record.
+    NoCopy,
+}
+
+/// Sends the records in dead letters back to their topic, and counts them.
 struct Resend<'a> {
     admin: &'a Admin,
     args: &'a ResendArgs,
@@ -210,66 +229,77 @@ impl Resend<'_> {
                 _ = &mut interrupt => return Err(CliError::Interrupted),
                 next = letters.next() => next?,
             };
-            let Some(next) = next else { return Ok(()) };
-            self.send(&next).await?;
+            let Some(batch) = next else { return Ok(()) };
+            self.send(&batch).await?;
         }
     }
 
-    /// Waits for all results, so that the count is also true after a failure.
+    /// Resends these letters. It awaits all deliveries, also after a failed one, so that the count of sent records is right.
     async fn send(&mut self, letters: &[ConsumerRecord]) -> CliResult {
-        let mut handles = Vec::new();
+        let mut deliveries = Vec::new();
         for letter in letters {
-            let Some(record) = self.record_in(letter) else { continue };
-            match &self.producer {
-                Some(producer) => handles.push((letter, producer.enqueue(record).await)),
-                None => self.counts.sent += 1,
+            match self.reason_to_skip(letter) {
+                Some(SkipReason::OtherTopic) => self.counts.of_other_topics += 1,
+                Some(SkipReason::OtherGroup) => self.counts.of_other_groups += 1,
+                Some(SkipReason::NoCopy) => self.counts.without_copy += 1,
+                None => match &self.producer {
+                    Some(producer) => deliveries.push((letter, producer.enqueue(self.record_in(letter)).await)),
+                    // A dry run only counts.
+                    None => self.counts.sent += 1,
+                },
             }
         }
 
-        let mut failure = None;
-        for (letter, handle) in handles {
-            let delivered = match handle {
+        let mut first_failure = None;
+        for (letter, enqueue_result) in deliveries {
+            let delivery_result = match enqueue_result {
                 Ok(handle) => handle.await,
                 Err(error) => Err(error),
             };
-            match delivered {
+            match delivery_result {
                 Ok(_) => self.counts.sent += 1,
-                Err(error) if failure.is_none() => failure = Some((letter, error)),
+                Err(error) if first_failure.is_none() => first_failure = Some((letter, error)),
                 Err(_) => {}
             }
         }
 
-        let Some((letter, error)) = failure else { return Ok(()) };
+        match first_failure {
+            Some((letter, error)) => Err(self.explain_failure(letter, &error).await),
+            None => Ok(()),
+        }
+    }
+
+    async fn explain_failure(&self, letter: &ConsumerRecord, error: &KrafkaError) -> CliError {
         let name = format!("the dead letter at offset {} of {}-{}", letter.offset, letter.topic, letter.partition);
         let key_bytes = letter.key.as_ref().map_or(0, |key| key.len());
         let value_bytes = letter.value.as_ref().map_or(0, |value| value.len());
         let bytes = (key_bytes + value_bytes) as u64;
-        let reason = explain_refusal(self.admin, &self.args.topic, &name, bytes, &error).await;
-        Err(CliError::Text(format!("Stopped at {name}: {reason}")))
+        let reason = explain_refusal(self.admin, &self.args.topic, &name, bytes, error).await;
+        CliError::Text(format!("Stopped at {name}: {reason}"))
     }
 
-    /// The record to send, or `None` after counting the letter as skipped. Anyone who may write to the dead letter topic can
-    /// forge headers, so they only select letters and never choose the topic.
-    fn record_in(&mut self, letter: &ConsumerRecord) -> Option<Record> {
+    fn reason_to_skip(&self, letter: &ConsumerRecord) -> Option<SkipReason> {
         if letter.header_str("__dlq.errors.topic") != Some(&self.args.topic) {
-            self.counts.of_other_topics += 1;
-            return None;
+            return Some(SkipReason::OtherTopic);
         }
         if letter.header_str("__dlq.errors.group") != Some(&self.args.group) {
-            self.counts.of_other_groups += 1;
-            return None;
+            return Some(SkipReason::OtherGroup);
         }
         if letter.key.is_none() && letter.value.is_none() {
-            self.counts.without_copy += 1;
-            return None;
+            return Some(SkipReason::NoCopy);
         }
+        None
+    }
 
+    /// The record that a letter has a copy of. Its topic comes from `--topic` and never from a header, because anyone who
+    /// may write to the dead letter topic can forge headers.
+    fn record_in(&self, letter: &ConsumerRecord) -> Record {
         let mut record = Record::new(self.args.topic.clone(), "");
         record.key = letter.key.clone();
         record.value = letter.value.clone();
         // Keep the original partition, because the record's producer may have had another partitioner.
         let partition = letter.header_str("__dlq.errors.partition").and_then(|index| index.parse().ok());
         record.partition = partition.filter(|index| (0..self.partition_count).contains(index));
-        Some(record)
+        record
     }
 }

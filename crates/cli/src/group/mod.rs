@@ -1,4 +1,4 @@
-//! `lockgate group`.
+//! `lockgate group`. The plain tables for scripts are made here, and those for people in [`terminal`].
 
 mod dead_letters;
 mod offsets;
@@ -54,7 +54,8 @@ struct GroupView {
     #[serde(flatten)]
     group: Group,
     offsets: Vec<PartitionProgress>,
-    /// Partitions without a committed offset. They are not in `offsets`, where scripts expect one.
+    /// Partitions without a committed offset. They are kept out of `offsets`, because scripts expect a committed offset in
+    /// each entry there.
     uncommitted: Vec<PartitionProgress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiting_dead_letters: Vec<WaitingLetters>,
@@ -83,7 +84,7 @@ async fn list(admin: &Admin, output: Output) -> CliResult {
     let groups = admin.list_groups().await?;
     if output.layout() != Layout::Plain {
         let table = terminal::list(admin, groups).await;
-        return output.print(&(), || table);
+        return output.print_text(table);
     }
 
     output.print(&groups, || list_table(&groups))
@@ -106,15 +107,15 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
     let mut views = Vec::new();
-    for (name, described) in admin.describe_groups(&names).await? {
-        let Some(group) = failures.collect(&format!("group {name}"), described) else { continue };
+    for (name, description) in admin.describe_groups(&names).await? {
+        let Some(group) = failures.collect(&format!("group {name}"), description) else { continue };
         let progress = admin.group_progress(&group).await;
-        let mut rows = failures.collect(&format!("offsets of group {name}"), progress).unwrap_or_default();
-        if let Err(error) = admin.add_backlogs(&mut rows).await {
+        let mut partitions = failures.collect(&format!("offsets of group {name}"), progress).unwrap_or_default();
+        if let Err(error) = admin.add_backlogs(&mut partitions).await {
             eprintln!("warning: the lag in seconds is missing: {error}");
         }
 
-        let (offsets, uncommitted) = rows.into_iter().partition(|row| row.committed.is_some());
+        let (offsets, uncommitted) = partitions.into_iter().partition(|progress| progress.committed.is_some());
         let waiting_dead_letters = dead_letters::waiting(admin, &group).await;
         views.push(GroupView { group, offsets, uncommitted, waiting_dead_letters });
     }
@@ -128,18 +129,18 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
 
 fn print_views(views: &[GroupView], output: Output) -> CliResult {
     if output.is_json() {
-        return output.print_line(&views, "");
+        return output.print_json(&views);
     }
     if output.layout() != Layout::Plain {
         let texts = Vec::from_iter(views.iter().map(|view| terminal::describe(view, output.layout())));
-        return output.print(&(), || texts.join("\n"));
+        return output.print_text(texts.join("\n"));
     }
 
     for view in views {
-        output.print(&(), || members(view))?;
-        output.print(&(), || lags(view))?;
+        output.print_text(members(view))?;
+        output.print_text(lags(view))?;
         if !view.waiting_dead_letters.is_empty() {
-            output.print(&(), || dead_letters::waiting_table(&view.waiting_dead_letters))?;
+            output.print_text(dead_letters::waiting_table(&view.waiting_dead_letters))?;
         }
     }
     Ok(())
@@ -179,30 +180,31 @@ fn lags(view: &GroupView) -> Table {
         GroupKind::Share => &["  TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS", "LOST", "BEHIND"],
     });
 
-    for lag in view.offsets.iter().chain(&view.uncommitted) {
+    for progress in view.offsets.iter().chain(&view.uncommitted) {
         table.add_row(vec![
-            format!("  {}", lag.partition.topic),
-            lag.partition.partition.to_string(),
-            or_dash(lag.committed),
-            or_dash(lag.end),
-            or_dash(lag.lag),
-            holder_cell(&view.group, lag),
-            or_dash(lag.lost),
-            or_dash(lag.lag_seconds.map(duration)),
+            format!("  {}", progress.partition.topic),
+            progress.partition.partition.to_string(),
+            or_dash(progress.committed),
+            or_dash(progress.end),
+            or_dash(progress.lag),
+            holder_cell(&view.group, progress),
+            or_dash(progress.lost),
+            or_dash(progress.lag_seconds.map(duration)),
         ]);
     }
     table
 }
 
-/// The member that reads a partition, or the number of them in a share group.
-fn holder_cell(group: &Group, lag: &PartitionProgress) -> String {
-    let mut holders = group.members.iter().filter(|member| holds(member, &lag.partition));
+/// The id of the member that a partition is assigned to. In a share group, the number of such members.
+fn holder_cell(group: &Group, progress: &PartitionProgress) -> String {
+    let mut assigned_members = group.members.iter().filter(|member| holds(member, &progress.partition));
     match group.kind() {
-        GroupKind::Consumer => or_dash(holders.next().map(|member| &member.member_id)),
-        GroupKind::Share => holders.count().to_string(),
+        GroupKind::Consumer => or_dash(assigned_members.next().map(|member| &member.member_id)),
+        GroupKind::Share => assigned_members.count().to_string(),
     }
 }
 
+/// Whether the partition is assigned to the member.
 fn holds(member: &GroupMember, TopicPartition { topic, partition }: &TopicPartition) -> bool {
     member.assignment.iter().any(|assigned| assigned.topic == *topic && assigned.partitions.contains(partition))
 }

@@ -87,8 +87,8 @@ pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> Cl
             "The group {group} is a consumer group; leave out --share, or choose another name."
         ))),
         Ok(kind) => Ok(kind),
-        // A group is not described while it is being loaded, or if it reads a topic that the user may not see. The requests
-        // that follow may work all the same, and the broker refuses those for the wrong kind.
+        // The lookup fails while the group is being loaded, or if it reads a topic that the user may not see. Later requests
+        // may still work, so assume the kind that the flag says. If that is wrong, the broker refuses them.
         Err(_) => Ok(Some(if is_share { GroupKind::Share } else { GroupKind::Consumer })),
     }
 }
@@ -96,33 +96,34 @@ pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> Cl
 pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> CliResult {
     let group = args.group.as_str();
     let target = args.target.target();
-    let existing = group_kind(admin, group, args.share).await?;
-    let kind = existing.unwrap_or(if args.share { GroupKind::Share } else { GroupKind::Consumer });
-    let before = match admin.group_offsets(group, kind).await {
+    let existing_kind = group_kind(admin, group, args.share).await?;
+    let kind = existing_kind.unwrap_or(if args.share { GroupKind::Share } else { GroupKind::Consumer });
+    let current_offsets = match admin.group_offsets(group, kind).await {
         Err(error) if error.is_not_found() => Default::default(),
         offsets => ItemErrors::all(offsets?)?,
     };
 
-    let chosen = if args.topics.is_empty() {
-        before.keys().cloned().collect()
+    let chosen_partitions = if args.topics.is_empty() {
+        current_offsets.keys().cloned().collect()
     } else {
         partitions(admin, &args.topics, &args.partitions).await?
     };
-    if chosen.is_empty() {
+    if chosen_partitions.is_empty() {
         return Err(CliError::Text(format!(
             "The group {group} has committed no offsets; specify the topics with --topic."
         )));
     }
-    if existing.is_none() && before.is_empty() {
+    if existing_kind.is_none() && current_offsets.is_empty() {
         let name = if args.share { "share" } else { "consumer" };
         eprintln!("lockgate: warning: the group {group} does not exist yet; a reset creates it as a {name} group");
     }
 
     // Offsets are only changed if there is a target for every partition.
-    let moves: Vec<_> = ItemErrors::all(admin.plan_offsets(&chosen, &before, target).await?)?.into_values().collect();
-    for planned in &moves {
-        if let Some(out_of_range) = planned.out_of_range {
-            eprintln!("lockgate: {} {out_of_range}; using {}", planned.partition, planned.after);
+    let plan_results = admin.plan_offsets(&chosen_partitions, &current_offsets, target).await?;
+    let moves: Vec<_> = ItemErrors::all(plan_results)?.into_values().collect();
+    for offset_move in &moves {
+        if let Some(out_of_range) = offset_move.out_of_range {
+            eprintln!("lockgate: {} {out_of_range}; using {}", offset_move.partition, offset_move.after);
         }
     }
 
@@ -145,8 +146,9 @@ pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Outpu
     let mut failures = ItemErrors::default();
     let mut topics = Vec::new();
     for topic in &args.topics {
-        let deleted = admin.delete_group_offsets(group, kind, topic).await;
-        if failures.collect(&format!("topic {topic}"), deleted).is_some() {
+        let result = admin.delete_group_offsets(group, kind, topic).await;
+        let outcome = failures.collect(&format!("topic {topic}"), result);
+        if outcome.is_some() {
             topics.push(topic.as_str());
         }
     }

@@ -1,4 +1,7 @@
-//! How far whole groups are behind.
+//! Reads how far whole groups are behind, for `lockgate group list`.
+//!
+//! The work is split into [`Read`]s, of which a few run at once until all are done or the time is up. An *empty* group is
+//! a consumer group without members. A *row* is the [`PartitionProgress`] of one group in one partition.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -10,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::logs::line::printable;
 
-/// A lag takes several round trips, so this many are read at once.
+/// Reading a group's lag takes several round trips, so this many reads run at once.
 const CONCURRENT_READS: usize = 8;
 /// Empty consumer groups are read in batches of this size, which share their ListOffsets requests. A cluster can have
 /// thousands of such groups.
@@ -53,8 +56,14 @@ enum Read {
 impl Read {
     async fn run(self, admin: Admin) -> Vec<Result<GroupSummary>> {
         match self {
-            Self::Group(name) => vec![read_group(&admin, &name).await.map(|summary| GroupSummary { name, summary })],
-            Self::EmptyGroups(names) => read_empty_groups(&admin, names).await.unwrap_or_else(|error| vec![Err(error)]),
+            Self::Group(name) => match read_group(&admin, &name).await {
+                Ok(summary) => vec![Ok(GroupSummary { name, summary })],
+                Err(error) => vec![Err(error)],
+            },
+            Self::EmptyGroups(names) => match read_empty_groups(&admin, names).await {
+                Ok(results) => results,
+                Err(error) => vec![Err(error)],
+            },
         }
     }
 }
@@ -62,22 +71,24 @@ impl Read {
 /// Returns the summaries by group, and prints one warning for all that are missing.
 pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> HashMap<String, Summary> {
     let deadline = Instant::now() + TIMEOUT;
-    let mut waiting = plan_reads(groups).into_iter();
-    let mut running = JoinSet::new();
+    let mut waiting_reads = plan_reads(groups).into_iter();
+    let mut tasks = JoinSet::new();
     let mut summaries = HashMap::new();
     let mut failure = None;
 
     loop {
-        for read in waiting.by_ref().take(CONCURRENT_READS - running.len()) {
-            running.spawn(read.run(admin.clone()));
+        let free_slots = CONCURRENT_READS - tasks.len();
+        for read in waiting_reads.by_ref().take(free_slots) {
+            tasks.spawn(read.run(admin.clone()));
         }
 
-        let Ok(next) = timeout_at(deadline, running.join_next()).await else {
+        let Ok(finished_task) = timeout_at(deadline, tasks.join_next()).await else {
             failure = Some(format!("timed out after {} s", TIMEOUT.as_secs()));
             break;
         };
-        let Some(finished) = next else { break };
-        for result in finished.expect("reading a lag does not panic") {
+        // Without a task, all reads are done.
+        let Some(task_result) = finished_task else { break };
+        for result in task_result.expect("reading a lag does not panic") {
             match result {
                 Ok(GroupSummary { name, summary }) => {
                     summaries.insert(name, summary);
@@ -94,7 +105,7 @@ pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> Ha
     summaries
 }
 
-/// Groups without members come last, in case the time runs out.
+/// Splits the work into reads. Empty groups come last, so that they are the ones left out if the time runs out.
 fn plan_reads(groups: &[GroupListing]) -> Vec<Read> {
     let mut reads = Vec::new();
     let mut empty = Vec::new();
@@ -111,9 +122,10 @@ fn plan_reads(groups: &[GroupListing]) -> Vec<Read> {
 }
 
 async fn read_group(admin: &Admin, name: &str) -> Result<Summary> {
-    let Some(group) = admin.describe_groups(&[name]).await?.remove(name).transpose()? else {
+    let Some(description) = admin.describe_groups(&[name]).await?.remove(name) else {
         return Ok(Summary::default());
     };
+    let group = description?;
 
     let mut partitions = admin.group_progress(&group).await?;
     if partitions.iter().any(|row| row.lag != Some(0)) {
@@ -170,7 +182,9 @@ async fn add_lags(admin: &Admin, rows: &mut [PartitionProgress]) -> Result<()> {
             && let Some(Ok(start)) = starts.get(&row.partition)
             && let Some(Ok(end)) = ends.get(&row.partition)
         {
-            row.lag = Some((end - committed.max(*start)).max(0));
+            // Records before the log start offset are deleted, so they are no part of the lag.
+            let next_offset = committed.max(*start);
+            row.lag = Some((end - next_offset).max(0));
         }
     }
     Ok(())

@@ -22,6 +22,7 @@ fn summary_table() -> Table {
 pub(super) async fn list(admin: &Admin, mut groups: Vec<GroupListing>) -> Table {
     let summaries = read_summaries(admin, &groups).await;
     let summary_of = |listing: &GroupListing| summaries.get(&listing.group).copied().unwrap_or_default();
+    // The largest lag comes first, and unknown lags last.
     groups.sort_by_key(|listing| Reverse(summary_of(listing).lag));
 
     let mut table = summary_table();
@@ -57,16 +58,16 @@ pub(super) fn describe(view: &GroupView, layout: Layout) -> String {
 }
 
 fn partition_table(group: &Group, partitions: &[PartitionProgress]) -> Table {
-    let (offset, holder) = match group.kind() {
+    let (offset_heading, member_heading) = match group.kind() {
         GroupKind::Consumer => ("COMMITTED", "MEMBER"),
         GroupKind::Share => ("START", "MEMBERS"),
     };
-    let mut optional = vec![offset, "END"];
+    let mut optional = vec![offset_heading, "END"];
     if partitions.iter().all(|row| row.lost.unwrap_or(0) == 0) {
         optional.push("LOST");
     }
 
-    let mut table = Table::new(&["TOPIC", "PARTITION", "LAG", "BEHIND", "LOST", offset, "END", holder])
+    let mut table = Table::new(&["TOPIC", "PARTITION", "LAG", "BEHIND", "LOST", offset_heading, "END", member_heading])
         .optional(&optional)
         .shortened(&["TOPIC", "MEMBER"]);
     for row in partitions {

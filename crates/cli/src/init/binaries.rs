@@ -1,4 +1,4 @@
-//! Finds the binaries of a folder, which are not in version control.
+//! Finds the binaries that an output folder needs: the package and the programs. They are not in version control.
 //!
 //! The *package* is the `.deb` that the brokers' machines install. A *program* is a build of `lockgate` for one platform,
 //! which Terraform runs as the provider. To *pack* this program is to build a package from it.
@@ -154,22 +154,27 @@ impl Sources<'_> {
         programs
     }
 
-    /// Reads the first program for a platform that `accepts` approves. The statically linked build lacks Kerberos, so it is
-    /// the last choice where glibc is known to work.
+    /// Reads the first program for a platform whose content `accepts` approves. The static build lacks Kerberos, so it comes
+    /// last if this process shows that glibc works here. Otherwise the usual build, which needs glibc, comes last.
     pub(super) fn find_program(
         &self,
         version: &str,
         platform: &str,
         accepts: impl Fn(&[u8]) -> bool,
     ) -> Option<Vec<u8>> {
-        let usual = self.places(&download::program_name(version, platform), &self.address.file(version, platform));
-        let own = if platform == own_platform() { vec![self.program.to_owned()] } else { Vec::new() };
+        let usual_build =
+            self.places(&download::program_name(version, platform), &self.address.file(version, platform));
+        let this_program = if platform == own_platform() { vec![self.program.to_owned()] } else { Vec::new() };
         let static_build = match self.release {
             Some(folder) => vec![folder.join(download::static_name(version, platform))],
             None => Vec::new(),
         };
 
-        let places = if crate::runs_without_glibc() { [own, static_build, usual] } else { [usual, own, static_build] };
+        let places = if crate::runs_without_glibc() {
+            [this_program, static_build, usual_build]
+        } else {
+            [usual_build, this_program, static_build]
+        };
         places.iter().flatten().filter_map(|path| std::fs::read(path).ok()).find(|content| accepts(content))
     }
 

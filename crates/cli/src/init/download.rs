@@ -27,6 +27,7 @@ pub(super) fn package_name(version: &str, architecture: &str) -> String {
 /// The release of this program. Its list of checksums has all platforms, also those whose files are not in the folder.
 pub(super) struct Download {
     folder: PathBuf,
+    /// The path of the list of checksums.
     list: PathBuf,
     /// The checksums, by file name.
     checksums: BTreeMap<String, String>,
@@ -55,7 +56,7 @@ impl Download {
 
     /// The checksums of the programs, by platform.
     pub(super) fn programs(&self) -> BTreeMap<String, BTreeSet<String>> {
-        let prefix = program_name(VERSION, "");
+        let prefix = format!("lockgate_{VERSION}_");
         let mut programs = BTreeMap::<_, BTreeSet<_>>::new();
         for (name, checksum) in &self.checksums {
             if let Some(platform) = name.trim_end_matches(STATIC_SUFFIX).strip_prefix(&prefix)
@@ -69,8 +70,8 @@ impl Download {
 
     /// Reads the package for an architecture. The default is x86-64, unless the release has only one for ARM.
     pub(super) fn package(&self, architecture: Option<&str>) -> CliResult<BrokerPackage> {
-        let has = |architecture| self.checksums.contains_key(&package_name(VERSION, architecture));
-        let default_architecture = if !has(X86) && has(ARM) { ARM } else { X86 };
+        let has_package = |architecture| self.checksums.contains_key(&package_name(VERSION, architecture));
+        let default_architecture = if !has_package(X86) && has_package(ARM) { ARM } else { X86 };
         let name = package_name(VERSION, architecture.unwrap_or(default_architecture));
 
         let path = self.folder.join(&name);

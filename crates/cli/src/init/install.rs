@@ -1,6 +1,10 @@
 //! `lockgate provider install`: puts the provider where Terraform finds it, for one folder or for the user.
 //!
 //! A *mirror* here is Terraform's filesystem mirror: a folder of providers, by address, version and platform.
+//! A [`Lock`] is the provider's block in the folder's lock file: a version, and the hashes that Terraform accepts.
+//!
+//! An installation chooses the lock, finds a program with one of its hashes, writes that program to the mirror, and
+//! updates the lock file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -82,6 +86,7 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
     let folder_release = if has_folder { Release::read(folder)? } else { None };
     let mut lock = choose_lock(&sources, folder_release.as_ref(), old_lock.as_ref(), args.update)?;
     let content = find_program(&sources, &lock)?;
+    // The hashes that the lock file already has for this version stay valid.
     if let Some(old) = &old_lock
         && old.version == lock.version
     {
@@ -100,23 +105,28 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
         OutputFolder::overwriting(folder).write_file(&address.file_with_lock(folder, &lock)?)?;
     }
 
-    let mut warnings = Vec::new();
-    if let Some(Ok(download)) = sources.release.map(Download::read)
-        && !download.programs().values().flatten().all(|checksum| lock.has(checksum))
-    {
-        warnings.push(format!("{LOCK_FILE} lacks programs of release {VERSION}; --update adds them."));
-    }
+    warn_of_unlocked_programs(&sources, &lock);
     if lock_changed && old_lock.is_some_and(|old| old.hashes.len() > lock.hashes.len()) {
-        warnings.push(format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms."));
+        warn(vec![format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms.")]);
     }
-    warn(warnings);
 
     let configs = terraformrc::files(|name| std::env::var_os(name));
-    let searched = if args.user { &mirror } else { Path::new(MIRROR) };
-    if let Some(warning) = terraformrc::mirror_warning(&configs, folder, searched, address) {
+    let mirror_path = if args.user { &mirror } else { Path::new(MIRROR) };
+    if let Some(warning) = terraformrc::mirror_warning(&configs, folder, mirror_path, address) {
         eprintln!("lockgate: warning: {warning}");
     }
     Ok(Installed { version: lock.version, file, lock_changed })
+}
+
+/// Warns if `--release` lists programs whose hashes the lock lacks.
+fn warn_of_unlocked_programs(sources: &Sources, lock: &Lock) {
+    let Some(release_folder) = sources.release else { return };
+    let Ok(download) = Download::read(release_folder) else { return };
+
+    let has_all_programs = download.programs().values().flatten().all(|checksum| lock.has(checksum));
+    if !has_all_programs {
+        warn(vec![format!("{LOCK_FILE} lacks programs of release {VERSION}; --update adds them.")]);
+    }
 }
 
 fn require_folder(path: &Path) -> CliResult {
@@ -128,20 +138,27 @@ fn require_folder(path: &Path) -> CliResult {
 
 /// Decides which version and hashes to install: those in the lock file unless `update` is set, else those of the
 /// release that the folder names, else those of the sources.
-fn choose_lock(sources: &Sources, named: Option<&Release>, old: Option<&Lock>, update: bool) -> CliResult<Lock> {
-    if update && named.is_some() {
+fn choose_lock(
+    sources: &Sources,
+    folder_release: Option<&Release>,
+    old_lock: Option<&Lock>,
+    update: bool,
+) -> CliResult<Lock> {
+    if update && folder_release.is_some() {
         let path = sources.output.join(RELEASE_FILE);
         let advice = "Change it with `lockgate init --update`";
         return Err(CliError::Text(format!("{} names the folder's release. {advice}.", path.display())));
     }
 
-    if !update && let Some(old) = old {
-        return Ok(old.clone());
+    if !update && let Some(old_lock) = old_lock {
+        return Ok(old_lock.clone());
     }
-    match named {
-        Some(release) => Ok(Lock::of(release)),
-        None => Ok(Lock::of(&sources.binaries(None)?.release)),
+    if let Some(release) = folder_release {
+        return Ok(Lock::of(release));
     }
+
+    let no_package = None;
+    Ok(Lock::of(&sources.binaries(no_package)?.release))
 }
 
 fn user_mirror() -> CliResult<PathBuf> {
@@ -167,16 +184,20 @@ fn write_program(provider_folder: &Path, file: &Path, content: Vec<u8>) -> CliRe
     let output = OutputFolder::overwriting(provider_folder);
     output.write(".gitignore", "*\n")?;
 
-    let new = NewFile::executable(format!("new-{:x}", rand::random::<u64>()), content);
-    let staged = provider_folder.join(&new.name);
-    let result = output.write_file(&new).and_then(|()| check_start(&staged)).and_then(|()| {
-        move_alone(&staged, file)
-            .map_err(|error| CliError::File(format!("{} cannot be written", file.display()), error))
-    });
+    let staged_file = NewFile::executable(format!("new-{:x}", rand::random::<u64>()), content);
+    let result = stage_and_move(&output, &staged_file, file);
     if result.is_err() {
-        let _ = fs::remove_file(&staged);
+        let _ = fs::remove_file(provider_folder.join(&staged_file.name));
     }
     result
+}
+
+fn stage_and_move(output: &OutputFolder, staged_file: &NewFile, target: &Path) -> CliResult {
+    let staged_path = output.path().join(&staged_file.name);
+    output.write_file(staged_file)?;
+    check_start(&staged_path)?;
+    move_alone(&staged_path, target)
+        .map_err(|error| CliError::File(format!("{} cannot be written", target.display()), error))
 }
 
 /// Writes the JSON indexes of a network mirror, which Terragrunt's provider cache needs. Terragrunt then links to the
@@ -200,7 +221,7 @@ fn check_start(program: &Path) -> CliResult {
     let reason = match Command::new(program).arg("--version").output() {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => format!("{}; {}", output.status, String::from_utf8_lossy(&output.stderr).trim()),
-        // A volume that is mounted with noexec says nothing about the program.
+        // The volume may be mounted with noexec. The program cannot be tested then, so it is accepted.
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => return Ok(()),
         Err(error) => error.to_string(),
     };

@@ -9,8 +9,10 @@ pub(super) struct Lock {
 }
 
 impl Lock {
+    /// Parses the block of the provider with this address. `locks` is the text of the lock file.
     pub(super) fn find(locks: &str, address: &str) -> Option<Self> {
         let mut lines = locks.lines().map(str::trim);
+        // Skip to the line after the block's head.
         lines.find(|line| line.starts_with(&head(address)))?;
 
         let mut lock = Self::default();
@@ -32,6 +34,7 @@ impl Lock {
         let hashes: String = self.hashes.iter().map(|hash| format!("    \"{hash}\",\n")).collect();
         let block = format!("{head}\n  version = \"{}\"\n  hashes = [\n{hashes}  ]\n}}\n", self.version);
 
+        // Keep the lines before the old block's head, and those after its closing brace.
         let mut lines = locks.lines();
         let with_newline = |line| format!("{line}\n");
         let before: String =

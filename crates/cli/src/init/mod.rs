@@ -119,9 +119,9 @@ struct InitResult {
 
 /// Checks a cluster's name by the modules' rule: all clouds accept it for all resources.
 fn parse_cluster_name(text: &str) -> Result<String, String> {
-    let allowed = text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    let ends = text.starts_with(|first: char| first.is_ascii_lowercase()) && !text.ends_with('-');
-    if (2..=20).contains(&text.len()) && allowed && ends {
+    let has_valid_characters = text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    let has_valid_ends = text.starts_with(|first: char| first.is_ascii_lowercase()) && !text.ends_with('-');
+    if (2..=20).contains(&text.len()) && has_valid_characters && has_valid_ends {
         return Ok(text.to_owned());
     }
     Err("the name must be 2 to 20 lower-case letters, digits and hyphens, begin with a letter, and not end with a hyphen"
@@ -139,7 +139,7 @@ fn parse_id(text: &str) -> Result<String, String> {
 
 pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
     let mut warnings = Vec::new();
-    let (files, line) = write(&args, &std::env::current_exe()?, &mut warnings)?;
+    let WriteReport { files, summary } = write(&args, &std::env::current_exe()?, &mut warnings)?;
     if matches!(args.kind, Kind::Aws | Kind::Azure | Kind::Gcp) {
         let configs = terraformrc::files(|name| std::env::var_os(name));
         warnings.extend(terraformrc::warning(&configs, &args.output, ProviderAddress::of(&args.output)));
@@ -148,7 +148,7 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
         eprintln!("lockgate: warning: {warning}");
     }
 
-    let line = line.replace("FOLDER", &args.output.display().to_string());
+    let line = summary.replace("FOLDER", &args.output.display().to_string());
     output.print_line(&InitResult { folder: args.output, files }, &line)
 }
 
@@ -156,15 +156,23 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
 struct Changes {
     /// Files that must not exist yet.
     files: Vec<NewFile>,
-    /// Files that replace existing ones.
+    /// The files that record the release: the lock file and the release file. They replace existing ones.
     records: Vec<NewFile>,
     /// The message for the user, in which the word FOLDER stands for the output folder.
     summary: &'static str,
 }
 
-/// Returns the names of the files, and a summary. `program` becomes the provider and the package, unless the user names
-/// others.
-fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResult<(Vec<String>, String)> {
+/// What a run has written.
+#[derive(Debug)]
+struct WriteReport {
+    /// The names of the files.
+    files: Vec<String>,
+    /// The message for the user, in which the word FOLDER stands for the output folder.
+    summary: String,
+}
+
+/// Writes the output folder. `program` becomes the provider and the package, unless the user names others.
+fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResult<WriteReport> {
     if args.project.is_some() && args.kind != Kind::Gcp {
         return Err(CliError::Usage("--project applies only to gcp".to_owned()));
     }
@@ -196,7 +204,7 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
     write_changes(changes, &args.output)
 }
 
-fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<(Vec<String>, String)> {
+fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<WriteReport> {
     const ALTERNATIVE: &str = "update it with --update";
 
     let overwrite = false;
@@ -212,9 +220,11 @@ fn write_changes(Changes { files, records, summary }: Changes, output: &Path) ->
         overwriting.write_file(file)?;
     }
 
-    Ok((files.into_iter().chain(records).map(|file| file.name).collect(), summary.to_owned()))
+    let files = files.into_iter().chain(records).map(|file| file.name).collect();
+    Ok(WriteReport { files, summary: summary.to_owned() })
 }
 
+/// Collects the files of a new folder.
 fn create(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let modules = modules::read(&args.modules, cloud)?;
     let package = match sources.package(args.architecture.as_deref()) {
@@ -264,11 +274,12 @@ fn restore(sources: &Sources) -> CliResult<Changes> {
 /// Collects the files for `--update`. It removes the old files only after all new ones have been read.
 fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let mut files = modules::read(&args.modules, cloud)?;
-    let old = Release::read(&args.output)?;
+    let old_release = Release::read(&args.output)?;
     // A configuration with the local address is new enough to name its release, even if that file is missing.
-    let names_release = old.is_some() || sources.address == ProviderAddress::Local;
-    let binaries = match old {
-        Some(old) => Some(update::of_named(sources, old, args.force, warnings)?),
+    let names_release = old_release.is_some() || sources.address == ProviderAddress::Local;
+    let binaries = match old_release {
+        Some(old_release) => Some(update::of_named(sources, old_release, args.force, warnings)?),
+        // Among folders without a release file, the SSH key marks those that have their own binaries.
         None if names_release || args.output.join(secrets::PUBLIC_KEY).exists() => {
             Some(update::of_unnamed(sources, warnings)?)
         }

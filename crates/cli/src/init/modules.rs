@@ -1,5 +1,5 @@
-//! The Terraform modules that a configuration includes, so that it works on other machines, and version control shows the changes
-//! of newer modules.
+//! The Terraform modules that are copied into an output folder. With its own copy, the folder works on other machines, and
+//! version control shows what an update changes.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use super::{Cloud, MODULES};
 use crate::failure::{CliError, CliResult};
 use crate::folder::NewFile;
 
-/// Path of the modules in the packages. They are the same as those of the program.
+/// Where the packages install the modules. This program embeds the same modules, so that folder is never read.
 pub(super) const MODULES_FOLDER: &str = "/usr/share/lockgate/terraform";
 /// The modules that all clouds' modules use for the machines' user data.
 const USER_DATA: &str = "user-data";
@@ -40,9 +40,10 @@ fn with_absolute_links(text: &str) -> String {
 /// Removes all module files, since Terraform would also read files that newer modules no longer have.
 pub(super) fn remove(output: &Path, cloud: Cloud) -> CliResult {
     let modules = output.join("modules");
-    let own = modules.join(cloud.folder());
-    if !own.is_dir() {
-        let reason = format!("There is no {} to replace; without --update a new folder is written.", own.display());
+    let cloud_module = modules.join(cloud.folder());
+    if !cloud_module.is_dir() {
+        let reason =
+            format!("There is no {} to replace; without --update a new folder is written.", cloud_module.display());
         return Err(CliError::Text(reason));
     }
 
@@ -59,7 +60,8 @@ pub(super) fn remove(output: &Path, cloud: Cloud) -> CliResult {
     Ok(())
 }
 
-/// Adds the files of a module to `files`, without tests and Terraform's working files.
+/// Adds the path and text of each file of a module to `files`, without tests and Terraform's working files. `folder` and
+/// the paths are relative to `modules`.
 fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>) -> CliResult {
     let place = modules.join(folder);
     let unreadable = |error| {
@@ -79,8 +81,7 @@ fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>)
             if !name.starts_with('.') && name != "tests" {
                 read_folder(modules, &folder.join(&*name), files)?;
             }
-        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" || is_template
-        {
+        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" || is_template {
             let text = std::fs::read_to_string(&path).map_err(unreadable)?;
             files.push((format!("{}/{name}", folder.display()), text));
         }

@@ -20,7 +20,8 @@ pub(super) const LOCK_FILE: &str = ".terraform.lock.hcl";
 /// The provider's source in a configuration and its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProviderAddress {
-    /// Its host can never exist (RFC 6761), so without `terraform.d/` no registry supplies another program.
+    /// An address under `.invalid`. That host can never exist (RFC 6761), so if `terraform.d/` is missing, Terraform cannot
+    /// download another program in the provider's place.
     Local,
     /// The address in Terraform's registry. Older folders, which have no [`RELEASE_FILE`], use it.
     Registry,
@@ -44,10 +45,12 @@ impl ProviderAddress {
         format!("{MIRROR}/{}", self.as_str())
     }
 
+    /// The program's path, relative to the configuration's folder.
     pub(super) fn file(self, version: &str, platform: &str) -> String {
         format!("{MIRROR}/{}", self.in_mirror(version, platform))
     }
 
+    /// The program's path, relative to a mirror such as [`MIRROR`].
     pub(super) fn in_mirror(self, version: &str, platform: &str) -> String {
         format!("{}/{version}/{platform}/{}", self.as_str(), file_name(version))
     }
@@ -57,6 +60,7 @@ impl ProviderAddress {
         self.file_with_lock(folder, &Lock::of(release))
     }
 
+    /// The folder's lock file, with `lock` as this provider's block.
     pub(super) fn file_with_lock(self, folder: &Path, lock: &Lock) -> CliResult<NewFile> {
         Ok(NewFile::new(LOCK_FILE, lock.put(&read_locks(folder)?, self.as_str())))
     }
@@ -86,6 +90,7 @@ impl Lock {
     }
 }
 
+/// The text of the folder's lock file, which is empty if there is none.
 fn read_locks(folder: &Path) -> CliResult<String> {
     let path = folder.join(LOCK_FILE);
     match std::fs::read_to_string(&path) {
@@ -121,13 +126,7 @@ impl FolderProvider {
                 self.source()
             );
         } else if !folder.join(address.folder()).exists() && !folder.join(RELEASE_FILE).exists() {
-            if !folder.join(".gitignore").exists() {
-                let ignored = "# After a clone, run `lockgate provider install`; for terraform -chdir, add `. --user`.\n\
-                               terraform.d/\n.terraform/\n*.tfstate\n*.tfstate.*\n";
-                OutputFolder::overwriting(folder).write(".gitignore", ignored)?;
-            }
-            install(&InstallArgs { folder: Some(folder.to_owned()), user: false, release, update: true })?;
-            return Ok(());
+            return install_first_provider(folder, release);
         } else if release.is_some() {
             eprintln!(
                 "lockgate: warning: the folder keeps its provider; `lockgate provider install --update` changes it"
@@ -140,6 +139,17 @@ impl FolderProvider {
         }
         Ok(())
     }
+}
+
+/// Installs the provider in a folder that has none, and keeps it out of version control.
+fn install_first_provider(folder: &Path, release: Option<PathBuf>) -> CliResult {
+    if !folder.join(".gitignore").exists() {
+        let ignored = "# After a clone, run `lockgate provider install`; for terraform -chdir, add `. --user`.\n\
+                       terraform.d/\n.terraform/\n*.tfstate\n*.tfstate.*\n";
+        OutputFolder::overwriting(folder).write(".gitignore", ignored)?;
+    }
+    install(&InstallArgs { folder: Some(folder.to_owned()), user: false, release, update: true })?;
+    Ok(())
 }
 
 /// Whether a `.tf` file in the folder contains this provider address in quotes.

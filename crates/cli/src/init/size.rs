@@ -27,10 +27,25 @@ pub(super) struct SizeChoice {
     total: u32,
 }
 
+struct Machine {
+    machine_type: &'static str,
+    monthly_price: u32,
+}
+
+/// The machine of one size in one cloud, for each architecture.
+struct Machines {
+    x86: Machine,
+    arm: Machine,
+}
+
+fn machine(machine_type: &'static str, monthly_price: u32) -> Machine {
+    Machine { machine_type, monthly_price }
+}
+
 impl Size {
     pub(super) fn choice(self, cloud: Cloud, is_arm: bool) -> SizeChoice {
-        let [x86, arm] = self.machines(cloud);
-        let (machine_type, price) = if is_arm { arm } else { x86 };
+        let Machines { x86, arm } = self.machines(cloud);
+        let Machine { machine_type, monthly_price } = if is_arm { arm } else { x86 };
 
         let others: &[_] = match cloud {
             Cloud::Aws => {
@@ -39,7 +54,7 @@ impl Size {
             Cloud::Azure => &[("disks", 6), ("load balancer", 18), ("jump host", 50), ("private endpoint", 8)],
             Cloud::Gcp => &[("disks", 5), ("load balancer", 18), ("jump host", 11)],
         };
-        let mut costs = vec![("three brokers", 3 * price)];
+        let mut costs = vec![("three brokers", 3 * monthly_price)];
         costs.extend_from_slice(others);
         costs.push(("bucket, with its restore points", 11));
         let total = costs.iter().map(|(_, cost)| cost).sum();
@@ -54,20 +69,29 @@ impl Size {
         quoted.iter().map(|(name, value)| format!("{name:width$} = {value}")).collect()
     }
 
-    /// Type and price, for x86-64 and for ARM.
-    fn machines(self, cloud: Cloud) -> [(&'static str, u32); 2] {
+    fn machines(self, cloud: Cloud) -> Machines {
         match (cloud, self) {
-            (Cloud::Aws, Self::Small) => [("t3.micro", 7), ("t4g.micro", 6)],
-            (Cloud::Aws, Self::Medium) => [("t3.medium", 30), ("t4g.medium", 24)],
-            (Cloud::Aws, Self::Large) => [("m6a.large", 62), ("m6g.large", 55)],
+            (Cloud::Aws, Self::Small) => Machines { x86: machine("t3.micro", 7), arm: machine("t4g.micro", 6) },
+            (Cloud::Aws, Self::Medium) => Machines { x86: machine("t3.medium", 30), arm: machine("t4g.medium", 24) },
+            (Cloud::Aws, Self::Large) => Machines { x86: machine("m6a.large", 62), arm: machine("m6g.large", 55) },
             // New subscriptions often have no quota for the burstable family Basv2. The prices of the F sizes are estimates.
-            (Cloud::Azure, Self::Small) => [("Standard_F1als_v7", 44), ("Standard_B2pts_v2", 6)],
-            (Cloud::Azure, Self::Medium) => [("Standard_F1as_v7", 49), ("Standard_B2pls_v2", 24)],
-            (Cloud::Azure, Self::Large) => [("Standard_D2as_v5", 62), ("Standard_D2ps_v5", 55)],
+            (Cloud::Azure, Self::Small) => {
+                Machines { x86: machine("Standard_F1als_v7", 44), arm: machine("Standard_B2pts_v2", 6) }
+            }
+            (Cloud::Azure, Self::Medium) => {
+                Machines { x86: machine("Standard_F1as_v7", 49), arm: machine("Standard_B2pls_v2", 24) }
+            }
+            (Cloud::Azure, Self::Large) => {
+                Machines { x86: machine("Standard_D2as_v5", 62), arm: machine("Standard_D2ps_v5", 55) }
+            }
             // Google has no burstable ARM machines.
-            (Cloud::Gcp, Self::Small) => [("e2-micro", 6), ("c4a-standard-1", 32)],
-            (Cloud::Gcp, Self::Medium) => [("e2-medium", 24), ("c4a-standard-1", 32)],
-            (Cloud::Gcp, Self::Large) => [("n2d-standard-2", 61), ("c4a-standard-2", 65)],
+            (Cloud::Gcp, Self::Small) => Machines { x86: machine("e2-micro", 6), arm: machine("c4a-standard-1", 32) },
+            (Cloud::Gcp, Self::Medium) => {
+                Machines { x86: machine("e2-medium", 24), arm: machine("c4a-standard-1", 32) }
+            }
+            (Cloud::Gcp, Self::Large) => {
+                Machines { x86: machine("n2d-standard-2", 61), arm: machine("c4a-standard-2", 65) }
+            }
         }
     }
 

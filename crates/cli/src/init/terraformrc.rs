@@ -64,6 +64,7 @@ fn hides_mirror(file: &Path, folder: &Path, mirror: &Path) -> bool {
         return false;
     }
 
+    // Every second part of a line is between quotes.
     let mut quoted = lines.iter().flat_map(|line| line.split('"').skip(1).step_by(2));
     // Terraform resolves a relative path in its working folder.
     !quoted.any(|path| folder.join(path).canonicalize().is_ok_and(|path| path == mirror))

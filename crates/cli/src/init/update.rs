@@ -53,6 +53,7 @@ pub(super) fn of_named(
     let mut binaries = sources.binaries(package)?;
 
     let new = &mut binaries.release;
+    // No broker changes, so the programs that others use with this release stay valid.
     if new.has_same_brokers(&old) {
         new.add_programs(&old);
         return Ok(binaries);
@@ -86,11 +87,12 @@ fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
         warnings.push(format!("the provider and the modules of {VERSION} replace the newer ones of {}.", old.version));
     }
 
-    let lost: Vec<_> = old.programs.keys().filter(|platform| !new.programs.contains_key(*platform)).cloned().collect();
-    if !lost.is_empty() {
-        let lost = lost.join(", ");
+    let lost_platforms: Vec<_> =
+        old.programs.keys().filter(|platform| !new.programs.contains_key(*platform)).cloned().collect();
+    if !lost_platforms.is_empty() {
+        let list = lost_platforms.join(", ");
         warnings
-            .push(format!("the new release has no provider for {lost}. Pass a release that has one with --release."));
+            .push(format!("the new release has no provider for {list}. Pass a release that has one with --release."));
     }
 }
 
@@ -99,7 +101,8 @@ fn own_package(sources: &Sources) -> Option<PackageId> {
     BrokerPackage::read(&sources.output.join(PACKAGE)).ok().as_ref().map(PackageId::of)
 }
 
-/// Warns of an older version and of another architecture. Both can be intended: a rollback, or a change of the machines' type.
+/// Returns warnings about an older version and about another architecture. They are no errors, because both can be
+/// intended: a rollback, or a change of the machines' type.
 fn doubts(old_version: &str, old_architecture: &str, new: &PackageId) -> Vec<String> {
     let mut doubts = Vec::new();
     if is_older(&new.version, old_version) {

@@ -7,6 +7,7 @@ use lockgate_common::extensions::{LogEntry, LogLevel};
 use serde::Serialize;
 use time::OffsetDateTime;
 
+/// Replaces each unprintable character by the text that `escaped` returns for it.
 fn escape(text: &str, escaped: impl Fn(char) -> String) -> String {
     let mut line = String::with_capacity(text.len());
     for character in text.chars() {

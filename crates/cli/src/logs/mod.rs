@@ -116,7 +116,7 @@ async fn print_pages(
 ) -> CliResult<Vec<String>> {
     let format = if output.is_json() { line::json } else { line::text };
     let mut has_entries = false;
-    let mut damaged = None;
+    let mut first_damaged_url = None;
     let is_enabled = loop {
         let page = read(&query).await.map_err(explain)?;
         for entry in &page.entries {
@@ -125,7 +125,7 @@ async fn print_pages(
         out.flush()?;
 
         has_entries |= !page.entries.is_empty();
-        damaged = damaged.or(page.damaged);
+        first_damaged_url = first_damaged_url.or(page.damaged);
         match page.next {
             Some(next) => query.from = next,
             None => break page.is_enabled,
@@ -142,7 +142,7 @@ async fn print_pages(
     if !has_entries {
         notices.push("no entries match; brokers upload theirs every 10 s".to_owned());
     }
-    if let Some(url) = damaged {
+    if let Some(url) = first_damaged_url {
         notices.push(format!("warning: entries are missing: {} is damaged", line::printable(&url)));
     }
     Ok(notices)

@@ -1,4 +1,7 @@
 //! `lockgate mirror`.
+//!
+//! A *mirror* copies topics from another cluster, its *source*, and the copies are read-only meanwhile. There are two ways
+//! to *end* the mirroring and make them writable: a *promotion* first copies everything, and a *failover* does not wait.
 
 mod options;
 mod recopy;
@@ -177,7 +180,8 @@ pub(super) async fn run(
             end(&args, &request, Goal::FailedOver, connection, output).await
         }
         MirrorCommand::Wait { name, until, timeout } => {
-            let status = wait::wait(&connection.admin().await?, &name, &[], until, &timeout).await?;
+            let all_topics = &[];
+            let status = wait::wait(&connection.admin().await?, &name, all_topics, until, &timeout).await?;
             output.print(&status, || view::topics(&status, output.layout()))
         }
         MirrorCommand::Delete { name, yes } => {
@@ -264,15 +268,15 @@ async fn end(
 ) -> CliResult {
     let admin = connection.admin().await?;
     // Read the status first: once a topic is writable, the brokers forget the source's end offsets.
-    let before = admin.mirror_status(&args.name).await?;
-    let begun = admin.change_mirror(request).await?;
+    let status_before = admin.mirror_status(&args.name).await?;
+    let status_after = admin.change_mirror(request).await?;
     if args.no_wait {
-        return output.print(&begun, || view::topics(&begun, output.layout()));
+        return output.print(&status_after, || view::topics(&status_after, output.layout()));
     }
 
     let mut status = wait::wait(&admin, &args.name, &args.topics, goal, &args.timeout).await?;
     status.topics.retain(|topic| args.topics.is_empty() || args.topics.contains(&topic.name));
-    add_source_ends(&mut status, &before);
+    add_source_ends(&mut status, &status_before);
     output.print(&status, || view::ends(&status, output.layout()))
 }
 

@@ -30,15 +30,16 @@ pub(super) async fn run(RecopyArgs { name, topic, yes }: RecopyArgs, admin: &Adm
     let copy = admin.mirror_status(&name).await?.topics.into_iter().find(|copy| copy.name == topic).unwrap_or_default();
 
     // The diverged topic is deleted first: otherwise the new copy would find it, and diverge again.
-    let deleted = match &copy.diverged {
+    let topics_to_delete = match &copy.diverged {
         Some(old) => vec![old.name.as_str(), topic.as_str()],
         None => vec![topic.as_str()],
     };
-    confirm(&format!("Delete {}, and copy again what the source has now?", deleted.join(" and ")), yes)?;
+    confirm(&format!("Delete {}, and copy again what the source has now?", topics_to_delete.join(" and ")), yes)?;
 
     admin.change_mirror(&MirrorRequest::Recopy { name: name.clone(), topic: topic.clone() }).await?;
-    for old in deleted {
-        if let Some(Err(error)) = admin.delete_topics(&[old]).await?.into_values().next()
+    for old in topics_to_delete {
+        let results = admin.delete_topics(&[old]).await?;
+        if let Some(Err(error)) = results.into_values().next()
             && !error.is_not_found()
         {
             return Err(CliError::Text(format!("{topic} is stopped, but {old} was not deleted: {error}")));

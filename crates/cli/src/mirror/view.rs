@@ -105,7 +105,7 @@ pub(super) fn notes(mirror: &MirrorStatus) -> String {
     let problems = BTreeSet::from_iter(mirror.problems.iter().map(|problem| &problem.message));
     let noted = BTreeSet::from_iter(&of_topics);
 
-    // A text that is in several of these lists is shown only in the last one.
+    // The same text can be a warning, a topic's note and a problem. It is shown once: as a problem, or else as a note.
     let mut lines = Vec::new();
     if let Some(error) = &mirror.error {
         lines.push(format!("Error: {error}"));
@@ -174,6 +174,7 @@ fn partitions(mirror: &MirrorStatus) -> Table {
 
 /// The settings that are set, a line each.
 fn settings(mirror: &MirrorStatus) -> String {
+    // An empty value stands for a setting that is not set. Its line is left out below.
     let spec = &mirror.spec;
     let yes = |is_set: bool| if is_set { "yes".to_owned() } else { String::new() };
     let groups = if spec.groups.is_empty() {

@@ -41,8 +41,9 @@ pub enum Goal {
 
 #[derive(Debug, PartialEq)]
 enum Progress {
-    Reached,
+    /// The goal is not reached yet, for this reason.
     Waiting(String),
+    Reached,
     /// Waiting does not help.
     Failed(String),
 }
@@ -213,11 +214,13 @@ fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, 
         }
     }
 
+    // A promotion was requested, so a return to plain mirroring means that it was cancelled.
     if goal == Goal::Promoted && is_in_state(MirrorState::Mirroring) {
         let problem = mirror.problems.first().map(|problem| format!(": {}", problem.message)).unwrap_or_default();
         return Some(format!("The promotion was cancelled{problem}. See `lockgate mirror status {name}`."));
     }
 
+    // `topics` leaves out the skipped topics. So if it is empty, any topic that the mirror has is skipped.
     if goal == Goal::CaughtUp
         && topics.is_empty()
         && let Some(skipped) = mirror.topics.first()

@@ -12,7 +12,7 @@ use super::binaries::{PACKAGE, Sources};
 use super::download::package_name;
 use super::modules::MODULES_FOLDER;
 use super::release::{PackageId, RELEASE_FILE};
-use super::{COLLECTION, InitArgs, PACKER, secrets};
+use super::{COLLECTION, InitArgs, PACKER, WriteReport, secrets};
 use crate::failure::{CliError, CliResult};
 use crate::folder::{NewFile, OutputFolder};
 
@@ -94,13 +94,13 @@ impl Tool {
     }
 }
 
-/// Writes or updates a project. Returns the names of the files, and a summary.
+/// Writes or updates a project.
 pub(super) fn write(
     tool: Tool,
     args: &InitArgs,
     sources: &Sources,
     warnings: &mut Vec<String>,
-) -> CliResult<(Vec<String>, String)> {
+) -> CliResult<WriteReport> {
     refuse_options_of_clouds(args)?;
     let tool_name = tool.name();
     let has_project = Tool::of(&args.output) == Some(tool);
@@ -134,15 +134,15 @@ pub(super) fn write(
     } else {
         format!("Wrote a project for {tool_name} to FOLDER. See FOLDER/README.md for the next steps.")
     };
-    Ok((names, summary))
+    Ok(WriteReport { files: names, summary })
 }
 
-/// Returns the names of the files, and a summary.
+/// Writes the package. If the folder has a project, that project then uses it.
 pub(super) fn write_only_package(
     args: &InitArgs,
     sources: &Sources,
     warnings: &mut Vec<String>,
-) -> CliResult<(Vec<String>, String)> {
+) -> CliResult<WriteReport> {
     refuse_options_of_clouds(args)?;
     if args.output.join(RELEASE_FILE).exists() {
         warnings.push(
@@ -157,7 +157,7 @@ pub(super) fn write_only_package(
         Some(tool) => format!("Wrote FOLDER/{}. {}", names[0], tool.next_step()),
         None => format!("Wrote FOLDER/{}.", names[0]),
     };
-    Ok((names, summary))
+    Ok(WriteReport { files: names, summary })
 }
 
 fn refuse_options_of_clouds(args: &InitArgs) -> CliResult {
@@ -210,8 +210,9 @@ fn write_package(package: &BrokerPackage, output: &Path, tool: Option<Tool>) -> 
     }
 }
 
-fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
-    match removed {
+/// Treats the removal of something that did not exist as a success.
+fn unless_missing(removal: io::Result<()>) -> io::Result<()> {
+    match removal {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         other => other,
     }

@@ -1,4 +1,7 @@
 //! The flags that name a mirror's source. This command reads the files that they name, and sends the brokers the contents.
+//!
+//! A source starts from what `--from` names, or else from the mirror's current source. The `--source-…` flags then
+//! override single settings. The password and the private key are kept apart, in [`MirrorSecrets`].
 
 mod own_brokers;
 
@@ -97,6 +100,7 @@ impl SourceArgs {
         }
 
         let (mut source, mut secrets) = match self.from.as_deref() {
+            // Without any flag, a source that uses a credential of the brokers stays as it is.
             None if self.flags == SourceFlags::default() && current.credential.is_some() => {
                 return Ok((current, MirrorSecrets::default()));
             }
@@ -161,9 +165,17 @@ impl SourceFlags {
         if self.source_tls || tls != TlsSettings::default() {
             apply_tls(&tls, source.tls.get_or_insert_default(), secrets)?;
         }
+        self.apply_login(source, secrets, env_password)
+    }
 
-        if self.source_sasl_username.is_some() {
-            source.sasl.get_or_insert_default();
+    fn apply_login(
+        &self,
+        source: &mut MirrorSource,
+        secrets: &mut MirrorSecrets,
+        env_password: Option<&str>,
+    ) -> CliResult {
+        if self.source_sasl_username.is_some() && source.sasl.is_none() {
+            source.sasl = Some(MirrorSasl::default());
         }
         let Some(sasl) = &mut source.sasl else {
             let needs_user = self.source_sasl_mechanism.is_some()
@@ -219,7 +231,8 @@ impl SourceFlags {
         replace_list(&mut sasl.extensions, &self.source_sasl_extension);
 
         let ca_file = self.source_token_endpoint_ca_file.as_deref();
-        let ca = read_pem("token endpoint's CA", None, ca_file, pem::certificate_bundle)?;
+        let inline_ca = None;
+        let ca = read_pem("token endpoint's CA", inline_ca, ca_file, pem::certificate_bundle)?;
         replace_if_given(&mut sasl.token_endpoint_ca_certificate, ca);
         Ok(())
     }
@@ -296,7 +309,7 @@ fn read_pem(
     file: Option<&Path>,
     parse: fn(&str) -> Result<String, PemError>,
 ) -> CliResult<Option<String>> {
-    // The path is not named: it may be the PEM text itself, given by mistake.
+    // The error leaves out the path, because a user may have passed the PEM text of a key in its place.
     let from_file = file
         .map(text::read)
         .transpose()

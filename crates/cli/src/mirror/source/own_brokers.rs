@@ -66,6 +66,7 @@ pub(super) async fn check(
                 return Err(refusal(url, &servers));
             }
         }
+        // The login has failed or timed out.
         Ok(Err(_)) | Err(_) => eprintln!(
             "Warning: {url} is a copy of this cluster, and this command cannot log in at {servers} as its admin. Make sure \
              that this address leads to the copy's brokers, and not to this cluster's."

@@ -10,7 +10,7 @@ use lockgate_client::{Admin, ErrorCode};
 use lockgate_common::extensions::matches_pattern;
 
 use crate::failure::{CliResult, ItemErrors};
-use crate::offsets::{offsets, partitions};
+use crate::offsets::{ALL_PARTITIONS, offsets, partitions};
 
 /// How long to wait for a group's offsets to be copied: three rounds of a mirror.
 const COPY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -22,6 +22,7 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 struct PendingGroup {
     name: String,
     kind: GroupKind,
+    /// The offsets that the copy has yet to reach.
     wanted: Offsets,
 }
 
@@ -61,8 +62,9 @@ pub(super) async fn compare(
     }
 
     let names = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.source_name, &topic.name)));
-    let local = partitions(copy, &Vec::from_iter(topics.iter().map(|topic| topic.name.clone())), &[]).await?;
-    let ends = offsets(copy, &local, OffsetSpec::Latest).await?;
+    let local_names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    let local_partitions = partitions(copy, &local_names, ALL_PARTITIONS).await?;
+    let ends = offsets(copy, &local_partitions, OffsetSpec::Latest).await?;
     let source_offsets = SourceOffsets { source, names, ends };
 
     let mut pending = Vec::new();
@@ -96,7 +98,7 @@ async fn wait_for_copies(
             let here = read(copy, &group.name, group.kind).await?;
             group.wanted.retain(|partition, offset| is_behind(&here, partition, *offset));
             if has_timed_out {
-                // The group may have been reset at the source meanwhile.
+                // Read the source again: if the group was reset there meanwhile, a lower offset here is right.
                 let at_source = source_offsets.read(&group.name, group.kind).await?;
                 differences.extend(first_difference(&group, &here, &at_source));
             } else if !group.wanted.is_empty() {
@@ -131,6 +133,7 @@ fn first_difference(group: &PendingGroup, here: &Offsets, at_source: &Offsets) -
     None
 }
 
+/// A group's offsets in one cluster. A group that does not exist has none.
 async fn read(admin: &Admin, group: &str, kind: GroupKind) -> CliResult<Offsets> {
     match admin.group_offsets(group, kind).await {
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(Offsets::new()),

@@ -1,4 +1,7 @@
 //! `lockgate mirror verify`: reads both clusters as a consumer does, and so relies on nothing that the mirror reports.
+//!
+//! The *copy* is the side in the cluster that runs the mirror. [`records`] compares the partitions, and [`groups`] the
+//! groups' offsets.
 
 mod groups;
 mod records;
@@ -10,14 +13,14 @@ use lockgate_client::admin::{ConfigResource, MirrorProblem, MirrorState, MirrorT
 use lockgate_client::{Admin, Settings};
 use serde::Serialize;
 
-use self::records::{Compaction, Comparison, Side};
+use self::records::{Compaction, Comparison, Pair, Side};
 use crate::connection::ConnectionArgs;
 use crate::failure::{CliError, CliResult};
 use crate::logs::line::printable;
-use crate::offsets::partitions;
+use crate::offsets::{ALL_PARTITIONS, partitions};
 use crate::output::{Layout, Output, Table};
 
-/// Differences that the text lists.
+/// The most differences that the text lists.
 const LISTED: usize = 100;
 
 #[derive(Debug, Args)]
@@ -45,7 +48,7 @@ struct TopicReport {
     equal_records: u64,
     /// Offsets that the source had beyond the copy's end.
     lag: i64,
-    /// Offsets that the source still has below the copy's start, as when retention has come here first.
+    /// Offsets that the source still has below the copy's start, as when retention has deleted them in the copy first.
     before_start: i64,
     differences: u64,
 }
@@ -93,6 +96,7 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
         report.topics.push(counts);
     }
 
+    // After a promotion or failover, a topic's group offsets are no longer copied.
     topics.retain(|topic| !topic.state.is_final());
     report.groups = groups::compare(&copy, &source, &status.spec.groups, &topics, &mut report.differences).await?;
 
@@ -111,7 +115,7 @@ async fn compare_topic(
     differences: &mut Vec<String>,
 ) -> CliResult {
     let compaction = read_compaction(copy, &topic.name).await?;
-    for at_source in partitions(source, std::slice::from_ref(&topic.source_name), &[]).await? {
+    for at_source in partitions(source, std::slice::from_ref(&topic.source_name), ALL_PARTITIONS).await? {
         let index = at_source.partition;
         if index >= topic.partition_count {
             differences.push(format!("{}: partition {index} is missing", topic.name));
@@ -125,7 +129,7 @@ async fn compare_topic(
             None
         };
         let here = TopicPartition::new(&topic.name, index);
-        let sides = [Side::open(copy, here.clone()).await?, Side::open(source, at_source).await?];
+        let sides = Pair { copy: Side::open(copy, here.clone()).await?, source: Side::open(source, at_source).await? };
         let comparison = Comparison::new(sides, compaction, final_end);
         counts.lag += comparison.lag();
         counts.before_start += comparison.before_start();

@@ -21,14 +21,27 @@ use crate::unreadable::ReadCheck;
 /// The most keys that are kept in memory, with about 100 bytes each.
 const MAX_SUSPECTS: usize = 400_000;
 
-// The indexes of the two sides in pairs of logs and of records.
-const COPY: usize = 0;
-const SOURCE: usize = 1;
+/// One value for each side of the comparison.
+#[derive(Clone, Default)]
+pub(super) struct Pair<T> {
+    pub(super) copy: T,
+    pub(super) source: T,
+}
 
+#[derive(Clone, Copy)]
+enum Role {
+    Copy,
+    Source,
+}
+
+/// The topic's `cleanup.policy`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Compaction {
+    /// `delete`
     Never,
+    /// `compact,delete`
     WithRetention,
+    /// `compact`
     Only,
 }
 
@@ -78,9 +91,9 @@ impl Outcome {
     }
 
     /// Compares the last records of a key on both sides. A tombstone counts as no record.
-    fn compare_last_values(&mut self, last: [Option<Fingerprint>; 2]) {
-        let in_copy = last[COPY].filter(|record| !record.is_tombstone);
-        let at_source = last[SOURCE].filter(|record| !record.is_tombstone);
+    fn compare_last_values(&mut self, last: Pair<Option<Fingerprint>>) {
+        let in_copy = last.copy.filter(|record| !record.is_tombstone);
+        let at_source = last.source.filter(|record| !record.is_tombstone);
         if in_copy == at_source {
             return;
         }
@@ -115,8 +128,8 @@ impl KeyShare {
     }
 }
 
-/// The last record of each suspect in the copy and at the source.
-type Suspects = HashMap<u128, [Option<Fingerprint>; 2]>;
+/// The last record of each suspect on both sides, by the hash of its key.
+type Suspects = HashMap<u128, Pair<Option<Fingerprint>>>;
 
 enum FirstPass {
     Finished { outcome: Outcome, suspects: Suspects },
@@ -124,8 +137,7 @@ enum FirstPass {
 }
 
 pub(super) struct Comparison<L> {
-    /// The copy and the source.
-    logs: [L; 2],
+    logs: Pair<L>,
     compaction: Compaction,
     /// The first offset that is not compared.
     end: i64,
@@ -134,26 +146,30 @@ pub(super) struct Comparison<L> {
 
 impl<L: Log> Comparison<L> {
     /// `final_end` is the offset at which mirroring has ended. With `None`, the whole copy is compared.
-    pub(super) fn new(logs: [L; 2], compaction: Compaction, final_end: Option<i64>) -> Self {
-        let end = final_end.unwrap_or(logs[COPY].bounds().end);
+    pub(super) fn new(logs: Pair<L>, compaction: Compaction, final_end: Option<i64>) -> Self {
+        let end = final_end.unwrap_or(logs.copy.bounds().end);
         Self { logs, compaction, end, max_suspects: MAX_SUSPECTS }
     }
 
     pub(super) fn lag(&self) -> i64 {
-        (self.logs[SOURCE].bounds().end - self.end).max(0)
+        (self.logs.source.bounds().end - self.end).max(0)
     }
 
     /// The number of the source's offsets below the start of the comparison.
     pub(super) fn before_start(&self) -> i64 {
-        let start = self.start(SOURCE);
-        start - self.logs[SOURCE].bounds().start.min(start)
+        let start = self.start(&self.logs.source);
+        start - self.logs.source.bounds().start.min(start)
     }
 
     /// The first offset to read on one side. What retention has deleted on either side is not compared. Without
     /// retention, each side is read from its own start, because a key may be anywhere.
-    fn start(&self, side: usize) -> i64 {
-        let starts = self.logs.each_ref().map(|log| log.bounds().start);
-        if self.compaction == Compaction::Only { starts[side] } else { starts[COPY].max(starts[SOURCE]) }
+    fn start(&self, log: &L) -> i64 {
+        match self.compaction {
+            Compaction::Only => log.bounds().start,
+            Compaction::Never | Compaction::WithRetention => {
+                self.logs.copy.bounds().start.max(self.logs.source.bounds().start)
+            }
+        }
     }
 
     pub(super) async fn run(&self) -> CliResult<Outcome> {
@@ -179,9 +195,9 @@ impl<L: Log> Comparison<L> {
         let mut outcome = Outcome::default();
         let mut suspects = Suspects::new();
 
-        let source_end = self.end.min(self.logs[SOURCE].bounds().end);
-        let mut copy = self.logs[COPY].read(self.start(COPY), Some(self.end)).await?;
-        let mut source = self.logs[SOURCE].read(self.start(SOURCE), Some(source_end)).await?;
+        let source_end = self.end.min(self.logs.source.bounds().end);
+        let mut copy = self.logs.copy.read(self.start(&self.logs.copy), Some(self.end)).await?;
+        let mut source = self.logs.source.read(self.start(&self.logs.source), Some(source_end)).await?;
         let mut copy_record = copy.next().await?;
         let mut source_record = source.next().await?;
 
@@ -199,7 +215,7 @@ impl<L: Log> Comparison<L> {
                     outcome.differs(|| format!("offset {offset} has another record"));
                 } else if self.compaction != Compaction::Never {
                     // The second pass fills in the key's last records.
-                    suspects.insert(key, [None; 2]);
+                    suspects.insert(key, Pair::default());
                 } else if is_at_source {
                     outcome.differs(|| format!("offset {offset} is missing"));
                 } else {
@@ -223,17 +239,21 @@ impl<L: Log> Comparison<L> {
     /// The second pass, which finds the suspects' last records. A key with a record at or after `self.end` is no longer a
     /// suspect: because of that record, compaction may have removed the earlier ones on one side only.
     async fn find_last_records(&self, suspects: &mut Suspects) -> CliResult {
-        for (side, log) in self.logs.iter().enumerate() {
+        for (role, log) in [(Role::Copy, &self.logs.copy), (Role::Source, &self.logs.source)] {
             if suspects.is_empty() {
                 break;
             }
 
-            let mut records = log.read(self.start(side), None).await?;
+            let until_present_end = None;
+            let mut records = log.read(self.start(log), until_present_end).await?;
             while let Some(record) = records.next().await? {
                 if record.offset >= self.end {
                     suspects.remove(&record.key);
                 } else if let Some(last) = suspects.get_mut(&record.key) {
-                    last[side] = Some(record);
+                    match role {
+                        Role::Copy => last.copy = Some(record),
+                        Role::Source => last.source = Some(record),
+                    }
                 }
             }
         }
@@ -295,6 +315,7 @@ pub(super) struct Reader<'a> {
     read_check: ReadCheck,
     /// The offsets that are not polled yet.
     offsets: Range<i64>,
+    /// The records that were polled, and that `next` has not returned yet.
     polled: VecDeque<Fingerprint>,
 }
 
@@ -374,6 +395,8 @@ mod tests {
             let expected = (0..40).filter(|key| here.get(key) != there.get(key)).count() as u64;
             let common = logs[0].iter().filter(|record| logs[1].contains(record)).count() as u64;
             let one_sided = (logs[0].len() + logs[1].len()) as u64 - 2 * common;
+            let [copy, source] = logs;
+            let logs = Pair { copy, source };
             let plain = Comparison::new(logs.clone(), Compaction::Never, None).run().await.expect("compared");
             assert_eq!((plain.equal, plain.differences), (common, one_sided));
             let comparison =
