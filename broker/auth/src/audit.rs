@@ -116,7 +116,7 @@ impl AuditLog {
         );
     }
 
-    /// Logs a failed authentication. `claimed` is the name that the client gave, if it got that far.
+    /// Logs a failed authentication. `claimed_name` is the name that the client gave, if it got that far.
     pub fn log_authentication_failure(&self, claimed_name: Option<&str>, host: IpAddr, listener: &str, reason: &str) {
         self.authentication_failures.fetch_add(1, Ordering::Relaxed);
         let claimed_name = claimed_name.unwrap_or("");

@@ -69,7 +69,7 @@ impl RequestHandler for ListPartitionReassignmentsRequest {
 /// A shard without an owner has no broker to show. Between two shards of one broker, no replica is added or removed.
 fn describe(membership: &Membership, partition_move: &PartitionMove) -> OngoingPartitionReassignment {
     let owner = |shard| membership.leader(shard).map(|owner| BrokerId(owner.id));
-    // A cancelled move runs backwards, from its target to its source.
+    // A cancelled move finishes, and then the partition moves back. Show that way back, from target to source.
     let is_cancelled = partition_move.destination() == partition_move.from;
     let old_broker = owner(if is_cancelled { partition_move.to } else { partition_move.from });
     let new_broker = owner(partition_move.destination());

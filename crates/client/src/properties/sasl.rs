@@ -11,7 +11,8 @@ use crate::login::{LoginMechanism, SaslSettings, parse_extension};
 
 type JaasOptions<'a> = BTreeMap<&'a str, String>;
 
-/// Takes the keys of the login. A setting's own key has precedence over the option in `sasl.jaas.config`.
+/// Takes the keys of the login. A setting's own key has precedence over the option in `sasl.jaas.config`, except for
+/// OAuth extensions, where the option wins.
 pub(super) fn read(keys: &mut UnreadKeys) -> Result<(SaslSettings, AwsIdentity), String> {
     let mechanism = match keys.take(&["sasl.mechanism", "sasl.mechanisms"]) {
         // The error for an unknown mechanism quotes the text, so it is redacted first. Valid names pass unchanged.

@@ -87,8 +87,8 @@ fn throttled_response(
 
 /// Partitions of a fetch with their topics. Those that the client may not read get errors.
 struct FetchTargets<'a> {
-    /// Whether the request names its topics by id.
     keys: &'a indexmap::map::Slice<FetchKey, FetchPosition>,
+    /// Whether the request names its topics by id.
     by_id: bool,
     /// Filled by `authorize`, with one entry for each key.
     topics: Vec<Result<Arc<Topic>, ResponseError>>,
