@@ -6,17 +6,19 @@ use std::time::Duration;
 /// partitions wait until the whole batch has moved.
 pub(crate) const MOVES_PER_BATCH: usize = 256;
 
-/// How many batches of moves the controller runs at the same time. Partitions that wait for their turn are still served.
+/// How many batches of moves the controller runs at the same time. Partitions that wait for their turn are still
+/// served.
 pub(crate) const MOVE_BATCHES: usize = 64;
 
-/// Limit for a seal or an import, which wait for the bucket. Afterwards the controller repeats the step.
+/// Time limit for one step of a move: sealing the partitions in the source shard, or importing them into the target
+/// shard. Both steps wait for the bucket. After a timeout, the controller repeats the step.
 pub(crate) const MOVE_STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Limit for a request of one shard to another. The storage layer gives up earlier.
 pub(crate) const SHARD_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many partitions a broker's traffic report may have, with about 40 bytes each. This is five times as many as a broker
-/// can create, because it may also take over the partitions of other brokers.
+/// How many partitions a broker's traffic report may have, with about 40 bytes each. This is five times as many as a
+/// broker can create, because it may also take over the partitions of other brokers.
 pub(crate) const REPORTED_PARTITIONS: usize = 1_000_000;
 
 /// The maximum number of restore points. SlateDB reads a manifest for each of them whenever it collects garbage.
@@ -28,8 +30,9 @@ pub(crate) const RESTORE_POINT_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long failed attempts to create a restore point are repeated. A failover ends well within this time.
 pub(crate) const RESTORE_POINT_RETRY_TIME: Duration = Duration::from_secs(30);
 
-/// By how much a restore raises leader epochs, besides one for each second since its point. Moves and repairs add 1,000 each.
+/// A restore raises leader epochs by this number, plus one for each second since its restore point was created. For
+/// comparison, a move or a repair raises them by 1,000.
 pub(crate) const RESTORE_EPOCH_MARGIN: u64 = 100_000;
 
-/// Schema ids that a restore skips, besides one for each second since its point.
+/// A restore skips this many schema ids, plus one for each second since its restore point was created.
 pub(crate) const RESTORE_SCHEMA_ID_MARGIN: u64 = 1_000_000;

@@ -1,8 +1,10 @@
 //! `lockgate backup copy` and `lockgate backup restore`, which run in the command line and not in a broker.
 //!
-//! A *point* is a restore point. `lockgate_store_bucket` copies its objects. This module puts the steps of a restore in order:
+//! A *point* is a restore point. `lockgate_store_bucket` copies its objects. This module puts the steps of a restore in
+//! order:
 //!
-//! 1. Open the point, and change its catalog in memory: skip schema ids, pause mirrors, and disable retention if asked to.
+//! 1. Open the point, and change its catalog in memory: skip schema ids, pause mirrors, and disable retention if asked
+//!    to.
 //! 2. Report what the restored cluster will have. A dry run ends here.
 //! 3. Write the objects to the target bucket, and repair the shards that were damaged in the point.
 //! 4. Store the outcome in the target, so that a repeated command only reports it again.
@@ -34,6 +36,9 @@ pub use self::topic::{PointTopic, SourcePartition};
 use crate::damage::{self, reason};
 use crate::limits::{RESTORE_EPOCH_MARGIN, RESTORE_SCHEMA_ID_MARGIN};
 
+/// The value of `retention.ms` with which records never expire.
+const UNLIMITED_RETENTION: &str = "-1";
+
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("{}", reason(.0))]
@@ -44,7 +49,7 @@ pub enum BackupError {
     Check(#[from] damage::DamageError),
 }
 
-/// Copies a point, by default the newest.
+/// Copies the point `id`, or else the newest point, into the backup in the bucket `to`.
 pub fn copy<'a>(
     from: &'a PointStore,
     id: Option<&'a str>,
@@ -57,15 +62,16 @@ pub fn copy<'a>(
         let backup = PointStore::for_backup(to).await?;
         let deleted = backup.copy_from(from, &point, options, transfers).await?;
 
-        let point = backup.status(&point);
+        let status = backup.status(&point);
         if options.notify_cluster {
-            from.write_last_copy(&point).await?;
+            from.write_last_copy(&status).await?;
         }
-        Ok(CopyReport { point, copied: transfers.copied(), deleted })
+        Ok(CopyReport { point: status, copied: transfers.copied(), deleted })
     })
 }
 
-/// Restores a point, by default the newest, into the bucket `to`, and repairs what is damaged. A dry run only reports.
+/// Restores the point `id`, or else the newest point, into the bucket `to`, and repairs the damaged shards. A dry run
+/// only reports.
 pub fn restore<'a>(
     from: &'a PointStore,
     id: Option<&'a str>,
@@ -78,12 +84,17 @@ pub fn restore<'a>(
         let point = from.choose(id).await?;
         let target = RestoreTarget::new(to, &point);
 
-        // If an earlier run has restored this point already, its outcome is reported again.
-        if let Some(RestoreOutcome { point, check, disable_retention }) = target.check().await? {
-            if options.disable_retention && !disable_retention {
+        if let Some(earlier_outcome) = target.check().await? {
+            // An earlier run has restored this point already, so its outcome is reported again.
+            if options.disable_retention && !earlier_outcome.disable_retention {
                 return Err(target.not_empty("this point, restored without --disable-retention").into());
             }
-            return Ok(RestoreReport { point, check: Some(check), repeated: true, ..RestoreReport::default() });
+            return Ok(RestoreReport {
+                point: earlier_outcome.point,
+                check: Some(earlier_outcome.check),
+                repeated: true,
+                ..RestoreReport::default()
+            });
         }
 
         if !options.dry_run {
@@ -93,12 +104,7 @@ pub fn restore<'a>(
 
         // The catalog is changed in memory, so that a dry run can report the changes.
         let logs = LogManager::new(restore.store.clone(), restore.clock.clone());
-        let create_if_missing = false;
-        logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), create_if_missing)
-            .await
-            .map_err(unusable)?;
-        let log = Box::new(PartitionCatalogLog::new(logs.clone(), restore.clock.clone()));
-        let catalog = Catalog::load(log).await.map_err(unusable)?;
+        let catalog = load_catalog(&logs, &restore).await?;
         let change_result = catalog.change(|image| Ok::<_, Infallible>(changes(image, &point, options, now_ms))).await;
         let mut report = change_result.map_err(|ChangeError::Catalog(error)| unusable(error))?;
 
@@ -113,34 +119,52 @@ pub fn restore<'a>(
         restore.write(&target, epochs_to_skip, transfers).await?;
         let status = restore.status().await?;
 
-        // The restore has verified each object, so the repair reads only the parts of shards in which it found damage.
-        let mut check = DamageReport { shards: point.manifests.len(), ..DamageReport::default() };
+        // `missing_shards` lists the shards that lack objects. The restore has verified each object, so the repair
+        // reads only the parts of shards in which the restore found damage.
+        let mut damage_report = DamageReport { shards: point.manifests.len(), ..DamageReport::default() };
         if !status.missing_shards.is_empty() {
             let task = DamageTask { repair: true, checksums: true };
-            check = damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?;
+            damage_report = damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?;
         }
         if let Some(catalog_damage) = &restore.catalog_damage {
-            check.damaged.insert(0, damage::describe(to, catalog_damage, &catalog.image()));
+            damage_report.damaged.insert(0, damage::describe(to, catalog_damage, &catalog.image()));
         }
 
-        let outcome = RestoreOutcome { point: status, check, disable_retention: options.disable_retention };
+        let outcome =
+            RestoreOutcome { point: status, check: damage_report, disable_retention: options.disable_retention };
         target.finish(&outcome).await?;
         Ok(RestoreReport { point: outcome.point, check: Some(outcome.check), copied: transfers.copied(), ..report })
     })
 }
 
+/// Opens the existing catalog partition of the point in `logs`, and loads the catalog from it.
+async fn load_catalog(logs: &Arc<LogManager>, restore: &Restore) -> Result<Arc<Catalog>, BackupError> {
+    let config = Arc::new(PartitionCatalogLog::config());
+    logs.open(CATALOG_PARTITION, config, /* create */ false).await.map_err(unusable)?;
+
+    let log = Box::new(PartitionCatalogLog::new(logs.clone(), restore.clock.clone()));
+    Catalog::load(log).await.map_err(unusable)
+}
+
+/// The error for a point whose catalog cannot be loaded or changed.
 fn unusable(error: impl std::error::Error) -> BackupError {
     BackupError::Catalog(error.to_string())
 }
 
+/// A [`damage::Audit`] that writes no entry.
 fn skip_audit(_resource: String) -> BoxFuture<'static, std::io::Result<()>> {
     Box::pin(ready(Ok(())))
+}
+
+/// All topics, except for the internal topics of coordinators.
+fn non_coordinator_topics(image: &CatalogImage) -> impl Iterator<Item = &Arc<Topic>> {
+    image.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none())
 }
 
 /// Returns the end offsets and the newest record's timestamp of each topic, except for the topics of coordinators.
 fn topic_ends(image: &CatalogImage, ends: &BTreeMap<PartitionId, PartitionEnd>) -> Vec<RestoredTopic> {
     let mut topics = Vec::new();
-    for topic in image.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none()) {
+    for topic in non_coordinator_topics(image) {
         let mut restored = RestoredTopic { name: topic.name.to_string(), ..RestoredTopic::default() };
         for index in 0..topic.partitions {
             let end = ends.get(&topic.partition_id(index)).copied().unwrap_or_default();
@@ -152,13 +176,14 @@ fn topic_ends(image: &CatalogImage, ends: &BTreeMap<PartitionId, PartitionEnd>) 
     topics
 }
 
-/// The age of a point in seconds. A restore skips one more leader epoch and schema id for each second, so that it does not
-/// reuse those that the original cluster, or an earlier restore of the point, has used in the meantime.
+/// The age of a point in seconds. A restore skips one more leader epoch and schema id for each second. That way, it
+/// does not reuse the epochs and ids that the original cluster, or an earlier restore, has used in the meantime.
 fn seconds_since(point: &RestorePoint, now_ms: i64) -> u64 {
-    now_ms.saturating_sub(point.created_ms).max(0).unsigned_abs() / 1_000
+    let age_ms = now_ms.saturating_sub(point.created_ms).max(0);
+    age_ms.unsigned_abs() / 1_000
 }
 
-/// The catalog records that a restore adds, and the report of what the restored cluster has.
+/// Returns the records that a restore adds to the catalog, and a report on the contents of the restored cluster.
 fn changes(
     image: &CatalogImage,
     point: &RestorePoint,
@@ -167,8 +192,9 @@ fn changes(
 ) -> (Vec<CatalogRecord>, RestoreReport) {
     let ids_to_skip = i32::try_from(RESTORE_SCHEMA_ID_MARGIN + seconds_since(point, now_ms)).unwrap_or(i32::MAX);
     let ids = SchemaIds { max_id: image.schema_ids.max_id.saturating_add(ids_to_skip), ..image.schema_ids };
-    let restored = Restored { point: point.id.clone(), at_ms: now_ms, producer_ids_below: image.next_producer_id };
-    let mut records = vec![CatalogRecord::Restored(restored), ids.record()];
+    let restore_details =
+        Restored { point: point.id.clone(), at_ms: now_ms, producer_ids_below: image.next_producer_id };
+    let mut records = vec![CatalogRecord::Restored(restore_details), ids.record()];
 
     let mut report = RestoreReport {
         users: image.users.keys().cloned().collect(),
@@ -190,14 +216,12 @@ fn changes(
         updated_image.apply(record);
     }
 
-    for topic in
-        updated_image.topics.values().filter(|topic| CoordinatorKind::from_topic(topic.name.as_str()).is_none())
-    {
+    for topic in non_coordinator_topics(&updated_image) {
         report.topics += 1;
         if options.disable_retention && topic.name.as_str() != SCHEMAS_TOPIC {
             let mut topic = Topic::clone(topic);
-            let previous_retention = topic.configs.insert("retention.ms".to_owned(), "-1".to_owned());
-            if previous_retention.as_deref() != Some("-1") {
+            let previous_retention = topic.configs.insert("retention.ms".to_owned(), UNLIMITED_RETENTION.to_owned());
+            if previous_retention.as_deref() != Some(UNLIMITED_RETENTION) {
                 report.retention_disabled.push(topic.name.to_string());
                 records.push(CatalogRecord::Topic(topic));
             }
@@ -206,7 +230,7 @@ fn changes(
     (records, report)
 }
 
-/// Describes each certificate of a PEM bundle in one line, and skips what cannot be parsed.
+/// Describes each certificate of a PEM bundle in one line. Certificates that cannot be parsed are skipped.
 fn describe_authorities(bundle: &str) -> Vec<String> {
     Pem::iter_from_buffer(bundle.as_bytes()).filter_map(|pem| describe_authority(&pem.ok()?)).collect()
 }
@@ -215,6 +239,6 @@ fn describe_authority(pem: &Pem) -> Option<String> {
     let certificate = pem.parse_x509().ok()?;
     let subject = certificate.subject();
     let serial = certificate.raw_serial_as_string();
-    let end = certificate.validity().not_after;
-    Some(format!("{subject}, serial number {serial}, valid until {end}"))
+    let expiry = certificate.validity().not_after;
+    Some(format!("{subject}, serial number {serial}, valid until {expiry}"))
 }

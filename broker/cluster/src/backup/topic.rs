@@ -54,14 +54,17 @@ impl PointTopic {
 
     /// Whether all partitions are known to be empty.
     pub fn is_empty(&self) -> bool {
-        (0..self.topic.partitions).all(|index| self.stored(&self.topic, index).is_ok_and(|stored| stored.bytes() == 0))
+        (0..self.topic.partitions)
+            .all(|index| self.stored(&self.topic, index).is_ok_and(|partition| partition.bytes() == 0))
     }
 
+    /// Looks a partition of this topic up, and works out which of its transactions are not committed.
     pub async fn partition(&self, index: i32) -> Result<SourcePartition, StoreError> {
         let stored = self.stored(&self.topic, index)?;
         let mut uncommitted = Uncommitted::from_state(&stored.state)?;
         if uncommitted.has_open_transactions() {
-            for producer_id in self.committing.get_or_try_init(|| self.read_committing()).await? {
+            let committing_producers = self.committing.get_or_try_init(|| self.read_committing()).await?;
+            for producer_id in committing_producers {
                 uncommitted.commit(*producer_id);
             }
         }
@@ -112,7 +115,8 @@ async fn read_catalog(point: &PointReader) -> Result<CatalogImage, BackupError> 
             let Ok(record) = serde_json::from_slice::<CatalogRecord>(&record.value.unwrap_or_default()) else {
                 return Err(BackupError::Catalog("it has a later format; use the release that wrote it".to_owned()));
             };
-            // `SnapshotStart` is skipped to keep the earlier records: the snapshot only repeats them, and may be incomplete.
+            // Applying `SnapshotStart` would discard the earlier records. They are kept, because the snapshot only
+            // repeats them, and may be incomplete.
             if record != CatalogRecord::SnapshotStart {
                 catalog.apply(&record);
             }

@@ -1,7 +1,7 @@
 //! `lockgate cluster check` and `lockgate cluster repair`, which run in a broker or in the command line.
 //!
-//! `lockgate_store_bucket` finds and repairs the damage of each shard. This module reads the catalog to name the affected
-//! topics, writes an audit entry before each repair, and puts the results together in one report.
+//! `lockgate_store_bucket` finds and repairs the damage of each shard. This module reads the catalog to name the
+//! affected topics, writes an audit entry before each repair, and puts the results together in one report.
 
 mod report;
 
@@ -40,7 +40,8 @@ pub(crate) fn reason(error: &StoreError) -> String {
     }
 }
 
-/// Writes the audit entry for the repair of the resource that its argument names. If it fails, the repair does not begin.
+/// Writes the audit entry for the repair of the resource that its argument names. If it fails, the repair does not
+/// begin.
 pub type Audit<'a> = &'a (dyn Fn(String) -> BoxFuture<'static, std::io::Result<()>> + Sync);
 
 /// Returns a text that differs between a bucket and its copies. It needs only the right to read `public/`.
@@ -66,9 +67,7 @@ pub fn run<'a>(
                 report.other_objects.push(DamagedObject::missing(CA_KEY));
             }
 
-            let only_point = None;
-            let checksum_transfers = None;
-            report.damaged_points = points.verify(only_point, checksum_transfers).await?;
+            report.damaged_points = points.verify(/* id */ None, /* checksums */ None).await?;
             report.damaged_points.retain(|point| point.is_damaged());
         }
         Ok(report)
@@ -85,42 +84,65 @@ pub(crate) fn run_on_shards<'a>(
     Box::pin(async move {
         let FoundDamage { shard_count, reports, catalog } = find(bucket, task.checksums, scope).await?;
 
-        let mut damaged = Vec::new();
-        // Shard 0, which has the catalog, is repaired last, because brokers accept no logins while it is offline.
-        for report in reports.iter().rev() {
-            let description = describe(bucket, report, &catalog);
-            if !task.repair {
-                damaged.push(description);
-                continue;
-            }
+        let mut damaged = if task.repair {
+            repair_shards(bucket, &reports, task.checksums, &catalog, audit).await
+        } else {
+            reports.iter().map(|report| describe(bucket, report, &catalog)).collect()
+        };
 
-            let repair_result = match audit(audit_resource(&description)).await {
-                Ok(()) => repair_shard(bucket, report, task.checksums, &catalog).await,
-                Err(error) => Err(StoreError::Rejected(format!("the audit entry was not written: {error}").into())),
-            };
-            match repair_result {
-                Ok(Some(repaired_shard)) => damaged.push(repaired_shard),
-                // The shard is no longer damaged.
-                Ok(None) => {}
-                Err(error) => damaged.push(DamagedShard { error: Some(reason(&error)), ..description }),
-            }
-        }
-        damaged.reverse();
-
-        // The repair of a shard that lacks writes rebuilds partition headers. These can refer to loans that other shards
-        // have given up since, so all shards are checked again.
+        // The repair of a shard that lacks writes rebuilds partition headers. The header of a moved partition can then
+        // refer to a loan (batches left in its old shard) that the old shard has given up since. So all shards are
+        // checked again.
         let has_rebuilt_headers = task.repair && reports.iter().any(|report| report.lacks_writes);
-        if has_rebuilt_headers && damaged.iter().all(|shard| shard.error.is_none()) {
-            let error = Some("it lacks records that a repaired shard needs; repeat the command".to_owned());
-            let verify_checksums = false;
-            let remaining = find(bucket, verify_checksums, Scope::default()).await?;
-            for report in &remaining.reports {
-                damaged.push(DamagedShard { error: error.clone(), ..describe(bucket, report, &remaining.catalog) });
-            }
+        let are_all_repaired = damaged.iter().all(|shard| shard.error.is_none());
+        if has_rebuilt_headers && are_all_repaired {
+            damaged.extend(find_damage_after_repair(bucket).await?);
         }
 
         Ok(DamageReport { shards: shard_count, damaged, ..DamageReport::default() })
     })
+}
+
+/// Audits and repairs each reported shard, and describes the results in the order of `reports`. A shard that turns out
+/// to be no longer damaged is left out.
+async fn repair_shards(
+    bucket: &Bucket,
+    reports: &[ShardReport],
+    checksums: bool,
+    catalog: &CatalogImage,
+    audit: Audit<'_>,
+) -> Vec<DamagedShard> {
+    let mut results = Vec::new();
+
+    // Shard 0, which has the catalog, is repaired last, because brokers accept no logins while it is offline.
+    for report in reports.iter().rev() {
+        let description = describe(bucket, report, catalog);
+        let repair_result = match audit(audit_resource(&description)).await {
+            Ok(()) => repair_shard(bucket, report, checksums, catalog).await,
+            Err(error) => Err(StoreError::Rejected(format!("the audit entry was not written: {error}").into())),
+        };
+        match repair_result {
+            Ok(Some(repaired_shard)) => results.push(repaired_shard),
+            // The shard is no longer damaged.
+            Ok(None) => {}
+            Err(error) => results.push(DamagedShard { error: Some(reason(&error)), ..description }),
+        }
+    }
+
+    results.reverse();
+    results
+}
+
+/// Checks all shards again, and describes each damaged one with an error that asks for another repair.
+async fn find_damage_after_repair(bucket: &Bucket) -> Result<Vec<DamagedShard>, DamageError> {
+    let FoundDamage { reports, catalog, .. } = find(bucket, /* checksums */ false, Scope::default()).await?;
+
+    let mut damaged_shards = Vec::new();
+    for report in &reports {
+        let error = Some("it lacks records that a repaired shard needs; repeat the command".to_owned());
+        damaged_shards.push(DamagedShard { error, ..describe(bucket, report, &catalog) });
+    }
+    Ok(damaged_shards)
 }
 
 struct FoundDamage {
@@ -132,6 +154,7 @@ struct FoundDamage {
     catalog: CatalogImage,
 }
 
+/// Checks the shards within `scope`. With `checksums`, the check also verifies checksums.
 async fn find(bucket: &Bucket, checksums: bool, scope: Scope) -> Result<FoundDamage, DamageError> {
     let mut reports = check_scope(bucket, checksums, scope).await?;
     let shard_count = reports.len();
@@ -143,7 +166,8 @@ async fn find(bucket: &Bucket, checksums: bool, scope: Scope) -> Result<FoundDam
     let catalog = if has_damage { read_catalog(bucket).await? } else { CatalogImage::default() };
 
     for report in &mut reports {
-        // Shards delete their parts of a topic one after the other, so missing records of a deleted topic are no damage.
+        // Shards delete their parts of a topic one after the other, so missing records of a deleted topic are no
+        // damage.
         report.lost.retain(|lost| !catalog.deleted_topics.contains(&lost.id.topic));
         report.offline.retain(|offline| !catalog.deleted_topics.contains(&offline.id.topic));
     }
@@ -154,10 +178,13 @@ async fn find(bucket: &Bucket, checksums: bool, scope: Scope) -> Result<FoundDam
 /// Builds the catalog from those of its records that can still be read.
 async fn read_catalog(bucket: &Bucket) -> Result<CatalogImage, DamageError> {
     let mut catalog = CatalogImage::default();
-    for record in read_catalog_batches(bucket).await?.into_iter().flat_map(read_records).flatten() {
+    let batches = read_catalog_batches(bucket).await?;
+    let readable_records = batches.into_iter().filter_map(|batch| read_records(batch).ok()).flatten();
+    for record in readable_records {
         let Some(value) = record.value else { continue };
         let Ok(record) = serde_json::from_slice::<CatalogRecord>(&value) else { continue };
-        // `SnapshotStart` is skipped to keep the earlier records: the snapshot only repeats them, and may be incomplete.
+        // Applying `SnapshotStart` would discard the earlier records. They are kept, because the snapshot only repeats
+        // them, and may be incomplete.
         if record != CatalogRecord::SnapshotStart {
             catalog.apply(&record);
         }
@@ -176,7 +203,9 @@ async fn repair_shard(
     let Some(repaired) = repair(bucket, damage, checksums).await? else { return Ok(None) };
     let path = bucket.path(&format!("{}/report.json", repaired.set_aside));
     let mut shard = DamagedShard { set_aside: Some(repaired.set_aside), ..describe(bucket, &repaired.report, catalog) };
-    shard.error = (!repaired.is_complete).then(|| "a check after the repair still finds damage".to_owned());
+    if !repaired.is_complete {
+        shard.error = Some("a check after the repair still finds damage".to_owned());
+    }
 
     if let Err(error) = bucket.store.put(&path, serde_json::json!(shard).to_string().into()).await {
         shard.consequences.push(format!("Keep this report: it could not be written to {path} ({error})."));

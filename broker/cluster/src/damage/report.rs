@@ -1,4 +1,8 @@
 //! The damage of a shard in an operator's terms: names of topics, and the consequences of a repair.
+//!
+//! *Lost* offsets become gaps in a repair. *Offline* offsets are not served now, and a repair brings them back unless
+//! they are lost too. If a shard *lacks writes*, the content of these writes is unknown, so the offsets after the
+//! stored end offset of each partition are *possibly lost*.
 
 use lockgate_bucket::Bucket;
 use lockgate_catalog::{CATALOG_PARTITION, CatalogImage};
@@ -15,7 +19,7 @@ const LOST_WRITES: &str = "Writes may be missing, and nothing says which partiti
 const LOST_CATALOG: &str = "The cluster's objects are gone: nothing is left of its catalog. Put their earlier versions back, or \
     restore the cluster with `lockgate backup restore`. After `lockgate cluster repair` it has no topics, users or ACLs, and \
     its brokers start only with `cluster.create = true`.";
-/// What a loss means for the topics that hold state.
+/// The name of each topic that holds state, and the consequence of losing its records.
 const STATE_TOPICS: [(&str, &str); 4] = [
     (
         CATALOG,
@@ -49,8 +53,10 @@ pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogI
     DamagedShard { shard: report.shard, objects, records, consequences, ..DamagedShard::default() }
 }
 
+/// Explains the consequences of the damage, in sentences for the operator.
 fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<String> {
-    let is_catalog_gone = report.shard == CATALOG_SHARD && report.lacks_writes && report.ends.is_empty();
+    let has_no_partitions = report.ends.is_empty();
+    let is_catalog_gone = report.shard == CATALOG_SHARD && report.lacks_writes && has_no_partitions;
     if is_catalog_gone {
         return vec![LOST_CATALOG.to_owned()];
     }

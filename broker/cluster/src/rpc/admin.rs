@@ -29,7 +29,7 @@ impl PeerMesh {
 
     /// Asks a broker for the damage that it has noticed. The list is empty if its release lacks this request.
     ///
-    /// With `saves_memory`, its shards first write what they have in memory to new files, in preparation for a repair.
+    /// With `saves_memory`, the broker first writes the in-memory data of its shards to new files, to prepare a repair.
     pub async fn describe_damage(&self, to: &Address, saves_memory: bool) -> Result<Vec<NoticedDamage>, PeerError> {
         let request = proto::DescribeDamageRequest { version: PROTOCOL, saves_memory };
         let response =
@@ -59,7 +59,8 @@ impl PeerMesh {
         Ok(if response.refusal.is_empty() { Ok(()) } else { Err(response.refusal) })
     }
 
-    /// Tells another broker that the processes at `lost_address` are lost, except for `live_incarnation`, which runs there now.
+    /// Tells another broker that the journal members at `lost_address` are lost for good, with the writes in their
+    /// memory. `live_incarnation` is the process that runs at that address now, if any. It is not declared lost.
     pub async fn forget_broker(
         &self,
         to: &Address,
@@ -79,8 +80,8 @@ impl PeerMesh {
             return Ok(());
         }
 
-        // An earlier release knows only `ForgetBroker`, which declares all processes at the address lost. So that request
-        // is not sent while one of them is alive.
+        // An earlier release knows only `ForgetBroker`, which declares all processes at the address lost. So that
+        // request is not sent while one of them is alive.
         if live_incarnation.is_some() {
             return Ok(());
         }
@@ -91,8 +92,8 @@ impl PeerMesh {
 
     /// Asks the controller about the journal members that new owners of shards are waiting for.
     ///
-    /// With a report, the controller records that member's state and returns only that member, with the time waited so far.
-    /// Without one, it returns all members. The result is `None` if the controller's release lacks this request.
+    /// With a report, the controller records that member's state and returns only that member, with the time waited so
+    /// far. Without one, it returns all members. The result is `None` if the controller's release lacks this request.
     pub async fn await_members(
         &self,
         to: &Address,
@@ -108,7 +109,8 @@ impl PeerMesh {
         members.map(Some).map_err(|error| PeerError::broken(to, error))
     }
 
-    /// Reports this broker's usage of quotas to the controller, and returns the share of each quota that this broker may use.
+    /// Reports this broker's usage of quotas to the controller, and returns the share of each quota that this broker
+    /// may use.
     pub async fn share_quotas(
         &self,
         to: &Address,
@@ -133,7 +135,8 @@ impl PeerMesh {
         Ok(if response.refusal.is_empty() { Ok(response.body) } else { Err(response.refusal) })
     }
 
-    /// Sends a request to the leader of the schema registry's topic. The inner error is the leader's reason for a refusal.
+    /// Sends a request to the leader of the schema registry's topic. The inner error is the leader's reason for a
+    /// refusal.
     pub async fn exchange_schemas(
         &self,
         to: &Address,

@@ -1,8 +1,12 @@
 //! Checks that two brokers use the same bucket.
 //!
 //! A copy of a bucket has the cluster's certificate authority, so TLS alone would admit a broker that runs on it. Each
-//! process therefore keeps a probe object in its bucket, and both ends of a connection look for the other's probe in their
-//! own bucket. One direction is not enough: a copy has the probes of the brokers that ran when it was made.
+//! process therefore keeps a probe object in its bucket, and both ends of a connection look for the other's probe in
+//! their own bucket. One direction is not enough: a copy has the probes of the brokers that ran when it was made.
+//!
+//! The check runs before a new connection is used. In a *round*, each end looks the other's probe up, and sends the
+//! result as one byte. If the first round fails, each end writes its probe again if it is missing, and a second round
+//! decides.
 
 use std::collections::HashSet;
 use std::io;
@@ -21,7 +25,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Interval at which the probe is written again. It is well below the hour after which a new controller deletes a probe.
+/// Interval at which the probe is written again. It is well below the hour after which a new controller deletes a
+/// probe.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// Limit for one request to the bucket.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,8 +105,8 @@ impl BucketCheck {
 
     /// Records that all brokers of the cluster run a release with this check.
     ///
-    /// From now on, a broker without the check can only send heartbeats, and the answer tells it that it is refused. Its
-    /// heartbeats are still answered, because it would otherwise try to replace the controller.
+    /// From now on, a broker without the check can only send heartbeats, and the answer tells it that it is refused.
+    /// Its heartbeats are still answered, because it would otherwise try to replace the controller.
     pub fn require(&self) {
         self.is_required.store(true, Ordering::Release);
     }
@@ -110,8 +115,8 @@ impl BucketCheck {
         self.is_required.load(Ordering::Acquire)
     }
 
-    /// Whether this bucket is a copy of one that running brokers use. If so, peers whose release lacks the check are refused,
-    /// because they may be using the original.
+    /// Whether this bucket is a copy of one that running brokers use. If so, peers whose release lacks the check are
+    /// refused, because they may be using the original.
     pub(super) fn is_on_copy(&self) -> bool {
         self.is_on_copy.load(Ordering::Acquire)
     }
@@ -128,10 +133,11 @@ impl BucketCheck {
             return Ok(());
         }
 
-        // The first round also fails on the same bucket if a probe was deleted. Such a false result could lose writes, because
-        // a journal member on another bucket counts as lost. Each end therefore restores its probe, and both look again.
-        if !first_round.is_seen_by_peer && !self.has_probe(self.own).await? {
-            self.write_probe().await?;
+        // The first round also fails on the same bucket if a probe was deleted. Refusing the peer by mistake could lose
+        // writes, because a journal member on another bucket counts as lost. So each end restores its probe, and both
+        // look again.
+        if !first_round.is_seen_by_peer {
+            self.write_probe_if_missing().await?;
         }
         wait_for_peer(stream).await?;
         let second_round = self.compare(stream, peer).await?;
@@ -161,11 +167,12 @@ impl BucketCheck {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         peer: Incarnation,
     ) -> io::Result<ProbeLookups> {
-        let is_known = self.found.lock().contains(&peer);
-        let sees_peer = if is_known {
+        let was_found_earlier = self.found.lock().contains(&peer);
+        let sees_peer = if was_found_earlier {
             true
         } else {
-            // The lookup runs in a task, so that the next attempt has the result if a slow bucket makes this one time out.
+            // A slow bucket can make this connection attempt time out. In a task of its own, the lookup still finishes,
+            // and the next attempt finds the result in `found`.
             tokio::spawn(self.clone().find_and_remember(peer)).await??
         };
 
@@ -190,6 +197,13 @@ impl BucketCheck {
         }
     }
 
+    async fn write_probe_if_missing(&self) -> io::Result<()> {
+        if !self.has_probe(self.own).await? {
+            self.write_probe().await?;
+        }
+        Ok(())
+    }
+
     async fn write_probe(&self) -> io::Result<()> {
         let path = self.path(self.own);
         let put = self.bucket.store.put(&path, PutPayload::from_static(b"broker"));
@@ -204,8 +218,8 @@ impl BucketCheck {
 
 /// Returns when the other end has called this too, so that neither end looks for a probe that is not written yet.
 async fn wait_for_peer(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
-    let is_ready = true;
-    swap(stream, is_ready).await?;
+    // Only the arrival of the flag matters, not its value.
+    swap(stream, true).await?;
     Ok(())
 }
 

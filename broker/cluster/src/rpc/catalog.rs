@@ -66,16 +66,20 @@ impl PeerMesh {
         }
     }
 
-    /// Streams the controller's catalog updates after version `from`. Ends after the first error, and when the broker
-    /// is no longer the controller.
-    pub fn watch_catalog(&self, to: &Address, from: u64) -> BoxStream<'static, Result<CatalogUpdate, PeerError>> {
+    /// Streams the controller's catalog updates after `known_version`. The stream ends after the first error, and when
+    /// the broker at `to` is no longer the controller.
+    pub fn watch_catalog(
+        &self,
+        to: &Address,
+        known_version: u64,
+    ) -> BoxStream<'static, Result<CatalogUpdate, PeerError>> {
         let connector = self.connector().clone();
         let address = to.clone();
         let stop = connector.stop.clone().cancelled_owned();
 
         let open_stream = async move {
             let connection = connector.connect(&address).await?;
-            let request = proto::WatchCatalogRequest { version: PROTOCOL, catalog_version: from };
+            let request = proto::WatchCatalogRequest { version: PROTOCOL, catalog_version: known_version };
             let mut client = connection.client();
             let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
                 Ok(call_result) => call_result.map_err(|status| failed(&address, &status))?.into_inner(),
@@ -92,7 +96,7 @@ fn unknown(reason: String) -> ProposeError {
     ProposeError::Unknown(CatalogError::Log(reason.into()))
 }
 
-/// Assembles updates from their parts. The stream keeps the connection open.
+/// Joins the parts, in which the controller sends its updates, to whole updates. The stream keeps the connection open.
 fn joined(
     address: Address,
     connection: PeerConnection,

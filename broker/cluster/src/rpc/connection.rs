@@ -1,7 +1,8 @@
 //! Connections to other brokers, and their reuse.
 //!
-//! A [`PeerConnector`] opens a connection in four steps: TCP, TLS, the [bucket check](super::bucket_check) and HTTP/2. The
-//! first three yield a [`PeerSocket`], and the last one a [`PeerConnection`]. A [`PeerLink`] keeps one connection for reuse.
+//! A [`PeerConnector`] opens a connection in four steps: TCP, TLS, the [bucket check](super::bucket_check) and HTTP/2.
+//! The first three yield a [`PeerSocket`], and the last one a [`PeerConnection`]. A [`PeerLink`] keeps one connection
+//! for reuse.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -39,7 +40,7 @@ use super::{PING_INTERVAL, PING_TIMEOUT, PeerError};
 const NAME: &str = "lockgate";
 const ORIGIN: &str = "https://lockgate";
 
-/// Opens connections, which end with `stop`.
+/// Opens connections to other brokers. All of them close when `stop` is cancelled.
 pub(super) struct PeerConnector {
     pub(super) tls: Arc<PeerTls>,
     pub(super) stop: CancellationToken,
@@ -49,15 +50,15 @@ pub(super) struct PeerConnector {
 }
 
 impl PeerConnector {
+    /// Opens an HTTP/2 connection for a caller that needs no notification when it closes.
     pub(super) async fn connect(&self, address: &Address) -> Result<PeerConnection, PeerError> {
-        let unobserved_close = Arc::new(Notify::new());
-        self.connect_watched(address, unobserved_close).await
+        self.connect_watched(address, Arc::new(Notify::new())).await
     }
 
-    /// Opens an HTTP/2 connection, and spawns the task that drives it. That task notifies `closed` when the connection ends.
+    /// Opens an HTTP/2 connection, and spawns the task that drives it. That task notifies `closed` when the connection
+    /// ends.
     async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
-        let extra_protocol = None;
-        let PeerSocket { stream, trusted: trust_ended } = self.open(address, extra_protocol).await?;
+        let PeerSocket { stream, trusted: trust_ended } = self.open(address, /* extra_protocol */ None).await?;
         let (_, tls_session) = stream.get_ref();
         let peer_incarnation = checked_peer(tls_session);
 
@@ -72,16 +73,11 @@ impl PeerConnector {
             .max_frame_size(limits::PEER_FRAME_BYTES)
             .handshake(TokioIo::new(stream));
         let address = address.clone();
-        let (sender, connection) = match handshake.await {
-            Ok(started) => started,
-            Err(error) => {
-                return Err(PeerError::Unreachable {
-                    address,
-                    reason: format!("HTTP/2: {error}"),
-                    running: peer_incarnation,
-                });
-            }
-        };
+        let (sender, connection) = handshake.await.map_err(|error| PeerError::Unreachable {
+            address: address.clone(),
+            reason: format!("HTTP/2: {error}"),
+            running: peer_incarnation,
+        })?;
 
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
@@ -95,19 +91,20 @@ impl PeerConnector {
         Ok(PeerConnection { sender, identity: Arc::new(()) })
     }
 
-    /// Connects with TLS, and checks the bucket. `protocol` is offered beside HTTP/2.
-    pub(super) async fn open(&self, address: &Address, protocol: Option<&[u8]>) -> Result<PeerSocket, PeerError> {
+    /// Connects with TLS, and checks the bucket. `extra_protocol` is an ALPN name to offer in addition to HTTP/2.
+    pub(super) async fn open(&self, address: &Address, extra_protocol: Option<&[u8]>) -> Result<PeerSocket, PeerError> {
         let mut peer_incarnation = None;
-        let reason = match timeout(self.timeout, self.dial(address, protocol, &mut peer_incarnation)).await {
-            Ok(Ok(connection)) => return Ok(connection),
+        let reason = match timeout(self.timeout, self.dial(address, extra_protocol, &mut peer_incarnation)).await {
+            Ok(Ok(socket)) => return Ok(socket),
             Ok(Err(DialError::Bucket(BucketCheckError::OtherBucket))) => {
                 return Err(PeerError::OtherBucket { address: address.clone() });
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) if peer_incarnation.is_some() => {
+            // The peer is known only after the TLS handshake, so the step that has timed out is the bucket check.
+            Err(_elapsed) if peer_incarnation.is_some() => {
                 format!("bucket check: timed out after {} ms", self.timeout.as_millis())
             }
-            Err(_) => format!("timed out after {} ms", self.timeout.as_millis()),
+            Err(_elapsed) => format!("timed out after {} ms", self.timeout.as_millis()),
         };
         Err(PeerError::Unreachable { address: address.clone(), reason, running: peer_incarnation })
     }
@@ -117,7 +114,7 @@ impl PeerConnector {
     async fn dial(
         &self,
         address: &Address,
-        protocol: Option<&[u8]>,
+        extra_protocol: Option<&[u8]>,
         peer_incarnation: &mut Option<Incarnation>,
     ) -> Result<PeerSocket, DialError> {
         let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
@@ -126,7 +123,9 @@ impl PeerConnector {
         let name = ServerName::try_from(NAME).expect("a valid name");
         let ConnectionTls { config, trusted } = self.tls.client();
         let mut protocols = config.alpn_protocols.clone();
-        protocols.extend(protocol.map(<[u8]>::to_vec));
+        if let Some(protocol) = extra_protocol {
+            protocols.push(protocol.to_vec());
+        }
         let mut stream =
             TlsConnector::from(config).with_alpn(protocols).connect(name, stream).await.map_err(DialError::Tls)?;
 
@@ -142,6 +141,7 @@ impl PeerConnector {
     }
 }
 
+/// A TLS connection to another broker, on which neither HTTP/2 nor journal frames have started yet.
 pub(super) struct PeerSocket {
     pub(super) stream: TlsStream<TcpStream>,
     /// This token is cancelled when a certificate authority is no longer trusted. The connection then has to close.
@@ -162,7 +162,7 @@ enum DialError {
 #[derive(Clone)]
 pub(super) struct PeerConnection {
     sender: SendRequest<Body>,
-    /// Distinguishes connections; clones share it.
+    /// An allocation whose address identifies the connection: clones share it, and other connections do not.
     identity: Arc<()>,
 }
 
@@ -174,13 +174,14 @@ impl PeerConnection {
             .max_decoding_message_size(limits::PEER_PART_BYTES_CEILING)
     }
 
-    /// A client for balancing. A report or a plan may name all partitions.
+    /// A client for balancing. It accepts large responses, because a traffic report or a plan may name all partitions.
     pub(super) fn balancer_client(&self) -> BalancerClient<Self> {
         BalancerClient::with_origin(self.clone(), Uri::from_static(ORIGIN))
             .max_decoding_message_size(limits::PEER_PART_BYTES_CEILING)
     }
 
-    /// A client for moves. A response may have a batch of any size that a topic allows.
+    /// A client for moves. It accepts responses of any size, because they carry record batches, which only their
+    /// topic's settings limit.
     pub(super) fn moves_client(&self) -> MovesClient<Self> {
         MovesClient::with_origin(self.clone(), Uri::from_static(ORIGIN)).max_decoding_message_size(i32::MAX as usize)
     }
@@ -207,8 +208,8 @@ impl Service<Request<Body>> for PeerConnection {
     type Future = BoxFuture<'static, Result<Response<Incoming>, SendError>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), SendError>> {
-        // Always ready, so that a closed connection fails in `call`. There hyper hands the request back, which proves that
-        // it was not sent.
+        // Always ready, so that a closed connection fails in `call`. There hyper hands the request back, which proves
+        // that it was not sent.
         Poll::Ready(Ok(()))
     }
 
@@ -257,7 +258,7 @@ impl PeerLink {
         Ok(current.insert(connection).clone())
     }
 
-    /// Removes a broken connection. Requests that still wait for its responses continue to wait.
+    /// Stops reusing a broken connection, unless it was replaced already. Requests in flight on it are not cancelled.
     pub(super) async fn forget(&self, connection: &PeerConnection) {
         let mut current = self.current.lock().await;
         if current.as_ref().is_some_and(|current| Arc::ptr_eq(&current.identity, &connection.identity)) {

@@ -1,4 +1,4 @@
-//! What a broker does with the requests of other brokers.
+//! The trait through which the internal listener passes the requests of other brokers to this broker.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Receives a message from the broker with the address `from`. Must not block.
     fn receive(&self, from: Address, message: Message);
 
-    /// Commits a catalog change as the controller, and returns the new version. The future is dropped if it takes too long.
+    /// Commits a catalog change as the controller, and returns the new version. The future is dropped if it takes too
+    /// long.
     fn propose(&self, proposal: CatalogProposal) -> BoxFuture<'_, Result<u64, ProposeError>>;
 
     /// Streams the catalog after version `from`. Ends when this broker is not the controller.
@@ -51,8 +52,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Returns the cluster's status as JSON, or `None` if this broker is not the controller.
     fn describe_status(&self) -> BoxFuture<'_, Option<Bytes>>;
 
-    /// Returns the damage that this broker has noticed, as JSON. With `saves_memory`, its shards first write what they have
-    /// in memory to new files, in preparation for a repair.
+    /// Returns the damage that this broker has noticed, as JSON. With `saves_memory`, the broker first writes the
+    /// in-memory data of its shards to new files, to prepare a repair.
     fn describe_damage(&self, saves_memory: bool) -> BoxFuture<'_, Bytes>;
 
     /// Does a step of a restore point. Both messages are JSON.
@@ -75,7 +76,8 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// it takes too long.
     fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>>;
 
-    /// Log start and high watermark of a partition that this broker leads. Must not block.
+    /// Returns the offsets from the log start to the high watermark, if this broker leads the partition. Must not
+    /// block.
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>>;
 
     /// The writes that this broker keeps for the owners of shards.
@@ -87,11 +89,11 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Answers requests for balancing.
     fn balancer(&self) -> Arc<dyn BalancerHandler>;
 
-    /// Records that the processes at this address, except the running one, are lost with the writes in their memory.
-    /// Must not block.
-    fn forget_broker(&self, address: Address, running: Option<Incarnation>);
+    /// Records that the processes at this address are lost, with the writes in their memory. `live_incarnation` is the
+    /// process that runs there now, if any, and is not lost. Must not block.
+    fn forget_broker(&self, address: Address, live_incarnation: Option<Incarnation>);
 
-    /// Returns the journal members that new owners of shards are waiting for. With a report, it records that member's state,
-    /// and returns only that member. Must not block.
+    /// Returns the journal members that new owners of shards are waiting for. With a report, it records that member's
+    /// state, and returns only that member. Must not block.
     fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember>;
 }

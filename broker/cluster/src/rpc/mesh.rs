@@ -1,8 +1,8 @@
 //! Messages and requests to the other brokers of the cluster.
 //!
-//! A *message* comes from the cluster's state machine, has no response, and may be lost; a heartbeat is one. Each peer has
-//! a queue of messages, and a task that delivers them in order. A *request* has a response, for which its caller waits.
-//! The neighbouring modules add the requests to [`PeerMesh`].
+//! A *message* comes from the cluster's state machine, has no response, and may be lost; a heartbeat is one. Each peer
+//! has a queue of messages, and a task that delivers them in order. A *request* has a response, for which its caller
+//! waits. The neighbouring modules add the requests to [`PeerMesh`].
 //!
 //! A peer's queue, task and connections are created at their first use, and removed after a long time without use.
 
@@ -69,6 +69,25 @@ impl Default for PeerTimeouts {
     }
 }
 
+/// The time limit for the delivery of messages to one broker. It is longer for a while after a slow delivery.
+struct DeliveryLimit<'a> {
+    timeouts: &'a PeerTimeouts,
+    extended_until: Instant,
+}
+
+impl DeliveryLimit<'_> {
+    /// The time limit for a delivery that starts at `now`.
+    fn at(&self, now: Instant) -> Duration {
+        if now < self.extended_until { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell }
+    }
+
+    fn extend_if_slow(&mut self, delivery_time: Duration) {
+        if delivery_time >= self.timeouts.tell / SLOW_DELIVERY_DIVISOR {
+            self.extended_until = Instant::now() + SLOW_DELIVERY_TIME;
+        }
+    }
+}
+
 /// Sends messages and requests to other brokers. Clones share their connections.
 #[derive(Clone)]
 pub struct PeerMesh {
@@ -85,17 +104,20 @@ struct Shared {
     refusals: broadcast::Sender<Address>,
 }
 
-/// The connections to one broker. Messages, proposals, journals and other requests use separate ones, so that none delays
-/// the heartbeats.
+/// The connections to one broker. Messages, proposals, journals and other requests use separate ones, so that none
+/// delays the heartbeats.
 pub(super) struct RemoteBroker {
+    /// The messages that wait for their delivery.
     queue: MessageQueue,
     /// A message was taken from the queue and is not delivered yet.
     is_sending: AtomicBool,
     /// Whether the last message has arrived, or why not. It is `None` before the first result.
     last_delivery: Mutex<Option<Result<(), Arc<str>>>>,
     messages: PeerLink,
+    /// The connection for proposed changes of the catalog.
     pub(super) proposals: PeerLink,
     pub(super) requests: PeerLink,
+    /// The connection for journals, once it has been opened.
     pub(super) journal_frames: tokio::sync::Mutex<Option<JournalLink>>,
     /// The connection for journals if the broker has release 0.3.0 or an earlier one.
     pub(super) journals: PeerLink,
@@ -151,8 +173,8 @@ impl PeerMesh {
     /// Queues a message, without blocking. If the broker does not accept messages in time, the oldest ones are
     /// dropped.
     pub fn send(&self, to: Address, message: Message) {
-        let queued = self.shared.with_peer(&to, |peer| peer.queue.push(message));
-        if queued.is_none() {
+        let is_queued = self.shared.with_peer(&to, |peer| peer.queue.push(message)).is_some();
+        if !is_queued {
             tracing::warn!(%to, "peer message dropped: too many brokers");
         }
     }
@@ -162,7 +184,8 @@ impl PeerMesh {
         self.shared.peers.lock().get(to)?.last_delivery.lock().clone()
     }
 
-    /// Subscribes to the addresses of brokers whose connection for messages has closed, and that refuse a new connection.
+    /// Subscribes to the addresses of brokers whose connection for messages has closed, and that refuse a new
+    /// connection.
     pub fn refusals(&self) -> broadcast::Receiver<Address> {
         self.shared.refusals.subscribe()
     }
@@ -257,7 +280,7 @@ impl Shared {
         self.peers.lock().values().all(|peer| peer.queue.is_empty() && !peer.is_sending.load(Ordering::Acquire))
     }
 
-    /// Removes the connections unless they were used again. Returns whether they were removed.
+    /// Removes the peer if it has no queued message and was not used for a long time. Returns whether it was removed.
     fn forget_if_unused(&self, peer: &RemoteBroker) -> bool {
         let mut peers = self.peers.lock();
         let is_unused = peer.queue.is_empty() && peer.used.lock().elapsed() >= self.timeouts.unused;
@@ -267,9 +290,9 @@ impl Shared {
         is_unused
     }
 
-    /// Delivers queued messages in order, until the connections are removed.
+    /// Delivers the peer's queued messages in order. Returns when it has removed the peer as unused.
     async fn deliver(&self, peer: &RemoteBroker) {
-        let mut slow_until = Instant::now();
+        let mut time_limit = DeliveryLimit { timeouts: &self.timeouts, extended_until: Instant::now() };
         let mut outage = PeerOutage::default();
         loop {
             let stayed_empty = timeout(self.timeouts.unused, peer.queue.filled()).await.is_err();
@@ -283,13 +306,8 @@ impl Shared {
 
             peer.is_sending.store(true, Ordering::Release);
             let started_at = Instant::now();
-            let was_slow_recently = started_at < slow_until;
-            let time_limit =
-                if was_slow_recently { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell };
-            let delivery_result = self.deliver_next(peer, time_limit).await;
-            if started_at.elapsed() >= self.timeouts.tell / SLOW_DELIVERY_DIVISOR {
-                slow_until = Instant::now() + SLOW_DELIVERY_TIME;
-            }
+            let delivery_result = self.deliver_next(peer, time_limit.at(started_at)).await;
+            time_limit.extend_if_slow(started_at.elapsed());
             peer.is_sending.store(false, Ordering::Release);
 
             match delivery_result {
@@ -299,19 +317,22 @@ impl Shared {
                 }
                 Err(reason) => {
                     *peer.last_delivery.lock() = Some(Err(reason.as_str().into()));
-                    tokio::time::sleep(outage.next_pause(&peer.messages.address, &reason)).await;
+                    let pause = outage.next_pause(&peer.messages.address, &reason);
+                    tokio::time::sleep(pause).await;
                     peer.queue.drop_expired();
                 }
             }
         }
     }
 
-    /// Delivers the next queued message. Fails if the broker cannot be reached.
-    async fn deliver_next(&self, peer: &RemoteBroker, limit: Duration) -> Result<(), String> {
+    /// Delivers the next queued message. Fails only if the broker cannot be reached: a message that has expired, is too
+    /// large or is refused is dropped without an error.
+    async fn deliver_next(&self, peer: &RemoteBroker, time_limit: Duration) -> Result<(), String> {
         let connection = peer.messages.connection().await.map_err(|error| match error {
             PeerError::Unreachable { reason, .. } => reason,
             error => error.to_string(),
         })?;
+
         let Some(message) = peer.queue.take() else { return Ok(()) };
         let to = &peer.messages.address;
         let Some(request) = wire::encode_tell(&self.own_address, &message) else {
@@ -320,14 +341,14 @@ impl Shared {
         };
 
         let mut client = connection.client();
-        let reason = match timeout(limit, client.tell(request)).await {
+        let reason = match timeout(time_limit, client.tell(request)).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(status)) if refused(&status) => {
                 tracing::warn!(%to, reason = status.message(), "peer message refused");
                 return Ok(());
             }
             Ok(Err(status)) => failed(to, &status).to_string(),
-            Err(_) => late(to),
+            Err(_elapsed) => late(to),
         };
         peer.messages.forget(&connection).await;
         Err(reason)

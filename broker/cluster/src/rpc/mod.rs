@@ -43,15 +43,15 @@ use thiserror::Error;
 pub use tls::{PeerTls, PeerTlsError};
 pub use wire::JournalMembership;
 
-/// A broker that does not answer a ping within [`PING_TIMEOUT`] counts as disconnected. Well below the failover time
-/// of 6 s, and above the usual pauses of a busy machine.
+/// A broker that does not answer a ping within [`PING_TIMEOUT`] counts as disconnected. That time is well below the
+/// failover time of 6 s, and above the usual pauses of a busy machine.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Limit for requests about transactions. Clients and the next attempt wait longer.
+/// The default time limit for a request to another broker. It is shorter than the time for which clients wait.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limit for a transaction marker to become durable. As long as a producer waits: after a shorter limit, the marker
-/// would be written again and wait again.
+/// Time limit for a transaction marker to become durable. It is as long as a producer waits. A shorter limit would not
+/// help, because the marker would be written again, and would have to wait for the bucket again.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a request to another broker failed.

@@ -1,7 +1,7 @@
 //! Requests between brokers about moves of partitions and their loans, as defined in `proto/moves.proto`.
 //!
-//! The controller moves a batch of partitions in two [steps](MoveStep). Their old records stay in the source shard, as a
-//! *loan*, and the target shard reads them with [`PeerMesh::call_shard`].
+//! The controller moves a batch of partitions in two [steps](MoveStep). Their old records stay in the source shard, as
+//! a *loan*, and the target shard reads them with [`PeerMesh::call_shard`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub struct MoveBatch {
     pub moves: Vec<(PartitionId, u32)>,
 }
 
-/// What the controller asks of the owner of a shard.
+/// A step of a move, which the controller asks the owner of a shard to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveStep {
     /// The source shard stops the partitions' writes.
@@ -61,7 +61,7 @@ pub struct StepResults {
     pub results: Vec<Result<(), String>>,
 }
 
-/// Answers for the shards that this broker serves, under their leases.
+/// Handles requests about moves for the shards that this broker serves. It needs a valid lease for the shard.
 pub trait MoveHandler: Send + Sync + 'static {
     /// Does a step for a batch of moves. The step goes on if the future is dropped.
     fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>>;
@@ -70,7 +70,7 @@ pub trait MoveHandler: Send + Sync + 'static {
 }
 
 impl PeerMesh {
-    /// Asks the owner of a shard for a step of moves.
+    /// Asks the owner of a shard to do one step for all moves of a batch.
     pub async fn move_step(&self, to: &Address, step: MoveStep, batch: &MoveBatch) -> Result<StepResults, PeerError> {
         let request = batch.encode();
         let call = |connection: PeerConnection| {

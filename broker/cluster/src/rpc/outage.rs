@@ -6,12 +6,12 @@ use lockgate_cluster_state::Address;
 use rand::Rng;
 use tokio::time::Instant;
 
-/// First and longest pause between attempts to reach a broker. Well below the failover time of 6 s, so that a broker
-/// that returns is reached in time.
+/// The pause between attempts to reach a broker grows from 50 to 500 ms. That is well below the failover time of 6 s,
+/// so a broker that returns is reached in time.
 type Backoff = lockgate_common::Backoff<50, 500>;
 
-/// An outage of this length gets a warning. A failed broker is not sent messages for so long, so the cause must be a closed
-/// port or a wrong address.
+/// An outage of this length gets a warning. Messages to a broker that has failed stop sooner than that, so the cause
+/// must be a closed port or a wrong address.
 const LASTING_OUTAGE: Duration = Duration::from_secs(20);
 const OUTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// After this time without an attempt, the next failure begins a new outage.
@@ -37,10 +37,17 @@ impl PeerOutage {
             tracing::info!(%to, reason, "broker unreachable, retrying");
         }
         let pause = self.backoff.next_delay();
+        self.warn_if_lasting(to, reason);
 
+        rand::rng().random_range(pause / 2..=pause)
+    }
+
+    /// Records the time of a failure. Warns after [`LASTING_OUTAGE`], and then every [`OUTAGE_WARNING_INTERVAL`].
+    fn warn_if_lasting(&mut self, to: &Address, reason: &str) {
         let now = Instant::now();
         let mut warn_at = match &self.failing {
             Some(failing) if now - failing.last_failure < OUTAGE_GAP => failing.next_warning,
+            // This failure begins a new outage.
             _ => now + LASTING_OUTAGE,
         };
         if now >= warn_at {
@@ -48,8 +55,6 @@ impl PeerOutage {
             warn_at = now + OUTAGE_WARNING_INTERVAL;
         }
         self.failing = Some(Failing { last_failure: now, next_warning: warn_at });
-
-        rand::rng().random_range(pause / 2..=pause)
     }
 
     /// Records a successful attempt, which ends the outage if there was one.

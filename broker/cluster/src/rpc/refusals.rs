@@ -1,7 +1,8 @@
-//! Detects that a broker refuses connections. The state machine then suspects that it has failed, and starts a takeover early.
+//! Detects that a broker refuses connections. The state machine then suspects that it has failed, and starts a takeover
+//! early.
 //!
-//! This needs connection attempts of its own: the controller sends messages only in answer to heartbeats, so it would not
-//! learn from a failed delivery that a broker has ended.
+//! This needs connection attempts of its own: the controller sends messages only in answer to heartbeats, so it would
+//! not learn from a failed delivery that a broker has ended.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -16,11 +17,12 @@ use super::connection::PeerLink;
 
 /// Time between the two attempts before the first report.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
-/// How often a refusal is reported. One report is not enough, because a delayed message of the ended process cancels the
+/// How many times a refusal is reported. Once is not enough, because a late message of the ended process cancels the
 /// suspicion. The reports cover 3 s, after which the broker is suspected for its silence alone.
 const REPORTS: usize = 12;
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
-/// Limit for one attempt. It is below the time for which a broker waits for a TLS handshake.
+/// Time limit for one attempt. It is below the time for which a running broker waits for a TLS handshake, so such a
+/// broker never closes the connection during an attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports the link's address whenever its connection has closed and two new ones are refused. Never returns.
@@ -36,7 +38,7 @@ pub(super) async fn report_refusals(link: &PeerLink, reports: &broadcast::Sender
             if !is_refused(&link.address).await {
                 break;
             }
-            // Without a receiver, the broker is starting or stopping.
+            // Sending fails only while this broker is starting or stopping, when there is no receiver.
             let _ = reports.send(link.address.clone());
             sleep(REPORT_INTERVAL).await;
         }
@@ -46,12 +48,17 @@ pub(super) async fn report_refusals(link: &PeerLink, reports: &broadcast::Sender
 /// Whether a new connection is refused or closed at once. A proxy in front of an ended broker accepts the connection
 /// and closes it, while a running broker waits for the handshake.
 async fn is_refused(address: &str) -> bool {
-    let attempt = async { TcpStream::connect(address).await?.read(&mut [0]).await };
-    match timeout(ATTEMPT_TIMEOUT, attempt).await {
-        Ok(Ok(bytes)) => bytes == 0,
+    match timeout(ATTEMPT_TIMEOUT, connect_and_read(address)).await {
+        Ok(Ok(bytes_read)) => bytes_read == 0,
         Ok(Err(error)) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
-        Err(_) => false,
+        Err(_elapsed) => false,
     }
+}
+
+/// Connects, and waits for one byte. Returns the number of bytes read, which is 0 if the other end has closed.
+async fn connect_and_read(address: &str) -> std::io::Result<usize> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.read(&mut [0]).await
 }
 
 #[cfg(test)]

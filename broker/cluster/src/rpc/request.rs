@@ -24,6 +24,7 @@ impl PeerMesh {
         self.ask_within(self.timeouts().ask, to, request, call).await
     }
 
+    /// Like [`Self::ask`], with a time limit of the caller's choice.
     pub(super) async fn ask_within<R: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         time_limit: Duration,
@@ -35,7 +36,8 @@ impl PeerMesh {
             .await
     }
 
-    /// Sends a request over the existing connection, and once more over a new one if that was closed before.
+    /// Sends a request over the existing connection. If that connection had closed before the request could be sent,
+    /// the request is tried once more, over a new connection.
     ///
     /// `choose_link` selects one of the connections to the broker, and `call` sends the request over it.
     pub(super) async fn ask_over<T, F: Future<Output = Result<Response<T>, Status>>>(
@@ -56,25 +58,25 @@ impl PeerMesh {
                 Err(_elapsed) => return Err(PeerError::broken(to, late(to))),
             };
 
-            match timeout_at(deadline, call(connection.clone())).await {
+            let status = match timeout_at(deadline, call(connection.clone())).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => {
-                    let error = failed(to, &status);
-                    if matches!(error, PeerError::Broken { .. }) {
-                        link.forget(&connection).await;
-                    }
-
-                    let may_retry = !has_retried && was_not_sent(&status);
-                    if !may_retry {
-                        return Err(error);
-                    }
-                    has_retried = true;
-                }
-                Err(_) => {
+                Ok(Err(status)) => status,
+                Err(_elapsed) => {
                     link.forget(&connection).await;
                     return Err(PeerError::broken(to, late(to)));
                 }
+            };
+
+            let error = failed(to, &status);
+            if matches!(error, PeerError::Broken { .. }) {
+                link.forget(&connection).await;
             }
+
+            let may_retry = !has_retried && was_not_sent(&status);
+            if !may_retry {
+                return Err(error);
+            }
+            has_retried = true;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The internal listener, which receives messages and requests from other brokers.
 //!
-//! A new connection has to pass the TLS handshake, the connection limit and the [bucket check](super::bucket_check). It then
-//! carries either journal frames or gRPC, whichever was agreed in the handshake.
+//! A new connection has to pass the TLS handshake, the connection limit and the [bucket check](super::bucket_check). It
+//! then carries either journal frames or gRPC, whichever was agreed in the handshake.
 
 use std::collections::VecDeque;
 use std::io;
@@ -58,8 +58,8 @@ pub async fn serve(
 ) {
     let tasks = TaskTracker::new();
     let service = PeerService::new(handler, tasks.clone(), stop.clone());
-    let connections = Arc::new(Semaphore::new(limits::PEER_CONNECTIONS));
-    let mut handshakes: VecDeque<CancellationToken> = VecDeque::new();
+    let connection_permits = Arc::new(Semaphore::new(limits::PEER_CONNECTIONS));
+    let mut handshakes = Handshakes::default();
 
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         let stream = match accepted {
@@ -71,22 +71,13 @@ pub async fn serve(
             }
         };
 
-        // Limits unfinished handshakes, so that other machines cannot block brokers by holding connections open.
-        handshakes.retain(|handshake_ended| !handshake_ended.is_cancelled());
-        if handshakes.len() >= limits::PEER_HANDSHAKES
-            && let Some(oldest) = handshakes.pop_front()
-        {
-            oldest.cancel();
-        }
-        let handshake_ended = stop.child_token();
-        handshakes.push_back(handshake_ended.clone());
-
+        let handshake_ended = handshakes.begin(&stop);
         tasks.spawn(admit_and_serve(
             stream,
             handshake_ended,
             tls.clone(),
             service.clone(),
-            connections.clone(),
+            connection_permits.clone(),
             stop.clone(),
         ));
     }
@@ -95,14 +86,41 @@ pub async fn serve(
     tasks.wait().await;
 }
 
-/// Authenticates a new connection and serves it. The listener cancels `handshake_ended` to abort the handshake. This function
-/// cancels it after the handshake, so that the listener no longer counts that as unfinished.
+/// The unfinished TLS handshakes. Their number is limited, so that other machines cannot lock brokers out by holding
+/// connections open.
+#[derive(Default)]
+struct Handshakes {
+    /// One token for each handshake, oldest first. It is cancelled when the handshake has finished, or to abort it.
+    tokens: VecDeque<CancellationToken>,
+}
+
+impl Handshakes {
+    /// Registers a new handshake, and returns its token. At the limit, the oldest handshake is aborted.
+    fn begin(&mut self, stop: &CancellationToken) -> CancellationToken {
+        self.tokens.retain(|token| !token.is_cancelled());
+        if self.tokens.len() >= limits::PEER_HANDSHAKES {
+            self.abort_oldest();
+        }
+
+        let token = stop.child_token();
+        self.tokens.push_back(token.clone());
+        token
+    }
+
+    fn abort_oldest(&mut self) {
+        if let Some(oldest) = self.tokens.pop_front() {
+            oldest.cancel();
+        }
+    }
+}
+
+/// Authenticates a new connection and serves it. `handshake_ended` is the connection's token in [`Handshakes`].
 async fn admit_and_serve(
     stream: TcpStream,
     handshake_ended: CancellationToken,
     tls: Arc<PeerTls>,
     mut service: PeerService,
-    connections: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     stop: CancellationToken,
 ) {
     let ConnectionTls { config, trusted: trust_ended } = tls.server();
@@ -110,7 +128,7 @@ async fn admit_and_serve(
     handshake_ended.cancel();
     let Some(Ok(mut stream)) = handshake_result else { return };
 
-    let Ok(permit) = connections.try_acquire_owned() else {
+    let Ok(permit) = connection_permits.try_acquire_owned() else {
         tracing::warn!("peer connection refused: too many connections");
         return;
     };
@@ -146,14 +164,14 @@ async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<P
     })
 }
 
-/// What a caller may send.
+/// The requests that a caller may send.
 #[derive(PartialEq, Eq)]
 enum Admission {
     Everything,
     Heartbeats,
 }
 
-/// Returns what the caller may send, or `None` if it cannot be trusted to use the same bucket.
+/// Returns which requests the caller may send, or `None` if it may be using another bucket and has to be disconnected.
 async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Option<Admission> {
     let (socket, connection) = stream.get_ref();
     let address = socket.get_ref().peer_addr().ok()?.to_string();
@@ -165,8 +183,8 @@ async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Opti
             }
             Some(Admission::Everything)
         }
-        // In the remaining cases, the caller's release has no bucket check. If this bucket is a copy, the caller may be using
-        // the original.
+        // In the remaining cases, the caller's release has no bucket check. If this bucket is a copy, the caller may be
+        // using the original.
         None if check.is_on_copy() => None,
         None if check.is_required() => Some(Admission::Heartbeats),
         None => Some(Admission::Everything),

@@ -28,6 +28,7 @@ use crate::limits::RESTORE_POINT_TIMEOUT;
 
 /// Limit for a catalog change. The sender does not wait longer.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The reason for refusing a broker whose release lacks the [bucket check](super::bucket_check).
 pub(super) const UNCHECKED_REFUSAL: &str = "this release does not prove which bucket it uses; install a newer release";
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -35,10 +36,12 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub(super) struct PeerService {
     pub(super) handler: Arc<dyn PeerRequestHandler>,
+    /// Limits the number of catalog changes in progress.
     proposals: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
-    /// Whether the caller may send only heartbeats, because its release lacks the bucket check that the cluster requires.
+    /// Whether the caller may send only heartbeats, because its release lacks the bucket check that the cluster
+    /// requires.
     pub(super) heartbeats_only: bool,
 }
 
@@ -221,9 +224,9 @@ impl Cluster for PeerService {
     async fn forget_broker(&self, request: Request<proto::ForgetBrokerRequest>) -> Reply<proto::ForgetBrokerResponse> {
         let proto::ForgetBrokerRequest { version, address } = request.into_inner();
         wire::check_version(version)?;
+        let address = wire::address("address", address).map_err(wire::refusal)?;
         // Unlike `forget_members`, this older request cannot exempt the process that runs at the address now.
-        let live_incarnation = None;
-        self.handler.forget_broker(wire::address("address", address).map_err(wire::refusal)?, live_incarnation);
+        self.handler.forget_broker(address, /* live_incarnation */ None);
         Ok(Response::new(proto::ForgetBrokerResponse {}))
     }
 
@@ -259,7 +262,8 @@ impl PeerService {
         self.within(ASK_TIMEOUT, answer).await
     }
 
-    /// Limits the time for a response, after which the sender has given up.
+    /// Waits for the handler's answer. Fails when the broker stops, and after `time_limit`, by when the sender has
+    /// given up.
     async fn within<T>(&self, time_limit: Duration, answer: impl Future<Output = T>) -> Result<T, Status> {
         match self.stop.run_until_cancelled(timeout(time_limit, answer)).await {
             Some(Ok(answer)) => Ok(answer),

@@ -15,18 +15,23 @@ impl PeerMesh {
         to: &Address,
         request: &SharePeerRequest,
     ) -> Result<SharePeerResponse, ResponseError> {
-        let no_answer = |error: &dyn std::fmt::Display| {
-            tracing::debug!(address = %to, %error, "share request not answered");
-            ResponseError::BrokerNotAvailable
-        };
-
         // Like a transaction marker, the request waits for an append to become durable.
         let response = self
             .ask_within(self.timeouts().mark, to, request.encode(), |mut client, request| async move {
                 client.exchange_share(request).await
             })
             .await
-            .map_err(|error| no_answer(&error))?;
-        <Result<SharePeerResponse, ResponseError>>::decode(response).map_err(|malformed| no_answer(&malformed))?
+            .map_err(|error| no_answer(to, &error))?;
+
+        match WireFormat::decode(response) {
+            Ok(result_of_peer) => result_of_peer,
+            Err(malformed) => Err(no_answer(to, &malformed)),
+        }
     }
+}
+
+/// Logs why a request has no usable response, and returns the error for its caller.
+fn no_answer(to: &Address, error: &dyn std::fmt::Display) -> ResponseError {
+    tracing::debug!(address = %to, %error, "share request not answered");
+    ResponseError::BrokerNotAvailable
 }

@@ -1,7 +1,7 @@
 //! TLS between brokers: both sides authenticate with certificates, which are renewed without closing connections.
 //!
-//! Each process issues its own certificate with the cluster's certificate authority. [`PeerTls::watch`] replaces it when it
-//! gets old or the authorities change. Open connections are closed only when an authority is no longer trusted.
+//! Each process issues its own certificate with the cluster's certificate authority. [`PeerTls::watch`] replaces it
+//! when it gets old or the authorities change. Open connections are closed only when an authority is no longer trusted.
 
 use std::fmt;
 use std::ops::Range;
@@ -60,7 +60,7 @@ struct PeerTlsState {
     authorities: Vec<CertificateDer<'static>>,
     /// The authority that signed the current certificate.
     signer: CertificateDer<'static>,
-    /// This token is cancelled when an authority is removed.
+    /// Open connections close when this token is cancelled, which happens when an authority is removed.
     trusted: CancellationToken,
     /// The certificate's period of use, in which it needs no renewal (ms since 1970).
     use_ms: Range<i64>,
@@ -169,7 +169,7 @@ impl PeerTls {
         Ok(true)
     }
 
-    /// Renews the certificate until cancelled.
+    /// Renews the certificate whenever it gets old or the authorities change, until `stop` is cancelled.
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
         let mut last_authority_check = Instant::now();
         while stop.run_until_cancelled(sleep_about(RENEWAL_CHECK_INTERVAL)).await.is_some() {
@@ -182,8 +182,11 @@ impl PeerTls {
             };
 
             match renewal_result {
-                Ok(false) => {}
-                Ok(true) => tracing::info!("peer certificate renewed"),
+                Ok(is_renewed) => {
+                    if is_renewed {
+                        tracing::info!("peer certificate renewed");
+                    }
+                }
                 Err(error) => {
                     tracing::error!(%error, "peer certificate renewal failed: the current certificate stays in use");
                 }

@@ -45,22 +45,28 @@ impl PeerMesh {
         }
     }
 
-    /// Sends a request to the coordinator of a transactional id.
+    /// Asks the coordinator of a transactional id to add partitions to the transaction, or to verify that it has them.
+    /// Returns the partitions that are not part of the transaction.
     pub async fn add_or_verify(
         &self,
         to: &Address,
         verification: &VerifyPartitionsRequest,
     ) -> Result<TransactionPartitions, ResponseError> {
         let request = verification.encode();
-        let no_answer = |error: &dyn std::fmt::Display| {
-            tracing::debug!(transactional_id = %verification.id, %error, "transaction coordinator did not respond");
-            ResponseError::CoordinatorNotAvailable
-        };
-
         let response = self
             .ask(to, request, |mut client, request| async move { client.add_or_verify(request).await })
             .await
-            .map_err(|error| no_answer(&error))?;
-        wire::missing(response).map_err(|malformed| no_answer(&malformed))?
+            .map_err(|error| no_answer(verification, &error))?;
+
+        match wire::missing(response) {
+            Ok(result_of_coordinator) => result_of_coordinator,
+            Err(malformed) => Err(no_answer(verification, &malformed)),
+        }
     }
+}
+
+/// Logs why a request to a coordinator has no usable response, and returns the error for its caller.
+fn no_answer(verification: &VerifyPartitionsRequest, error: &dyn std::fmt::Display) -> ResponseError {
+    tracing::debug!(transactional_id = %verification.id, %error, "transaction coordinator did not respond");
+    ResponseError::CoordinatorNotAvailable
 }

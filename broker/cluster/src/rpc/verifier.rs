@@ -1,8 +1,8 @@
-//! Authentication of brokers: their certificate has to be valid, signed by an authority of the cluster, and name the
-//! cluster and an incarnation.
+//! Authentication of brokers. A broker's certificate has to be valid and signed by an authority of the cluster. Its
+//! only name has to be a URI that names the cluster and the broker's incarnation.
 //!
-//! Host names are not checked, since brokers advertise various addresses. Certificates of listeners come from the
-//! same authority but lack the URI, so they are refused.
+//! Host names are not checked, since brokers advertise various addresses. The certificates of the listeners for clients
+//! come from the same authority but lack the URI, so they are refused.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 /// Verifies brokers as clients and as servers.
 pub(super) struct BrokerVerifier {
     authorities: Arc<RootCertStore>,
+    /// The standard verifier for client certificates, which checks everything but the name.
     clients: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
     /// Prefix of the URI in the certificates of this cluster's brokers.
@@ -54,9 +55,10 @@ impl BrokerVerifier {
 
 /// Reads the incarnation from the end of the URI in a certificate that has been verified already.
 pub(super) fn incarnation_of(certificate: &CertificateDer<'_>) -> Option<Incarnation> {
-    let uri = only_uri(certificate).ok()??;
-    let start = uri.len().checked_sub(uuid::fmt::Hyphenated::LENGTH)?;
-    Uuid::try_parse(uri.get(start..)?).ok().map(Incarnation)
+    let Ok(Some(uri)) = only_uri(certificate) else { return None };
+    let uuid_start = uri.len().checked_sub(uuid::fmt::Hyphenated::LENGTH)?;
+    let uuid_text = uri.get(uuid_start..)?;
+    Uuid::try_parse(uuid_text).ok().map(Incarnation)
 }
 
 /// Returns the certificate's URI if that is its only name, and otherwise `None`.
@@ -88,7 +90,8 @@ impl fmt::Debug for BrokerVerifier {
 }
 
 impl ClientCertVerifier for BrokerVerifier {
-    /// Names no authorities: brokers have only one certificate, and others need not learn which authorities are accepted.
+    /// Names no authorities: brokers have only one certificate, and others need not learn which authorities are
+    /// accepted.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

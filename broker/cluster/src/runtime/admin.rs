@@ -1,6 +1,7 @@
 //! Administration of a cluster: status, draining of brokers, rebalancing, and rotation of secrets.
 //!
-//! The controller reports the status; each broker hands over its own shards. Other brokers forward requests to them.
+//! Any broker accepts these commands. It forwards a request for the status to the controller, and a request to *drain*
+//! a broker (to hand all its shards over to others) to that broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +29,7 @@ use super::settings;
 use crate::rpc::{PeerError, PeerMesh};
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
-/// Time for the controller to publish that a broker drains.
+/// How long a drain command waits for the cluster's view to show the change.
 const DRAIN_VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct ClusterAdmin {
@@ -51,17 +52,12 @@ impl ClusterAdmin {
         let mut description = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.view();
 
-        // Without a new report, this only lists the journal members that shards wait for.
-        let new_report = None;
-        let awaited_members = self.journal_reader.waits.keep_time(new_report);
+        let awaited_members = self.awaited_journal_members();
         for shard in &mut description.shards {
             let members = awaited_members.iter().filter(|awaited| awaited.report.shard == shard.shard);
             shard.waits_for = members.map(AwaitedMember::describe).collect();
         }
 
-        // Before a repair, `ask_all` also makes shards write their memory to the bucket. The status needs only
-        // the list of damage.
-        let saves_memory = false;
         let status = ClusterStatus {
             cluster_id: self.trust.cluster_id().to_owned(),
             controller: view.controller_id,
@@ -71,12 +67,18 @@ impl ClusterAdmin {
             brokers: description.brokers,
             shards: description.shards,
             balancer: Some(self.balancing.status(&view)),
-            damage: self.damage.ask_all(saves_memory).await,
+            damage: self.damage.noticed_by_all_brokers().await,
             differing_settings: settings::differences(&image, &view),
             held_features: self.cluster.held_features(),
             remembered_defaults: remembered_defaults::in_force(&image, &image.broker_settings.topic_defaults()),
         };
         Some(encode_status(&status))
+    }
+
+    /// As the controller, lists the journal members whose writes new owners of shards are waiting for.
+    fn awaited_journal_members(&self) -> Vec<AwaitedMember> {
+        // Without a report, this call records nothing.
+        self.journal_reader.waits.keep_time(/* report */ None)
     }
 
     /// Fetches the cluster's status from the controller.
@@ -151,8 +153,7 @@ impl ClusterAdmin {
         address: &Address,
         live_incarnation: Incarnation,
     ) -> Result<bool, ControlError> {
-        let new_report = None;
-        let answer = self.journal_reader.waits.ask(new_report).await;
+        let answer = self.journal_reader.waits.ask(/* report */ None).await;
         let awaited_members = answer.map_err(|error| no_controller(error.to_string()))?;
 
         let mut members = awaited_members.iter().map(|awaited| &awaited.report.member);
@@ -234,8 +235,9 @@ impl ClusterControl for ClusterAdmin {
     }
 
     fn rotate(&self, rotation: Rotation) -> BoxFuture<'_, Result<Bytes, ControlError>> {
-        // Except for passwords, a rotation has several steps. This broker's clock gives each step its timestamp, and decides
-        // whether the other brokers have had enough time to apply the previous step. So the clock has to be right.
+        // Except for passwords, a rotation has several steps. This broker's clock gives each step its timestamp, and
+        // decides whether the other brokers have had enough time to apply the previous step. So the clock has to be
+        // right.
         let depends_on_clock = !matches!(rotation, Rotation::Password(_));
         if depends_on_clock && !self.handle.status().borrow().clock_trusted {
             let reason = "this broker has a wrong clock; correct it, or name another broker with --bootstrap-servers";

@@ -1,8 +1,8 @@
 //! The start of a broker in a cluster, in two steps.
 //!
 //! 1. [`ClusterBootstrap::open`] binds the internal listener, and opens the bucket and the journal folder.
-//! 2. [`ClusterBootstrap::join`] starts the [`driver`], which runs the cluster's state machine and so registers the broker.
-//!    It also creates the catalog, the store and the services for operators.
+//! 2. [`ClusterBootstrap::join`] starts the [`driver`], which runs the cluster's state machine and so registers the
+//!    broker. It also creates the catalog, the store and the services for operators.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -62,12 +62,14 @@ pub struct AdvertisedListeners {
 /// The opened bucket, internal listener and certificates of a broker that has not joined its cluster yet.
 pub struct ClusterBootstrap {
     bucket: Bucket,
+    /// Statistics of the requests to `bucket`.
     requests: Arc<RequestStats>,
     /// The same bucket, for requests whose failures must not affect readiness.
     pub uncounted_bucket: Bucket,
     listener: TcpListener,
     address: Address,
     incarnation: Incarnation,
+    /// This machine's wall clock.
     clock: Arc<dyn Clock>,
     cluster_clock: Arc<ClusterClock>,
     pub trust: Arc<ClusterTrust>,
@@ -76,7 +78,8 @@ pub struct ClusterBootstrap {
 }
 
 impl ClusterBootstrap {
-    /// Binds the internal listener, and opens the bucket and the journal folder. `bucket` replaces that of `cluster.url`.
+    /// Binds the internal listener, and opens the bucket and the journal folder. Tests pass their own `bucket`, which
+    /// is then used instead of `cluster.url`.
     pub async fn open(
         bucket: Option<Bucket>,
         config: &Config,
@@ -122,8 +125,10 @@ impl ClusterBootstrap {
         self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host)
     }
 
-    /// Starts the driver, which registers the broker until `stop`. Shards are served after [`JoinedCluster::start`].
+    /// Starts the driver, which keeps the broker registered until `stop`, and creates the parts that depend on it.
+    /// Shards are served only after [`JoinedCluster::start`].
     pub fn join(mut self, config: &Config, advertised: AdvertisedListeners, stop: CancellationToken) -> JoinedCluster {
+        // Connect to the other brokers, and set up the journals. Cancelling `disconnect` closes the connections.
         let disconnect = CancellationToken::new();
         let mesh = Arc::new(PeerMesh::new(self.address.clone(), self.tls.clone(), disconnect.clone()));
         let journal_keeper =
@@ -132,6 +137,7 @@ impl ClusterBootstrap {
             PeerJournalReader::new(mesh.clone(), journal_keeper.clone(), self.incarnation, &config.cluster);
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
 
+        // Start the driver, and the tasks that exchange information with it.
         let driver_config = DriverConfig {
             identity: self.identity(config, &advertised),
             timing: timing(config),
@@ -145,11 +151,12 @@ impl ClusterBootstrap {
         };
         let StartedDriver { handle, notices, task } = driver::start(driver_config, stop);
         let driver = tokio::spawn(essential("driver", task));
-        let suspicions = handle.clone().suspect(mesh.refusals());
-        tokio::spawn(essential("suspicions", disconnect.clone().run_until_cancelled_owned(suspicions)));
+        let suspect_refusing_brokers = handle.clone().suspect(mesh.refusals());
+        tokio::spawn(essential("suspicions", disconnect.clone().run_until_cancelled_owned(suspect_refusing_brokers)));
         let journal_waits = journal_reader.waits.clone().follow(handle.status(), disconnect.clone());
         tokio::spawn(essential("journal waits", journal_waits));
 
+        // Create the catalog and the storage, which the request handlers use.
         let catalog =
             Catalog::for_cluster(Arc::new(ControllerProposals { handle: handle.clone(), mesh: mesh.clone() }));
         let store = bucket_store(catalog.clone());
@@ -164,6 +171,7 @@ impl ClusterBootstrap {
             peers: Some(Arc::new(PeerClient(mesh.clone()))),
         };
 
+        // Create the services for operators.
         let restore_points = Arc::new(RestorePoints {
             bucket: self.bucket.clone(),
             cluster: cluster.clone(),
@@ -247,7 +255,8 @@ impl ClusterBootstrap {
     }
 }
 
-/// Opens the bucket, and then does the steps before the join that need the certificates from it.
+/// Opens the bucket. Then checks the advertised address and requests a restore point: both steps contact other brokers,
+/// and so need the certificates from the bucket.
 async fn open_bucket(
     opener: &BucketOpener<'_>,
     listener: &TcpListener,
@@ -277,8 +286,8 @@ async fn check_address_is_free(listener: &TcpListener, address: &Address, tls: A
     let _disconnect_on_return = disconnect.clone().drop_guard();
     let mesh = PeerMesh::new(address.clone(), tls, disconnect);
 
-    // If the address is correct, the test connection arrives at this broker's own listener. Closing it there makes the test
-    // fail at once, and not only after its timeout.
+    // If the address is correct, the test connection arrives at this broker's own listener. Closing it there makes the
+    // test fail at once, and not only after its timeout.
     let close_connections = async { while listener.accept().await.is_ok() {} };
     let is_taken = tokio::select! {
         reached = mesh.reach(address) => matches!(reached, Ok(()) | Err(PeerError::OtherBucket { .. })),
@@ -320,6 +329,8 @@ pub(super) fn wanted_features(config: &Config, image: &CatalogImage) -> FeatureS
         .collect()
 }
 
+/// Whether this broker wants a feature: because of a setting, because the feature is activated automatically after an
+/// upgrade (`Delayed`), or because a client's request has asked for it.
 fn is_needed(feature: Feature, config: &Config, image: &CatalogImage) -> bool {
     match feature {
         Feature::Journal => allows_journals(config),
@@ -333,6 +344,7 @@ fn is_held(feature: Feature, config: &Config, image: &CatalogImage) -> bool {
     config.hold_features && image.broker_settings.awaits_finalization(feature)
 }
 
+/// Creates the settings and caches that all shards of this broker share.
 fn bucket_environment(
     config: &Config,
     clock: Arc<ClusterClock>,
@@ -363,7 +375,8 @@ fn bucket_store(catalog: Arc<Catalog>) -> Arc<BucketStore> {
     }))
 }
 
-/// Creates the request handlers' view of the cluster, which asks the driver for leases.
+/// Creates the request handlers' view of the cluster. It asks the driver whether a shard has a lease, and waits there
+/// for *late* leases: those that a slow bucket delays until after the previous lease has expired.
 fn membership(handle: DriverHandle) -> Arc<Membership> {
     let late_leases = Arc::new(handle.clone());
     Membership::with_late_leases(Arc::new(move |shard| handle.has_lease(shard)), Some(late_leases))

@@ -26,15 +26,16 @@ use crate::rpc::{BucketCheck, HeldFiles, PeerTls};
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Interval of the log message about failed attempts.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
-/// What `/readyz` shows during the attempts. It omits the store's error, because `/readyz` needs no login. The Ansible
-/// role recognizes its first words.
+/// The text that `/readyz` shows during the attempts. It omits the store's error, because `/readyz` needs no login. The
+/// Ansible role recognizes the text by its first words.
 const REFUSED: &str = "the broker cannot use its bucket, and tries again; its log has the reason. Its journal files may \
     have records that the bucket lacks, so do not reboot or replace its machine or pod";
 
-/// What keeps the start of a broker from going on until an operator acts, for `/readyz` and systemd.
+/// Publishes why the broker's start is blocked until an operator acts, for `/readyz` and systemd. The value is `None`
+/// while the start is not blocked.
 pub type StartObstacle = watch::Sender<Option<&'static str>>;
 
-/// What a broker needs to open its bucket.
+/// Opens the bucket of a starting broker.
 pub(super) struct BucketOpener<'a> {
     /// The bucket of a test. Otherwise each attempt opens `cluster.url`, and so reads the credentials again.
     pub(super) bucket: Option<Bucket>,
@@ -66,7 +67,8 @@ impl BucketOpener<'_> {
         check_start(&bucket, self.config.cluster.create).await.map_err(refused)?;
         let trust = Arc::new(trust::open_in_bucket(&bucket, self.certificate_names, self.clock.clone()).await?);
         if trust.is_first_start() {
-            // A restore into this bucket may have begun since `check_start`. One that begins later finds the new CA there.
+            // A restore into this bucket may have begun since `check_start`. One that begins later finds the new CA
+            // there.
             check_no_restore(&bucket).await.map_err(refused)?;
         }
         self.held_files.check_cluster(trust.cluster_id())?;

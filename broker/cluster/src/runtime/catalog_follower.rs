@@ -18,6 +18,8 @@ use crate::runtime::driver::{DriverHandle, DriverStatus};
 
 /// Pause before the catalog is requested again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A broker that names this as its known version gets the whole catalog.
+const NO_CATALOG_VERSION: u64 = 0;
 
 /// Applies the controller's catalog updates on a broker that is not the controller.
 pub(super) struct CatalogFollower {
@@ -36,7 +38,8 @@ pub(super) fn other_controller(status: &DriverStatus) -> Option<Address> {
     status.controller.as_ref().map(|controller| controller.address.clone())
 }
 
-/// Waits until another broker is the controller, and returns its address. Returns `None` if the status channel is closed.
+/// Waits until another broker is the controller, and returns its address. Returns `None` if the status channel is
+/// closed.
 async fn wait_for_other_controller(status: &mut watch::Receiver<DriverStatus>) -> Option<Address> {
     let current_status = status.wait_for(|status| other_controller(status).is_some()).await.ok()?;
     other_controller(&current_status)
@@ -49,12 +52,10 @@ async fn wait_for_controller_change(mut status: watch::Receiver<DriverStatus>, a
 
 impl CatalogFollower {
     pub(super) async fn run(self, stop: CancellationToken) {
-        let report = self.report_versions();
-        let follow = self.follow();
         tokio::select! {
             () = stop.cancelled() => {}
-            () = report => {}
-            () = follow => {}
+            () = self.report_versions() => {}
+            () = self.follow() => {}
         }
     }
 
@@ -91,8 +92,7 @@ impl CatalogFollower {
 
     /// Applies updates until the stream ends or fails.
     async fn apply_updates(&self, address: &Address) {
-        // Version 0 requests the whole catalog.
-        let known_version = if self.catalog.is_usable() { *self.catalog.watch().borrow() } else { 0 };
+        let known_version = if self.catalog.is_usable() { *self.catalog.watch().borrow() } else { NO_CATALOG_VERSION };
         let mut updates = self.mesh.watch_catalog(address, known_version);
         while let Some(result) = updates.next().await {
             let update = match result {

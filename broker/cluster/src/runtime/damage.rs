@@ -1,10 +1,11 @@
-//! What this broker has noticed of damage in the bucket, and the checks and repairs that it runs for clients.
+//! Reports the damage in the bucket that this broker has noticed, and runs checks and repairs for clients.
 //!
-//! *Noticed* damage is what a broker comes across in its normal work: a shard that cannot be opened and so stays *offline*,
-//! missing or unreadable objects, or a bucket that somebody has *emptied*.
+//! A broker *notices* damage in its normal work: a shard that cannot be opened and so stays *offline*, missing or
+//! unreadable objects, or an *emptied* bucket, from which the cluster's objects were deleted. An emptied bucket raises
+//! an *alarm*, which stops this broker's shards.
 //!
-//! A check or a repair takes longer than a request may, so it runs as a *job*. The client chooses the job's id, and polls
-//! with it until there is a result. A job whose client has stopped polling is *abandoned*, and is removed.
+//! A check or a repair takes longer than a request may, so it runs as a *job*. The client chooses the job's id, and
+//! polls with it until there is a result. A job whose client has stopped polling is *abandoned*, and is removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, join_all, ready};
 use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
-use lockgate_cluster_state::{CATALOG_SHARD, ShardId};
+use lockgate_cluster_state::{CATALOG_SHARD, ShardId, View};
 use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage};
 use lockgate_services::control::{ControlError, RepairAudit};
 use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied, last_restore};
@@ -27,20 +28,20 @@ use super::driver::DriverHandle;
 use crate::damage::{self, bucket_fingerprint};
 use crate::rpc::PeerMesh;
 
-/// A request waits this long for its result. Well below the timeout of clients.
+/// How long one poll of a client waits for the job's result. It is well below the timeout of clients.
 const POLL_TIME: Duration = Duration::from_secs(3);
-/// A check ends, and a result is dropped, when its client has not asked for this time.
+/// A job counts as abandoned when its client has not polled for this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 /// The number of checks and repairs that may run at once. Each holds the write-ahead logs of some shards in memory.
 const MAX_RUNNING_JOBS: usize = 2;
-/// The status waits this long for a broker, which may be dead.
+/// How long the cluster's status waits for the damage report of another broker, which may be dead.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limit for a shard to save its memory to the bucket before a repair.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a broker checks that its bucket was not emptied. Each check is a paid request.
 const WATCH_INTERVAL: Duration = Duration::from_secs(15);
 
-/// These texts are as public as `/readyz`, so they do not name the bucket.
+// The next two texts appear in `/readyz`, which needs no login, so they do not name the bucket.
 const EMPTIED: &str = "the cluster's objects are gone from its bucket; put their earlier versions back, or stop the \
     brokers and run `lockgate backup restore`. `lockgate cluster repair` would leave an empty cluster";
 pub(super) const EMPTY_CATALOG: &str = "the cluster has lost its catalog with all topics, and `cluster.create` is false; stop the \
@@ -72,7 +73,8 @@ impl PolledJob {
 }
 
 impl DamageService {
-    /// Runs the background work: keeps the list of offline shards up to date with the cluster's view, and watches the bucket.
+    /// Runs the background work: keeps the list of offline shards up to date with the cluster's view, and watches the
+    /// bucket.
     pub(super) async fn follow_view(self: Arc<Self>) {
         let mut status = self.handle.status();
         let following = async {
@@ -88,16 +90,26 @@ impl DamageService {
 
     /// Removes the shards that any broker serves again from the list of offline shards.
     fn forget_recovered_shards(&self) {
-        let _still_offline = self.offline_shards();
+        let view = self.handle.view();
+        self.environment.offline.without(|shard| self.is_served(&view, shard));
     }
 
-    /// Notices when the bucket is emptied, which no request of an idle broker would. Never returns.
+    /// Whether any broker serves the shard. A lease on the catalog shows that the controller serves shard 0.
+    fn is_served(&self, view: &View, shard: ShardId) -> bool {
+        if shard == CATALOG_SHARD { self.handle.has_catalog_lease() } else { view.shards.contains_key(&shard) }
+    }
+
+    /// Checks at intervals whether the bucket was emptied, and raises or ends the alarm. An idle broker would not
+    /// notice that otherwise. Never returns.
     async fn watch_bucket(&self) {
-        let offline = &self.environment.offline;
+        let emptied_alarm = &self.environment.offline.is_emptied;
+
         // The bucket of a new cluster is empty until it has a controller.
         _ = self.handle.status().wait_for(|status| status.view.controller_id.is_some()).await;
 
         let interval = WATCH_INTERVAL.min(self.environment.settings.garbage_age);
+
+        // Remember the restore from which this cluster comes, if any, so that a later restore can be recognized.
         let restore_at_start = loop {
             match last_restore(&self.bucket).await {
                 Ok(restore) => break restore,
@@ -108,20 +120,25 @@ impl DamageService {
         loop {
             tokio::time::sleep(interval).await;
 
-            // An error of the bucket says nothing about its objects, and is reported as an outage.
+            // A failed request does not show whether the objects exist. It is reported elsewhere, as an outage.
             let Ok(is_emptied) = is_emptied(&self.bucket).await else { continue };
             if is_emptied {
                 self.raise_emptied_alarm();
                 continue;
             }
+            if !emptied_alarm.load(Ordering::Relaxed) {
+                continue;
+            }
 
-            // The alarm ends only if the cluster's own objects were put back. A repair fills the bucket too, but leaves the
-            // catalog lost, and a restore brings another catalog than the one that this process knows.
-            let are_own_objects_back = offline.is_emptied.load(Ordering::Relaxed)
-                && matches!(has_lost_catalog(&self.bucket).await, Ok(false))
-                && last_restore(&self.bucket).await.is_ok_and(|restore| restore == restore_at_start);
-            if are_own_objects_back {
-                offline.is_emptied.store(false, Ordering::Relaxed);
+            // The bucket has objects again. The alarm ends only if these are the cluster's own objects. That is not so
+            // after a repair, which leaves the catalog lost, nor after a new restore, which brings another catalog.
+            let has_catalog = has_lost_catalog(&self.bucket).await.is_ok_and(|is_lost| !is_lost);
+            if !has_catalog {
+                continue;
+            }
+            let is_same_catalog = last_restore(&self.bucket).await.is_ok_and(|restore| restore == restore_at_start);
+            if is_same_catalog {
+                emptied_alarm.store(false, Ordering::Relaxed);
             }
         }
     }
@@ -144,16 +161,15 @@ impl DamageService {
         if self.environment.offline.is_emptied.load(Ordering::Relaxed) {
             return Some(EMPTIED);
         }
-        self.store.shard(CATALOG_SHARD)?.has_lost_catalog().then_some(EMPTY_CATALOG)
+
+        let catalog_shard = self.store.shard(CATALOG_SHARD)?;
+        if catalog_shard.has_lost_catalog() { Some(EMPTY_CATALOG) } else { None }
     }
 
     /// Forgets the offline shards that a broker serves again, and returns the others with their reasons.
     pub(super) fn offline_shards(&self) -> BTreeMap<ShardId, Arc<str>> {
         let view = self.handle.view();
-        self.environment.offline.without(|shard| match shard {
-            CATALOG_SHARD => self.handle.has_catalog_lease(),
-            _ => view.shards.contains_key(&shard),
-        })
+        self.environment.offline.without(|shard| self.is_served(&view, shard))
     }
 
     /// Lists the damage that this broker has noticed.
@@ -189,22 +205,29 @@ impl DamageService {
         damage
     }
 
-    /// Returns the damage that this broker has noticed. With `saves_memory`, its shards first write what they have in memory
-    /// to new files, in preparation for a repair.
+    /// Returns the damage that this broker has noticed. With `saves_memory`, the broker first writes the in-memory data
+    /// of its shards to new files, to prepare a repair.
     pub(super) async fn answer(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         if saves_memory {
-            // Failures are ignored, because the repair finds whatever was not saved as damage.
+            // Failures are ignored: if data is still missing afterwards, the repair reports it as damage.
             join_all(self.store.shards().iter().map(|shard| timeout(SAVE_TIMEOUT, shard.save_memory()))).await;
         }
         self.noticed()
     }
 
-    /// Calls [`Self::answer`] on all brokers, and combines the answers that arrive in time: one entry for each shard and kind.
+    /// Lists the damage that any broker has noticed.
+    pub(super) async fn noticed_by_all_brokers(&self) -> Vec<NoticedDamage> {
+        self.ask_all(/* saves_memory */ false).await
+    }
+
+    /// Calls [`Self::answer`] on all brokers, and combines the answers that arrive in time: one entry for each shard
+    /// and kind.
     pub(super) async fn ask_all(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         let status = self.handle.status().borrow().clone();
-        let limit = if saves_memory { SAVE_TIMEOUT } else { STATUS_TIMEOUT };
-        let others = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);
-        let requests = others.map(|(_, other)| timeout(limit, self.mesh.describe_damage(&other.address, saves_memory)));
+        let time_limit = if saves_memory { SAVE_TIMEOUT } else { STATUS_TIMEOUT };
+        let other_brokers = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);
+        let requests = other_brokers
+            .map(|(_, broker)| timeout(time_limit, self.mesh.describe_damage(&broker.address, saves_memory)));
         let (mut all_damage, answers) = tokio::join!(self.answer(saves_memory), join_all(requests));
 
         for answer in answers {
@@ -236,11 +259,12 @@ impl DamageService {
         }
     }
 
-    /// Returns the job with this id, and notes that its client still waits. An unknown job is started if there is a task.
+    /// Returns the job with this id, and records the time of the poll. If there is no such job, it starts
+    /// `task_to_start`, or fails if the request was only a poll.
     fn find_or_start(
         self: &Arc<Self>,
         id: u64,
-        task: Option<DamageTask>,
+        task_to_start: Option<DamageTask>,
         audit: RepairAudit,
     ) -> Result<Job, ControlError> {
         let mut jobs = self.jobs.lock();
@@ -250,7 +274,7 @@ impl DamageService {
             return Ok(entry.job.clone());
         }
 
-        let Some(task) = task else {
+        let Some(task) = task_to_start else {
             return Err(failed("outcome unknown: the connection to the broker was lost; run `lockgate cluster check`"));
         };
         if running_jobs >= MAX_RUNNING_JOBS {
@@ -268,16 +292,16 @@ impl DamageService {
         self.jobs.lock()[&id].polled_at.elapsed() >= ABANDONED_AFTER
     }
 
+    /// Spawns the job, and a second task that removes the job when it is abandoned.
     fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> Job {
         let work = tokio::spawn(self.clone().run_job(task, audit));
         tokio::spawn(self.clone().remove_when_abandoned(id, task, work.abort_handle()));
         work.map(|join_result| join_result.map_err(failed)?).boxed().shared()
     }
 
-    /// Has the shards of all brokers write what they have in memory to new files.
+    /// Has all brokers write the in-memory data of their shards to new files.
     async fn save_memory_of_all_shards(&self) {
-        let saves_memory = true;
-        let _noticed_damage = self.ask_all(saves_memory).await;
+        self.ask_all(/* saves_memory */ true).await;
     }
 
     async fn run_job(self: Arc<Self>, task: DamageTask, audit: RepairAudit) -> Result<DamageReport, ControlError> {
@@ -285,11 +309,12 @@ impl DamageService {
             self.save_memory_of_all_shards().await;
         }
 
-        let audit = move |resource: String| {
+        // `damage::run` expects an audit function that is async and can fail.
+        let async_audit = move |resource: String| {
             audit(&resource);
             ready(Ok(())).boxed()
         };
-        damage::run(&self.bucket, task, &audit).await.map_err(failed)
+        damage::run(&self.bucket, task, &async_audit).await.map_err(failed)
     }
 
     /// Aborts and removes a job when its client has stopped polling.

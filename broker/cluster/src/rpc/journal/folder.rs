@@ -1,11 +1,12 @@
 //! The journal folder: a copy of a member's writes that outlives its process.
 //!
 //! A *membership* is one period in which a process keeps the writes of one shard for one owner. Each membership has a
-//! subfolder `<shard>-<incarnation>`, which [`tail_files`] describes. The subfolders of earlier processes are *inherited*:
-//! they are read once, at the start, and are deleted when no new owner can need them.
+//! subfolder `<shard>-<incarnation>`, which [`tail_files`] describes. The subfolders of earlier processes are
+//! *inherited*: they are read once, at the start, and are deleted when no new owner can need them. A *tail* is the kept
+//! writes of one membership. A write is *durable* once the bucket has it, and is then dropped.
 //!
-//! Nothing is synced, so files are valid only until the machine reboots. They therefore record their *origin*: a text that
-//! names the boot, the cluster and the bucket. Files with another origin are discarded.
+//! Nothing is synced, so files are valid only until the machine reboots. They therefore record their *origin*: a text
+//! that names the boot, the cluster and the bucket. Files with another origin are discarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions, TryLockError};
@@ -18,7 +19,7 @@ use lockgate_bucket::Bucket;
 use lockgate_cluster_state::journal::{InheritedTails, Sequence, TailHeader};
 use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
 use lockgate_config::Config;
-use object_store::{ObjectStoreExt, PutMode};
+use object_store::{ObjectMeta, ObjectStoreExt, PutMode};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -26,10 +27,12 @@ use super::tail_files::{self, TailFiles};
 use crate::rpc::wire::JournalMembership;
 use crate::rpc::wire::proto::JournalWrite;
 
-/// The broker's own folder inside the configured one, which may be open to all, as an `emptyDir` is.
+/// The broker's own folder inside the configured folder. It is needed because all users may have access to the
+/// configured one, as with an `emptyDir` volume in Kubernetes.
 pub(super) const PRIVATE_FOLDER: &str = "lockgate-journal";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// An object that is written once. Its modification time tells the bucket from a copy, even if both have the same URL.
+/// An object that is written once. A copy of the object has another modification time, so it distinguishes the bucket
+/// from a copy of the bucket, even if both have the same URL.
 const STAMP: &str = "shards/stamp";
 
 /// Why a broker cannot start with its journal folder.
@@ -57,6 +60,7 @@ struct OwnMembership {
 /// The locked journal folder of this broker.
 pub struct JournalFolder {
     path: PathBuf,
+    /// The open folder, on which this process holds a file lock.
     lock: File,
     /// Names the boot, the cluster and the bucket. Files with another origin are discarded.
     origin: Bytes,
@@ -71,7 +75,7 @@ pub struct JournalFolder {
 }
 
 impl JournalFolder {
-    /// Opens the folder if one is configured, and reads what earlier processes have left.
+    /// Opens the folder, and reads the inherited files. Returns `None` if no folder is configured.
     pub async fn open(config: &Config, cluster_id: &str, bucket: &Bucket) -> Result<Option<Self>, JournalFolderError> {
         let Some(parent) = configured_folder(config) else { return Ok(None) };
         let origin = origin_of_boot()? + &origin_of_cluster(cluster_id) + &bucket_identity(bucket).await?;
@@ -109,7 +113,7 @@ impl JournalFolder {
 
     /// Creates the files of a new membership. They replace those of this process's previous membership in the shard.
     pub(super) fn join(&mut self, membership: JournalMembership) -> io::Result<()> {
-        let JournalMembership { member, shard, epoch, joined } = membership;
+        let JournalMembership { member, shard, epoch, joined: joining_write } = membership;
         if self.own.get(&shard).is_some_and(|own| own.membership == membership) {
             return Ok(());
         }
@@ -118,14 +122,15 @@ impl JournalFolder {
         let folder = self.folder_of(shard, member);
         delete(&folder);
 
+        // The member keeps only the writes after the one with which it has joined, so its files start empty there.
         let header =
-            TailHeader { shard, epoch, member, durable: joined, start: 0, end: 0, origin: self.origin.clone() };
+            TailHeader { shard, epoch, member, durable: joining_write, start: 0, end: 0, origin: self.origin.clone() };
         let files = TailFiles::create(folder, header).inspect_err(|error| self.fail(membership, error))?;
         self.own.insert(shard, OwnMembership { membership, files: Some(files) });
         Ok(())
     }
 
-    /// Creates and locks the folder again if somebody has deleted or replaced it. Otherwise it does nothing.
+    /// Creates and locks the folder again if it was deleted or replaced while the broker ran. Otherwise does nothing.
     fn create_again(&mut self) -> io::Result<()> {
         let locked_folder = self.lock.metadata()?;
         if let Ok(folder_at_path) = fs::symlink_metadata(&self.path)
@@ -143,8 +148,8 @@ impl JournalFolder {
         Ok(())
     }
 
-    /// Forgets the writes up to `durable`, which the bucket has, and appends `writes`. Returns the sequence number of the last
-    /// write in the files.
+    /// Forgets the writes up to `durable`, which the bucket has, and appends `writes`. Returns the sequence number of
+    /// the last write in the files.
     pub(super) fn keep(&mut self, shard: ShardId, durable: Sequence, writes: &[JournalWrite]) -> io::Result<Sequence> {
         let (membership, files) = self.writable_files(shard)?;
 
@@ -164,6 +169,7 @@ impl JournalFolder {
         files.shrink().inspect_err(|error| self.fail(membership, error))
     }
 
+    /// Returns this process's membership in the shard, and its files. Fails after an earlier error in these files.
     fn writable_files(&mut self, shard: ShardId) -> io::Result<(JournalMembership, &mut TailFiles)> {
         match self.own.get_mut(&shard) {
             Some(OwnMembership { membership, files: Some(files) }) => Ok((*membership, files)),
@@ -171,23 +177,25 @@ impl JournalFolder {
         }
     }
 
-    /// Deletes the files that were kept for owners before `epoch`. Call it when the owner with that epoch serves the shard.
+    /// Deletes the files that were kept for owners before `epoch`. Call it when the owner with that epoch serves the
+    /// shard.
     pub(super) fn forget_before(&mut self, shard: ShardId, epoch: Epoch) {
         self.unrecovered.remove(&shard);
 
-        let mut members = self.inherited.forget_before(shard, epoch);
+        let mut obsolete_members = self.inherited.forget_before(shard, epoch);
         if let Some(own) = self.own.get(&shard)
             && own.membership.epoch < epoch
         {
-            members.push(own.membership.member);
+            obsolete_members.push(own.membership.member);
             self.own.remove(&shard);
         }
-        for member in members {
+        for member in obsolete_members {
             delete(&self.folder_of(shard, member));
         }
     }
 
-    /// Stops writing a membership after an error. The files stay, because they have what this member has acknowledged.
+    /// Logs and counts an error, and stops writing the membership's files. The files are not deleted, because they have
+    /// the writes that this member has acknowledged.
     fn fail(&mut self, membership: JournalMembership, error: &io::Error) {
         tracing::warn!(shard = membership.shard, folder = %self.path.display(), %error, "journal folder failed");
         self.failures += 1;
@@ -199,7 +207,8 @@ impl JournalFolder {
     }
 }
 
-/// Returns the setting `journal_folder`. An empty path counts as unset, so that users can override a service unit's value.
+/// Returns the setting `journal_folder`. An empty path counts as unset, so that users can override a service unit's
+/// value.
 pub(super) fn configured_folder(config: &Config) -> Option<&Path> {
     config.journal_folder.as_deref().filter(|path| !path.as_os_str().is_empty())
 }
@@ -245,15 +254,23 @@ fn delete(folder: &Path) {
 async fn bucket_identity(bucket: &Bucket) -> object_store::Result<String> {
     let path = bucket.path(STAMP);
     let stamp = match bucket.store.head(&path).await {
-        Err(object_store::Error::NotFound { .. }) => {
-            // Another broker may create it first, so a failure counts only if the object cannot be read afterwards.
-            let put_result =
-                bucket.store.put_opts(&path, Uuid::new_v4().to_string().into(), PutMode::Create.into()).await;
-            bucket.store.head(&path).await.map_err(|head_error| put_result.err().unwrap_or(head_error))?
-        }
+        Err(object_store::Error::NotFound { .. }) => create_stamp(bucket, &path).await?,
         head_result => head_result?,
     };
 
     let written_ms = stamp.last_modified.timestamp_millis();
     Ok(format!("{} {written_ms} {}", bucket.object_url(STAMP), stamp.e_tag.unwrap_or_default()))
+}
+
+/// Creates the object [`STAMP`] at `path`, and returns its metadata.
+async fn create_stamp(bucket: &Bucket, path: &object_store::path::Path) -> object_store::Result<ObjectMeta> {
+    let content = Uuid::new_v4().to_string();
+    let put_result = bucket.store.put_opts(path, content.into(), PutMode::Create.into()).await;
+
+    // Another broker may have created the object first, so a failed write matters only if the object cannot be read.
+    let head_result = bucket.store.head(path).await;
+    if head_result.is_err() {
+        put_result?;
+    }
+    head_result
 }

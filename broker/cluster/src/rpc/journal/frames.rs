@@ -1,9 +1,10 @@
 //! The transport of journals from one broker to another: length-prefixed Protobuf messages (*frames*) on a TLS
 //! connection of their own.
 //!
-//! The owner of a shard sends its writes, and the journal member answers with the sequence number up to which it *holds*
-//! them. The connection carries one numbered *stream* for each membership, that is, for each shard whose writes the member
-//! keeps. A single task at each end serves all streams, whereas with gRPC each write would pass through six tasks.
+//! The owner of a shard sends its writes, and the journal member answers with the sequence number up to which it
+//! *holds* them. The connection carries one numbered *stream* for each membership, that is, for each shard whose writes
+//! the member keeps. A single task at each end serves all streams, whereas with gRPC each write would pass through six
+//! tasks.
 //!
 //! | frame of the owner | answer of the member |
 //! | --- | --- |
@@ -14,8 +15,8 @@
 //!
 //! The member also sends `ended`, with the reason, when it refuses a request or its journal folder fails.
 //!
-//! A member announces in its first frame that it can unpack writes. From then on, the owner sends them in the form of
-//! [`pack_write`] where it can.
+//! A *packed* write is a write in the shorter encoding of [`pack_write`]. A member announces in its first frame that it
+//! can unpack writes. From then on, the owner packs the writes of each request where it can.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,7 +43,7 @@ use super::{CLOSED, JournalKeeper, OwnerStream, SHRINK_INTERVAL};
 use crate::rpc::wire::proto::{KeepWritesRequest, MemberFrame, OwnerFrame};
 use crate::rpc::{PING_INTERVAL, PING_TIMEOUT};
 
-/// The least room for one read: the content of a full TLS record.
+/// The free space that the buffer has at least before a read. It is enough for the content of a full TLS record.
 const MIN_READ_BYTES: usize = 16 << 10;
 
 /// A membership that the owner adds to its connection.
@@ -91,7 +92,7 @@ async fn send_requests(
     // An empty frame is a ping.
     let pings = stream::repeat(()).then(|()| sleep_about(PING_INTERVAL)).map(|()| OwnerFrame::default());
     let mut frames = SelectAll::from_iter([pings.boxed()]);
-    let mut id = 0;
+    let mut last_stream_id = 0;
     let mut output = Vec::new();
 
     loop {
@@ -99,12 +100,9 @@ async fn send_requests(
             biased;
             new_stream = new_streams.recv() => {
                 let Some(NewStream { requests, listener }) = new_stream else { return Ok(()) };
-                id += 1;
-                listeners.lock().insert(id, listener);
-
-                // A frame without a request ends the stream.
-                let requests = requests.map(Some).chain(stream::iter([None]));
-                frames.push(requests.map(move |request| owner_frame(id, request, member_unpacks)).boxed());
+                last_stream_id += 1;
+                listeners.lock().insert(last_stream_id, listener);
+                frames.push(frames_of_stream(last_stream_id, requests, member_unpacks));
             }
             Some(first) = frames.next() => {
                 put_frame(&mut output, &first);
@@ -120,6 +118,18 @@ async fn send_requests(
     }
 }
 
+/// Returns one frame for each request, followed by a frame without a request, which ends the stream.
+fn frames_of_stream<'a>(
+    id: u64,
+    requests: BoxStream<'static, KeepWritesRequest>,
+    member_unpacks: &'a AtomicBool,
+) -> BoxStream<'a, OwnerFrame> {
+    let request_frames = requests.map(move |request| owner_frame(id, Some(request), member_unpacks));
+    let end_frame = OwnerFrame { id, request: None, is_packed: false };
+    request_frames.chain(stream::iter([end_frame])).boxed()
+}
+
+/// Puts a request into a frame, with packed writes if the member can unpack them.
 fn owner_frame(id: u64, mut request: Option<KeepWritesRequest>, member_unpacks: &AtomicBool) -> OwnerFrame {
     let mut is_packed = false;
     if member_unpacks.load(Ordering::Relaxed)
@@ -196,16 +206,12 @@ pub(in crate::rpc) async fn run_member(
         };
         in_time(timer.as_mut(), exchange).await?;
 
-        while let Some(OwnerFrame { id, mut request, is_packed }) = input.next()? {
-            if is_packed && let Some(request) = &mut request {
-                unpack(request)?;
-            }
-            if let Err(refusal) = member.answer(id, request) {
-                member.end(id, &refusal);
-            }
+        while let Some(frame) = input.next::<OwnerFrame>()? {
+            member.handle_frame(frame)?;
         }
 
-        // Pings also run this loop, so the owner of an idle shard learns of a failed journal folder too.
+        // Shrinking also detects a failed journal folder. Pings wake this loop too, so even the owner of an idle shard
+        // learns of the failure.
         if last_shrink.elapsed() >= SHRINK_INTERVAL {
             last_shrink = Instant::now();
             member.shrink();
@@ -216,15 +222,33 @@ pub(in crate::rpc) async fn run_member(
 /// The member's end of a connection.
 struct Member {
     keeper: Arc<JournalKeeper>,
+    /// The open streams, by their ids.
     streams: BTreeMap<u64, OwnerStream>,
     /// The encoded frames that are not sent yet.
     output: Vec<u8>,
 }
 
 impl Member {
-    /// Handles one frame of the owner. After an error, the caller ends the stream. A frame without a request is such an error.
-    fn answer(&mut self, id: u64, request: Option<KeepWritesRequest>) -> Result<(), Status> {
-        let request = request.ok_or_else(|| Status::cancelled(CLOSED))?;
+    /// Handles one frame of the owner. A refused request ends only its stream, while an error ends the connection.
+    fn handle_frame(&mut self, frame: OwnerFrame) -> io::Result<()> {
+        let OwnerFrame { id, request, is_packed } = frame;
+        let Some(mut request) = request else {
+            // The frame is the end of a stream or a ping. Both are answered with `ended`.
+            self.end(id, &Status::cancelled(CLOSED));
+            return Ok(());
+        };
+
+        if is_packed {
+            unpack(&mut request)?;
+        }
+        if let Err(refusal) = self.answer(id, request) {
+            self.end(id, &refusal);
+        }
+        Ok(())
+    }
+
+    /// Keeps and acknowledges the request's writes. If the stream `id` is not open yet, the request opens it instead.
+    fn answer(&mut self, id: u64, request: KeepWritesRequest) -> Result<(), Status> {
         if let Some(stream) = self.streams.get(&id) {
             let held = self.keeper.keep(&stream.membership, request)?;
             put_frame(&mut self.output, &MemberFrame { id, held, ..MemberFrame::default() });
@@ -237,13 +261,13 @@ impl Member {
 
     /// Frees space in the journal folder, and ends the streams whose files have failed.
     fn shrink(&mut self) {
-        let mut failed = Vec::new();
+        let mut failed_streams = Vec::new();
         for (id, stream) in &self.streams {
             if let Err(refusal) = stream.shrink() {
-                failed.push((*id, refusal));
+                failed_streams.push((*id, refusal));
             }
         }
-        for (id, refusal) in failed {
+        for (id, refusal) in failed_streams {
             self.end(id, &refusal);
         }
     }
@@ -258,6 +282,7 @@ impl Member {
     }
 }
 
+/// Collects the bytes from a socket, and splits them into frames.
 struct FrameReader {
     buffer: BytesMut,
     codec: LengthDelimitedCodec,
@@ -269,6 +294,7 @@ impl FrameReader {
         Self { buffer: BytesMut::new(), codec }
     }
 
+    /// Waits for more bytes, and appends them to the buffer. Fails if the other end has closed the connection.
     async fn read(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
         self.buffer.reserve(MIN_READ_BYTES);
         match socket.read_buf(&mut self.buffer).await? {
@@ -303,7 +329,7 @@ async fn in_time(mut timer: Pin<&mut Sleep>, step: impl Future<Output = io::Resu
     timer.as_mut().reset(Instant::now() + PING_INTERVAL + PING_TIMEOUT);
     tokio::select! {
         biased;
-        done = step => done,
+        result = step => result,
         () = timer => Err(io::ErrorKind::TimedOut.into()),
     }
 }

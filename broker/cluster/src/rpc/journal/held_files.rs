@@ -3,8 +3,9 @@
 //! The new owner of a shard needs the writes that a journal member has kept. If the member's broker is restarting, the
 //! owner sends it a *question* over plain TCP: do you have the files of this shard and this incarnation?
 //!
-//! Without the bucket, the restarted broker has no certificate, so neither side is authenticated. A "yes" therefore only
-//! makes the owner go on waiting for the member, until an operator ends the wait. No write is sent, and no file is changed.
+//! Without the bucket, the restarted broker has no certificate, so neither side is authenticated. A "yes" therefore
+//! only makes the owner go on waiting for the member, until an operator ends the wait. No write is sent, and no file is
+//! changed.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -43,14 +44,15 @@ pub struct HeldFiles {
 }
 
 impl HeldFiles {
-    /// Reads the headers in the journal folder. What cannot be read is reported later, when the folder is opened.
+    /// Reads the headers in the journal folder. Unreadable files are skipped: opening the folder reports them later.
     pub fn find(config: &Config) -> Self {
         let Some(parent) = configured_folder(config) else { return Self::default() };
         let Ok(boot) = origin_of_boot() else { return Self::default() };
         Self::find_in(parent, &boot)
     }
 
-    /// Reads the headers below `parent`, and skips those whose origin does not begin with `boot`, the name of the current boot.
+    /// Reads the headers below `parent`, and skips those whose origin does not begin with `boot`, the name of the
+    /// current boot.
     pub(super) fn find_in(parent: &Path, boot: &str) -> Self {
         let mut files = Self { folder: parent.join(PRIVATE_FOLDER), ..Self::default() };
         let Ok(entries) = fs::read_dir(&files.folder) else { return files };
@@ -68,7 +70,8 @@ impl HeldFiles {
         files
     }
 
-    /// Fails if opening the folder for this cluster would discard the writes of another one, as after a typo in the URL.
+    /// Fails if the folder has unflushed writes of another cluster, as after a typo in `cluster.url`. Opening the
+    /// folder for this cluster would discard them.
     pub fn check_cluster(&self, cluster_id: &str) -> anyhow::Result<()> {
         let own_cluster = origin_of_cluster(cluster_id);
         anyhow::ensure!(

@@ -6,7 +6,8 @@
 //! 1. The owner opens a stream, whose first request starts the membership.
 //! 2. Each further request has new writes, and says up to which write the bucket has them (`durable`). The member drops
 //!    the durable writes and keeps the new ones, in memory and in the optional journal folder.
-//! 3. If the owner fails, the next owner reads the tail. That *seals* it: the member refuses earlier owners from then on.
+//! 3. If the owner fails, the next owner reads the tail. That *seals* it: the member refuses earlier owners from then
+//!    on.
 //! 4. The tail is forgotten when the cluster's view shows a later owner.
 
 mod folder;
@@ -50,7 +51,9 @@ const CLOSED: &str = "it has closed the journal";
 
 /// The writes that this broker keeps as a journal member, for the owners of other shards.
 pub struct JournalKeeper {
+    /// This process.
     own: Incarnation,
+    /// The tail of each shard, in memory.
     tails: Mutex<JournalTails<Bytes>>,
     /// The journal folder, if one is configured. Its lock is taken after that of `tails`.
     folder: Option<Mutex<JournalFolder>>,
@@ -76,24 +79,26 @@ impl NewestMembership {
     }
 }
 
-/// The stream of writes from an owner. Its end is noted when it is dropped.
+/// The stream of writes from an owner. Dropping it records the time in [`NewestMembership::ended`].
 struct OwnerStream {
     keeper: Arc<JournalKeeper>,
     membership: JournalMembership,
 }
 
 impl OwnerStream {
-    /// Waits for the next request. Meanwhile it frees space in the journal folder, and fails if the folder does, so that the
-    /// owner of an idle shard learns of that too.
+    /// Waits for the next request, and returns `None` at the end of the stream.
+    ///
+    /// While it waits, it calls [`Self::shrink`] at each tick, and fails if the journal folder has failed. That way,
+    /// even the owner of an idle shard learns of the failure.
     async fn next_request(
         &self,
         requests: &mut Streaming<proto::KeepWritesRequest>,
-        shrinks: &mut Interval,
+        shrink_ticks: &mut Interval,
     ) -> Result<Option<proto::KeepWritesRequest>, Status> {
         loop {
             tokio::select! {
                 request = requests.message() => return request,
-                _ = shrinks.tick(), if self.keeper.has_folder() => self.shrink()?,
+                _ = shrink_ticks.tick(), if self.keeper.has_folder() => self.shrink()?,
             }
         }
     }
@@ -117,10 +122,29 @@ impl Drop for OwnerStream {
     }
 }
 
-/// Writes of an owner, and the last write that the bucket has.
+/// An [`OwnerStream`] whose requests arrive over gRPC.
+struct GrpcStream {
+    owner: OwnerStream,
+    requests: Streaming<proto::KeepWritesRequest>,
+    shrink_ticks: Interval,
+}
+
+impl GrpcStream {
+    /// Keeps the writes of the next request, and returns the answer to it. Returns `None` at the end of the stream.
+    async fn answer_next(&mut self) -> Result<Option<proto::KeepWritesResponse>, Status> {
+        let Self { owner, requests, shrink_ticks } = self;
+        let Some(request) = owner.next_request(requests, shrink_ticks).await? else { return Ok(None) };
+        let last_kept_write = owner.keeper.keep(&owner.membership, request)?;
+        Ok(Some(proto::KeepWritesResponse { held: last_kept_write }))
+    }
+}
+
+/// The content of one request in an owner's stream.
 #[derive(Clone, Debug)]
 pub struct JournalPart {
+    /// The sequence number of the last write that the bucket has.
     pub durable: Sequence,
+    /// The new writes, each with its sequence number.
     pub writes: Vec<(Sequence, Bytes)>,
 }
 
@@ -187,10 +211,11 @@ impl JournalKeeper {
         self.closed.store(true, Ordering::Release);
     }
 
-    /// Returns the shards of which this broker keeps writes that the bucket may lack. Pass a view only if it is current.
+    /// Returns the shards of which this broker keeps writes that the bucket may lack. Pass a view only if it is
+    /// current.
     ///
-    /// A member is not told that its last writes are flushed if it has lost its connection, or if the owner runs an earlier
-    /// release. Such a membership is removed here after [`OWNER_FLUSH_TIME`].
+    /// A member is not told that its last writes are flushed if it has lost its connection, or if the owner runs an
+    /// earlier release. Such a membership is removed here after [`OWNER_FLUSH_TIME`].
     pub fn needed_by(&self, view: Option<&View>, now: Instant) -> Vec<ShardId> {
         let mut memberships = self.memberships.lock();
         memberships.retain(|_, newest| !newest.is_flushed(view, now));
@@ -201,7 +226,7 @@ impl JournalKeeper {
         shards.into_iter().collect()
     }
 
-    /// Forgets the writes of owners that others have replaced.
+    /// Forgets the writes that were kept for earlier owners than those in the view.
     pub fn forget_replaced_owners(&self, view: &View) {
         let mut tails = self.tails.lock();
         for (shard, current_owner) in &view.shards {
@@ -235,6 +260,7 @@ impl JournalKeeper {
         self.join(JournalMembership::decode(membership).map_err(wire::refusal)?)
     }
 
+    /// Starts a membership, in memory and in the journal folder. Fails if the owner has addressed an earlier process.
     fn join(self: Arc<Self>, membership: JournalMembership) -> Result<OwnerStream, Status> {
         if membership.member != self.own {
             return Err(Status::not_found("the broker was restarted"));
@@ -255,14 +281,17 @@ impl JournalKeeper {
 
     /// Keeps the request's writes, and returns the sequence number of the last kept write.
     fn keep(&self, membership: &JournalMembership, request: proto::KeepWritesRequest) -> Result<Sequence, Status> {
-        let JournalMembership { shard, epoch, joined, .. } = *membership;
+        // Within an epoch, a membership is identified by the sequence number of the write with which the member joined.
+        let JournalMembership { shard, epoch, joined: joining_write, .. } = *membership;
         let mut tails = self.tails.lock();
-        let mut last_sequence = tails.trim(shard, epoch, joined, request.durable).map_err(refusal)?;
+        let mut last_sequence = tails.trim(shard, epoch, joining_write, request.durable).map_err(refusal)?;
 
+        // A broker that is about to stop still drops the durable writes, but keeps no new ones.
         let writes = if self.closed.load(Ordering::Acquire) { &[] } else { &request.writes[..] };
         for proto::JournalWrite { sequence, write } in writes {
-            last_sequence =
-                tails.append(shard, epoch, joined, request.durable, (*sequence, write.clone())).map_err(refusal)?;
+            last_sequence = tails
+                .append(shard, epoch, joining_write, request.durable, (*sequence, write.clone()))
+                .map_err(refusal)?;
         }
 
         // With a journal folder, a write counts as kept only when the files have it too.
@@ -275,14 +304,14 @@ impl JournalKeeper {
         self: Arc<Self>,
         mut requests: Streaming<proto::KeepWritesRequest>,
     ) -> Result<BoxStream<'static, Result<proto::KeepWritesResponse, Status>>, Status> {
-        let owner = self.accept(requests.message().await?.unwrap_or_default())?;
-        let mut shrinks = interval_at(Instant::now() + SHRINK_INTERVAL, SHRINK_INTERVAL);
-        shrinks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let first_request = requests.message().await?.unwrap_or_default();
+        let owner = self.accept(first_request)?;
+        let mut shrink_ticks = interval_at(Instant::now() + SHRINK_INTERVAL, SHRINK_INTERVAL);
+        shrink_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-        let answers = stream::try_unfold((owner, requests, shrinks), |(owner, mut requests, mut shrinks)| async move {
-            let Some(request) = owner.next_request(&mut requests, &mut shrinks).await? else { return Ok(None) };
-            let held = owner.keeper.keep(&owner.membership, request)?;
-            Ok(Some((proto::KeepWritesResponse { held }, (owner, requests, shrinks))))
+        let answers = stream::try_unfold(GrpcStream { owner, requests, shrink_ticks }, |mut grpc_stream| async move {
+            let answer = grpc_stream.answer_next().await?;
+            Ok(answer.map(|answer| (answer, grpc_stream)))
         });
         Ok(answers.boxed())
     }
@@ -298,7 +327,9 @@ impl JournalKeeper {
         let proto::ReadWritesRequest { shard, epoch, owner, after, .. } = request;
         let writes = self.read(member, TailRequest { shard, epoch, owner, after }).map_err(|error| match error {
             TailError::NewerOwner => Status::aborted(error.to_string()),
-            _ => Status::not_found(error.to_string()),
+            TailError::Lost | TailError::Unreachable(_) | TailError::Interrupted(_) => {
+                Status::not_found(error.to_string())
+            }
         })?;
 
         let responses = writes.into_iter().map(|(sequence, write)| {

@@ -1,9 +1,10 @@
 //! The requests of a shard's owner to journal members.
 //!
-//! An owner streams its writes to each member, as [frames](super::frames) or, if the member's release lacks them, over gRPC.
-//! A new owner reads from a member what the previous owner has not flushed.
+//! An owner streams its writes to each member, as [frames](super::frames) or, if the member's release lacks them, over
+//! gRPC. A new owner asks a member for the writes that the previous owner has not flushed to the bucket.
 
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use lockgate_cluster_state::journal::{JournalMember, Sequence};
 use lockgate_common::tasks::essential;
@@ -19,34 +20,40 @@ use crate::rpc::mesh::{PeerMesh, RemoteBroker, failed, late};
 use crate::rpc::tls::JOURNAL_FRAMES;
 use crate::rpc::wire::{JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
 
-/// A connection with the frames of journals. It closes when the last clone is dropped.
+/// Adds streams to the task that runs a connection for journal frames. The connection closes when the last clone of
+/// this sender is dropped.
 pub(in crate::rpc) type JournalLink = mpsc::UnboundedSender<NewStream>;
 
 impl RemoteBroker {
     /// Returns the connection for journals, and opens it if needed. It is `None` if the broker's release has no frames.
     async fn journal_link(&self) -> Result<Option<JournalLink>, PeerError> {
         let mut current = self.journal_frames.lock().await;
-        if current.as_ref().is_none_or(JournalLink::is_closed) {
-            let PeerLink { address, connector, .. } = &self.journals;
-            let PeerSocket { stream, trusted: trust_ended } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
-            let (_, tls_session) = stream.get_ref();
-            if tls_session.alpn_protocol() != Some(JOURNAL_FRAMES) {
-                return Ok(None);
-            }
-
-            let (link, new_streams) = mpsc::unbounded_channel();
-            let while_trusted = trust_ended.run_until_cancelled_owned(run_owner(stream, new_streams));
-            let until_stop = connector.stop.clone().run_until_cancelled_owned(while_trusted);
-            connector.tasks.spawn(essential("journal connection", until_stop));
-            *current = Some(link);
+        if let Some(link) = current.as_ref()
+            && !link.is_closed()
+        {
+            return Ok(Some(link.clone()));
         }
-        Ok(current.clone())
+
+        let PeerLink { address, connector, .. } = &self.journals;
+        let PeerSocket { stream, trusted: trust_ended } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
+        let (_, tls_session) = stream.get_ref();
+        if tls_session.alpn_protocol() != Some(JOURNAL_FRAMES) {
+            return Ok(None);
+        }
+
+        let (link, new_streams) = mpsc::unbounded_channel();
+        let while_trusted = trust_ended.run_until_cancelled_owned(run_owner(stream, new_streams));
+        let until_stop = connector.stop.clone().run_until_cancelled_owned(while_trusted);
+        connector.tasks.spawn(essential("journal connection", until_stop));
+
+        *current = Some(link.clone());
+        Ok(Some(link))
     }
 }
 
 impl PeerMesh {
-    /// Streams writes to a member, and returns the reason why the stream has ended. `on_held` is called with the sequence
-    /// number up to which the member has all writes.
+    /// Streams writes to a member, and returns the reason why the stream has ended. `on_held` is called with the
+    /// sequence number up to which the member has all writes.
     pub async fn keep_writes(
         &self,
         to: &JournalMember,
@@ -64,13 +71,7 @@ impl PeerMesh {
         let requests = stream::iter([first]).chain(rest);
 
         match peer.journal_link().await {
-            Ok(Some(link)) => {
-                let (ended, reason) = oneshot::channel();
-                let listener = Listener { on_held: Box::new(on_held), ended };
-                // If the connection has ended, the listener is dropped here, and the next line reports that.
-                _ = link.send(NewStream { requests: requests.boxed(), listener });
-                reason.await.unwrap_or_else(|_| "the connection was closed".to_owned())
-            }
+            Ok(Some(link)) => keep_with_frames(&link, requests.boxed(), Box::new(on_held)).await,
             // The member's release has no frames.
             Ok(None) => match self.keep_with_grpc(&peer.journals, requests, on_held).await {
                 Ok(()) => CLOSED.to_owned(),
@@ -80,6 +81,7 @@ impl PeerMesh {
         }
     }
 
+    /// Sends the requests as one gRPC stream. Returns `Ok` when the member has ended the stream without an error.
     async fn keep_with_grpc(
         &self,
         link: &PeerLink,
@@ -103,7 +105,7 @@ impl PeerMesh {
         Ok(())
     }
 
-    /// Has a member refuse earlier owners of a shard, and returns the writes that it keeps.
+    /// Returns the writes that a member keeps for a shard. From then on, the member refuses the shard's earlier owners.
     pub async fn read_writes(
         &self,
         from: &JournalMember,
@@ -114,11 +116,11 @@ impl PeerMesh {
         let request = proto::ReadWritesRequest { version: JOURNAL_PROTOCOL, incarnation, shard, epoch, owner, after };
 
         let connection = self.connect(&from.address).await.map_err(|error| match error {
-            // Either another process has taken the member's address, or this broker runs on a copy of the member's bucket.
-            // In both cases, it will never get the writes.
+            // Either another process has taken the member's address, or this broker runs on a copy of the member's
+            // bucket. In both cases, this broker will never get the writes.
             PeerError::OtherBucket { .. } => TailError::Lost,
-            // The member runs, and only its bucket check has failed, as when its credentials have expired. It still has the
-            // writes, so it is not reported as unreachable: an unreachable member counts as lost after some time.
+            // The member runs, and only its bucket check has failed, as when its credentials have expired. It still has
+            // the writes, so it is not reported as unreachable: an unreachable member counts as lost after some time.
             PeerError::Unreachable { running: Some(process), .. } if process == from.incarnation => {
                 TailError::Interrupted(error)
             }
@@ -134,6 +136,20 @@ impl PeerMesh {
             _ => TailError::Interrupted(failed(&from.address, &status)),
         })
     }
+}
+
+/// Sends the requests as a new stream on a connection for frames, and returns the reason why the stream has ended.
+async fn keep_with_frames(
+    link: &JournalLink,
+    requests: BoxStream<'static, proto::KeepWritesRequest>,
+    on_held: Box<dyn Fn(Sequence) + Send>,
+) -> String {
+    let (reason_sender, reason_receiver) = oneshot::channel();
+    let listener = Listener { on_held, ended: reason_sender };
+
+    // If the connection has ended, sending fails and drops `reason_sender`, so `reason_receiver` fails too.
+    _ = link.send(NewStream { requests, listener });
+    reason_receiver.await.unwrap_or_else(|_| "the connection was closed".to_owned())
 }
 
 /// Sends the request, and collects the writes that the member streams back.

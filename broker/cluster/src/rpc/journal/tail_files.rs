@@ -1,10 +1,13 @@
-//! The files in which a journal member keeps the writes of one shard: `header`, and numbered segment files of equal size.
+//! The files in which a journal member keeps the writes of one shard: `header`, and numbered segment files of equal
+//! size.
 //!
-//! The *stream* is all records in a row, one for each write. Segment file `n` has the bytes from `n * SEGMENT_BYTES` on.
-//! The header says which range of the stream, `start..end`, has the writes that the bucket may still lack.
+//! The *stream* is all records in a row, one for each write. Segment file `n` has the bytes from `n * SEGMENT_BYTES`
+//! on. The header says which range of the stream, `start..end`, has the writes that the bucket may still lack. Its
+//! field `durable` is the sequence number of the write just before that range.
 //!
-//! Records are written before the header that covers them, so a process that ends in between leaves valid files. Segment
-//! files that lie wholly before `start` are *spare*: they are reused for new records, or deleted by [`TailFiles::shrink`].
+//! Records are written before the header that covers them, so a process that ends in between leaves valid files.
+//! Segment files that lie wholly before `start` are *spare*: they are reused for new records, or deleted by
+//! [`TailFiles::shrink`].
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -19,12 +22,13 @@ use thiserror::Error;
 use crate::rpc::wire::proto::JournalWrite;
 
 const HEADER: &str = "header";
-/// Size of a segment file (bytes). It is small, because each membership has one that is partly obsolete.
+/// Size of a segment file (bytes). It is small, because the first file of each shard is partly filled with writes that
+/// are no longer needed.
 pub(super) const SEGMENT_BYTES: u64 = 512 << 10;
 /// A quarter of the file system stays free, up to this much (bytes). systemd stops working when `/run` is full.
 const MAX_RESERVE_BYTES: u64 = 64 << 20;
 
-/// Why the files of an earlier process do not count.
+/// Why the files of an earlier process cannot be used.
 #[derive(Debug, Error)]
 pub(super) enum UnusableFiles {
     #[error("a file is missing, too short or unreadable: {0}")]
@@ -35,11 +39,12 @@ pub(super) enum UnusableFiles {
     OtherOrigin(Bytes),
 }
 
-/// Writes a membership. Whenever the process ends, the files have all that [`keep`](Self::keep) has confirmed.
+/// Writes the files of one shard. Even if the process crashes, they have each write that [`keep`](Self::keep) has
+/// confirmed.
 pub(super) struct TailFiles {
     header: TailHeader,
     header_file: File,
-    /// Where each kept record ends in the stream.
+    /// The position in the stream at which each kept record ends, oldest record first.
     ends: VecDeque<u64>,
     stream: BufWriter<Segments>,
 }
@@ -53,14 +58,15 @@ struct Segments {
     current: Option<File>,
     /// The number of the oldest segment file that exists.
     oldest: u64,
-    /// The number of the first segment that the stored header refers to. Earlier files are renamed and overwritten, which
-    /// takes a third of the CPU time of filling a new file.
+    /// The number of the first segment that the stored header refers to. Earlier files are renamed and overwritten,
+    /// which takes a third of the CPU time of filling a new file.
     first_needed: u64,
 }
 
 impl TailFiles {
     pub(super) fn create(folder: PathBuf, header: TailHeader) -> io::Result<Self> {
-        // Without this check, a member with a full folder would count as a copy of the journal until its first write fails.
+        // Without this check, a member with a full folder would count as a copy of the journal until its first write
+        // fails.
         check_space(folder.parent().unwrap_or(&folder))?;
         fs::create_dir(&folder)?;
         let header_file = File::create_new(folder.join(HEADER))?;
@@ -76,22 +82,30 @@ impl TailFiles {
             self.trim(durable)?;
         }
 
-        let previous_last = self.last();
+        let mut has_appended = false;
         for JournalWrite { sequence, write } in writes {
-            if *sequence == self.last() + 1 {
-                let prefix = TailHeader::record_prefix(*sequence, write);
-                self.stream.write_all(&prefix)?;
-                self.stream.write_all(write)?;
-                self.header.end += (prefix.len() + write.len()) as u64;
-                self.ends.push_back(self.header.end);
+            let next_sequence = self.last() + 1;
+            if *sequence == next_sequence {
+                self.append_record(*sequence, write)?;
+                has_appended = true;
             }
         }
 
-        if self.last() > previous_last {
+        if has_appended {
             self.stream.flush()?;
             self.write_header()?;
         }
         Ok(self.last())
+    }
+
+    /// Adds the record of a write to the buffered stream, and to the header in memory.
+    fn append_record(&mut self, sequence: Sequence, write: &[u8]) -> io::Result<()> {
+        let prefix = TailHeader::record_prefix(sequence, write);
+        self.stream.write_all(&prefix)?;
+        self.stream.write_all(write)?;
+        self.header.end += (prefix.len() + write.len()) as u64;
+        self.ends.push_back(self.header.end);
+        Ok(())
     }
 
     /// The sequence number of the last write. The kept records follow the last durable write without a gap.
@@ -106,10 +120,11 @@ impl TailFiles {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the files were deleted"));
         }
 
-        let flushed_records = (durable.min(self.last()) - self.header.durable) as usize;
-        let end_of_flushed = self.ends.drain(..flushed_records).next_back();
-        if let Some(position) = end_of_flushed {
-            self.header.start = position;
+        // The bucket may be ahead of this member. In that case, all kept records are flushed.
+        let last_flushed_write = durable.min(self.last());
+        let flushed_records = (last_flushed_write - self.header.durable) as usize;
+        for record_end in self.ends.drain(..flushed_records) {
+            self.header.start = record_end;
         }
         self.header.durable = durable;
         self.write_header()
@@ -123,8 +138,9 @@ impl TailFiles {
         }
 
         let Segments { folder, oldest, first_needed, .. } = self.stream.get_mut();
-        let first_spare = std::mem::replace(oldest, *first_needed);
-        for number in first_spare..*first_needed {
+        let spare_segments = *oldest..*first_needed;
+        *oldest = *first_needed;
+        for number in spare_segments {
             fs::remove_file(segment(folder, number))?;
         }
         check_space(&folder.join(HEADER))
@@ -140,7 +156,8 @@ impl TailFiles {
         self.write_header()
     }
 
-    /// Stores the header. A segment is free only when the stored header does not need it.
+    /// Stores the header. The segments before its `start` become spare only now, because the previously stored header
+    /// may have referred to them.
     fn write_header(&mut self) -> io::Result<()> {
         self.header_file.write_all_at(&self.header.encode(), 0)?;
         self.stream.get_mut().first_needed = self.header.start / SEGMENT_BYTES;
@@ -164,6 +181,7 @@ impl Segments {
 }
 
 impl Write for Segments {
+    /// Writes as many of the bytes as fit into the segment file at `position`.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let offset = self.position % SEGMENT_BYTES;
         let starts_segment = offset == 0;
@@ -172,8 +190,10 @@ impl Write for Segments {
             _ => self.open_next()?,
         };
 
-        let len = bytes.len().min((SEGMENT_BYTES - offset) as usize);
-        self.current.insert(file).write_all_at(&bytes[..len], offset)?;
+        let room_in_segment = (SEGMENT_BYTES - offset) as usize;
+        let len = bytes.len().min(room_in_segment);
+        let file = self.current.insert(file);
+        file.write_all_at(&bytes[..len], offset)?;
         self.position += len as u64;
         Ok(len)
     }
@@ -186,15 +206,19 @@ impl Write for Segments {
 /// Fails if the path is gone, or if its file system has only the reserve left.
 fn check_space(path: &Path) -> io::Result<()> {
     let space = rustix::fs::statvfs(path)?;
-    let free = space.f_bavail.saturating_mul(space.f_frsize);
-    let size = space.f_blocks.saturating_mul(space.f_frsize);
-    if free < MAX_RESERVE_BYTES.min(size / 4) {
-        let reason = format!("only {} of {} MiB are free; enlarge the file system", free >> 20, size >> 20);
+    let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+    let total_bytes = space.f_blocks.saturating_mul(space.f_frsize);
+    let reserve_bytes = MAX_RESERVE_BYTES.min(total_bytes / 4);
+    if free_bytes < reserve_bytes {
+        let free_mib = free_bytes >> 20;
+        let total_mib = total_bytes >> 20;
+        let reason = format!("only {free_mib} of {total_mib} MiB are free; enlarge the file system");
         return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
     }
     Ok(())
 }
 
+/// The path of a segment file.
 fn segment(folder: &Path, number: u64) -> PathBuf {
     folder.join(number.to_string())
 }
@@ -203,7 +227,8 @@ pub(super) fn read_header(folder: &Path) -> Result<TailHeader, UnusableFiles> {
     TailHeader::decode(fs::read(folder.join(HEADER))?.into()).ok_or(UnusableFiles::Damaged)
 }
 
-/// Reads the membership of an earlier process, completely or not at all.
+/// Reads the header and the writes that an earlier process has left in `folder`. Fails unless all of them are intact,
+/// and the header has this `origin`, which names the boot, the cluster and the bucket.
 pub(super) fn read(folder: &Path, origin: &[u8]) -> Result<(TailHeader, InheritedTail<Bytes>), UnusableFiles> {
     let header = read_header(folder)?;
     if header.origin != origin {

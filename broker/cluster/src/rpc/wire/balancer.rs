@@ -38,6 +38,7 @@ fn decode_traffic(traffic: proto::PartitionTraffic) -> Result<(PartitionId, Part
     Ok((id, PartitionTraffic { writes, bytes_in, bytes_out }))
 }
 
+/// The response to a rebalance. Its body is the plan if the error code is 0, and otherwise the reason for the error.
 impl WireFormat for Result<Bytes, ControlError> {
     type Proto = proto::RebalanceResponse;
 

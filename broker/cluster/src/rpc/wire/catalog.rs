@@ -1,4 +1,8 @@
-//! Encoding of catalog updates, which are sent in parts, and of proposals.
+//! Encoding of proposals and updates of the catalog.
+//!
+//! A *proposal* is a change that a broker asks the controller to commit. An *update* brings a broker's catalog from a
+//! *base* version to a newer one. It can be as large as the whole catalog, so [`UpdateParts`] splits it into *parts*,
+//! which [`UpdateAssembler`] joins again.
 
 use std::iter::Peekable;
 use std::vec;
@@ -88,6 +92,7 @@ impl Iterator for UpdateParts {
 
         let mut records = Vec::new();
         let mut free_bytes = limits::PEER_PART_BYTES;
+        // The first record is taken even if it exceeds the limit, because records are never split.
         while let Some(record) = self.records.next_if(|record| records.is_empty() || cost(record) <= free_bytes) {
             free_bytes = free_bytes.saturating_sub(cost(&record));
             records.push(record);
@@ -127,7 +132,7 @@ impl UpdateAssembler {
         self.begun.is_some()
     }
 
-    /// Returns the update if this is its last part.
+    /// Adds the next part. Returns the whole update if this was its last part.
     pub(in crate::rpc) fn add(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, tonic::Status> {
         super::check_version(part.version)?;
         self.joined(part).map_err(refusal)
@@ -137,7 +142,7 @@ impl UpdateAssembler {
     fn joined(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, MalformedMessage> {
         let base = part.base;
         let version = part.catalog_version;
-        let PartialUpdate { mut update, mut bytes } = match self.begun.take() {
+        let PartialUpdate { mut update, bytes: earlier_bytes } = match self.begun.take() {
             Some(partial_update) => partial_update,
             None => PartialUpdate { update: CatalogUpdate { base, version, records: Vec::new() }, bytes: 0 },
         };
@@ -148,7 +153,9 @@ impl UpdateAssembler {
         if base.is_some_and(|base| base >= version) {
             return Err(MalformedMessage::new("base", "must be lower than catalog_version"));
         }
-        bytes += part.records.iter().map(cost).sum::<usize>();
+
+        let part_bytes: usize = part.records.iter().map(cost).sum();
+        let bytes = earlier_bytes + part_bytes;
         if bytes > limits::PEER_UPDATE_BYTES {
             return Err(MalformedMessage::new("records", "exceed the size limit"));
         }

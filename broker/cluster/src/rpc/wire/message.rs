@@ -1,4 +1,7 @@
-//! Encoding of [`Message`].
+//! Encoding of [`Message`]: the heartbeats, answers and election messages of the cluster's state machine.
+//!
+//! Each type is converted field by field. The text passed to a helper such as `name` or `present` names the field in
+//! the error.
 
 use lockgate_cluster_state::{
     Action, Address, Answer, BrokerFeatures, Claim, ControllerRef, FeatureSet, Heartbeat, Identity, ListenerAddress,
@@ -105,15 +108,18 @@ impl WireFormat for BrokerFeatures {
     }
 
     fn decode(proto: proto::Versions) -> Result<Self, MalformedMessage> {
-        let protocol = highest_version("versions.protocol", proto.protocol)?;
-        let catalog = highest_version("versions.catalog", proto.catalog)?;
+        let highest = ActiveVersions {
+            protocol: highest_version("versions.protocol", proto.protocol)?,
+            catalog: highest_version("versions.catalog", proto.catalog)?,
+        };
+
         // A wanted version of 0 stands for the highest supported one.
         let wanted = ActiveVersions {
-            protocol: if proto.wanted_protocol == 0 { protocol } else { proto.wanted_protocol },
-            catalog: if proto.wanted_catalog == 0 { catalog } else { proto.wanted_catalog },
+            protocol: if proto.wanted_protocol == 0 { highest.protocol } else { proto.wanted_protocol },
+            catalog: if proto.wanted_catalog == 0 { highest.catalog } else { proto.wanted_catalog },
         };
         Ok(Self {
-            supported: FeatureSet::from_parts(ActiveVersions { protocol, catalog }, proto.supported_flags),
+            supported: FeatureSet::from_parts(highest, proto.supported_flags),
             wanted: FeatureSet::from_parts(wanted, proto.wanted_flags),
         })
     }
@@ -165,7 +171,7 @@ impl WireFormat for Identity {
     }
 }
 
-/// Encodes the address of a broker's metrics. An empty text stands for `None`: other machines cannot read them.
+/// Encodes the address at which other machines read a broker's metrics. If there is none, the text is empty.
 pub(super) fn encode_metrics(metrics: &Option<Address>) -> String {
     metrics.as_deref().unwrap_or_default().to_owned()
 }

@@ -46,8 +46,9 @@ pub(super) mod proto {
     tonic::include_proto!("lockgate.cluster.v1");
 }
 
-/// The protocol version that requests name. There will be no new versions: brokers ignore unknown fields, and a request
-/// that all of them have to understand waits for its [`Feature`](lockgate_cluster_state::Feature).
+/// The protocol version that requests name. It will not be raised again: brokers ignore unknown fields, and a new
+/// request that all brokers have to understand is sent only once its [`Feature`](lockgate_cluster_state::Feature) is
+/// active.
 pub(super) const PROTOCOL: u32 = 1;
 
 /// The version that the journal's requests name. Brokers without a journal refuse it.
@@ -74,7 +75,7 @@ pub(super) trait WireFormat: Sized {
     fn decode(proto: Self::Proto) -> Result<Self, MalformedMessage>;
 }
 
-/// Encodes a message, or returns `None` if it is larger than the receiver's limit.
+/// Encodes a message of the state machine as a `Tell` request. Returns `None` if it exceeds the receiver's size limit.
 pub(super) fn encode_tell(from: &Address, message: &Message) -> Option<proto::TellRequest> {
     let body = message.encode().encode_to_vec();
     if body.len() > limits::PEER_STATUS_BYTES {
@@ -126,7 +127,7 @@ fn text(field: &'static str, value: String, limit: usize) -> Result<Arc<str>, Ma
     Ok(value.into())
 }
 
-/// Checks a topic's name or a transactional id.
+/// Checks a topic's name, a group id or a transactional id. It must not be empty.
 fn name_of(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage> {
     if value.is_empty() {
         return Err(MalformedMessage::new(field, "is empty"));
@@ -141,15 +142,16 @@ fn name(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage
 
 /// Checks an address of the form `host:port`.
 pub(super) fn address(field: &'static str, value: String) -> Result<Address, MalformedMessage> {
-    let usable = value.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty()
-            && host.bytes().all(|byte| byte.is_ascii_graphic())
-            && port.parse().is_ok_and(|port: u16| port > 0)
-    });
-    if !usable {
+    if !is_host_and_port(&value) {
         return Err(MalformedMessage::new(field, "is not a valid address (host:port)"));
     }
     text(field, value, limits::PEER_ADDRESS_BYTES)
+}
+
+fn is_host_and_port(address: &str) -> bool {
+    let Some((host, port)) = address.rsplit_once(':') else { return false };
+    let is_valid_host = !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic());
+    is_valid_host && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
 fn uuid(field: &'static str, value: &Bytes) -> Result<Uuid, MalformedMessage> {

@@ -57,6 +57,7 @@ impl WireFormat for StepResults {
     }
 }
 
+/// Encodes the result of one move: an empty text for success, and otherwise the reason for the failure.
 fn encode_result(result: &Result<(), String>) -> String {
     match result {
         Ok(()) => String::new(),

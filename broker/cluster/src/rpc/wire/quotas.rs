@@ -1,7 +1,7 @@
 //! Encoding of quota usages and shares, as lists of equal length: these are smaller than repeated messages.
 //!
-//! In the messages, `allowances` has the ids of the quotas, `waits` says whether a client was throttled, and `parts` has
-//! the fractions of the quotas that a broker may use.
+//! In the messages, `allowances` has the ids of the quotas, `waits` says whether a client was throttled, and `parts`
+//! has the fractions of the quotas that a broker may use.
 
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_cluster_state::Incarnation;
@@ -19,6 +19,7 @@ pub(in crate::rpc) fn usages_request(broker: Incarnation, usages: &[QuotaUsage])
     }
 }
 
+/// Decodes the reporting broker, and its usage of each quota.
 pub(in crate::rpc) fn usages(
     request: proto::ShareQuotasRequest,
 ) -> Result<(Incarnation, Vec<QuotaUsage>), MalformedMessage> {
@@ -33,11 +34,8 @@ pub(in crate::rpc) fn usages(
         return Err(MalformedMessage::new("used", "is not a valid fraction of a rate"));
     }
 
-    let usages = allowances
-        .into_iter()
-        .zip(used)
-        .zip(waits)
-        .map(|((quota, used), throttled)| QuotaUsage { quota, used, throttled })
+    let usages = (0..allowances.len())
+        .map(|index| QuotaUsage { quota: allowances[index], used: used[index], throttled: waits[index] })
         .collect();
     Ok((incarnation("broker", &broker)?, usages))
 }

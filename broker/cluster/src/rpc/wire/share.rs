@@ -1,4 +1,7 @@
-//! Encoding of the requests of share groups. Delivery states are sent as they are stored.
+//! Encoding of the requests of share groups.
+//!
+//! A partition's leader *loads* and *writes* a group's delivery state at the group's coordinator, and sends *dead
+//! letters* to the leader of their topic. A *snapshot* of a delivery state is sent in the format in which it is stored.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
@@ -10,6 +13,9 @@ use lockgate_share_groups::state::Snapshot;
 use super::proto::exchange_share_request::{DeadLetters, Load, Loads, Request, Write, Writes};
 use super::proto::exchange_share_response::{Outcome, State, States};
 use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto, uuid, uuid_bytes};
+
+/// Kafka's error code for success.
+const NO_ERROR: i32 = 0;
 
 impl WireFormat for SharePeerRequest {
     type Proto = proto::ExchangeShareRequest;
@@ -100,6 +106,7 @@ impl WireFormat for Result<SharePeerResponse, ResponseError> {
         Self::Proto { outcome: Some(outcome) }
     }
 
+    /// The outer error means a malformed response, and the inner one is the error that the other broker has sent.
     fn decode(response: Self::Proto) -> Result<Self, MalformedMessage> {
         Ok(match present("outcome", response.outcome)? {
             Outcome::Loaded(States { states }) => {
@@ -120,7 +127,7 @@ impl WireFormat for Result<SharePeerResponse, ResponseError> {
 }
 
 fn loaded_state(loaded: &LoadedShareState) -> State {
-    State { error: 0, state_epoch: loaded.state_epoch, snapshot: loaded.snapshot.as_ref().map(encode_snapshot) }
+    State { error: NO_ERROR, state_epoch: loaded.state_epoch, snapshot: loaded.snapshot.as_ref().map(encode_snapshot) }
 }
 
 fn failed_state(error: ResponseError) -> State {
@@ -128,9 +135,10 @@ fn failed_state(error: ResponseError) -> State {
 }
 
 fn check_code(code: i32) -> Result<(), ResponseError> {
-    if code == 0 { Ok(()) } else { Err(error(code)) }
+    if code == NO_ERROR { Ok(()) } else { Err(error(code)) }
 }
 
+/// Decodes one of Kafka's error codes.
 fn error(code: i32) -> ResponseError {
     i16::try_from(code).ok().and_then(ResponseError::try_from_code).unwrap_or(ResponseError::UnknownServerError)
 }

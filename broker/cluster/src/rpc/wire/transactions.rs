@@ -146,7 +146,8 @@ impl From<Result<TransactionPartitions, ResponseError>> for proto::AddOrVerifyRe
     }
 }
 
-/// Decodes the coordinator's response: the partitions that are missing from the transaction, or the coordinator's error.
+/// Decodes the coordinator's response: the partitions that are missing from the transaction, or the coordinator's
+/// error.
 pub(in crate::rpc) fn missing(
     response: proto::AddOrVerifyResponse,
 ) -> Result<Result<TransactionPartitions, ResponseError>, MalformedMessage> {
@@ -175,6 +176,7 @@ fn producer(id: i64, epoch: i32) -> Result<(i64, i16), MalformedMessage> {
     if id < 0 { Err(MalformedMessage::new("producer_id", "is negative")) } else { Ok((id, epoch)) }
 }
 
+/// Checks a partition's index.
 fn index(partition: i32) -> Result<i32, MalformedMessage> {
     if partition < 0 { Err(MalformedMessage::new("partition", "is negative")) } else { Ok(partition) }
 }

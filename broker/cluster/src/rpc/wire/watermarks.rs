@@ -54,12 +54,16 @@ pub(in crate::rpc) fn watermarks_response(
 }
 
 /// Returns the readable offsets of the requested partitions, without those that another broker leads.
+///
+/// The response names no partitions. It has the order of the request, which is sorted by topic, so the caller has to
+/// pass the same sorted list here and to [`watermarks_request`].
 pub(in crate::rpc) fn watermarks(
     sorted_partitions: &[PartitionId],
     response: proto::HighWatermarksResponse,
 ) -> Vec<(PartitionId, Range<Offset>)> {
     let mut readable = Vec::new();
-    for (position, (&partition, high_watermark)) in sorted_partitions.iter().zip(response.offsets).enumerate() {
+    for (position, &partition) in sorted_partitions.iter().enumerate() {
+        let Some(&high_watermark) = response.offsets.get(position) else { break };
         if high_watermark > NOT_LEADER {
             // Brokers of earlier releases send no log start offsets.
             let log_start = response.log_starts.get(position).copied().unwrap_or(0);

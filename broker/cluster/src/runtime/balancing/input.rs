@@ -21,7 +21,7 @@ pub(super) fn partition_id(key: PartitionKey) -> PartitionId {
     PartitionId { topic: Uuid::from_u128(key.topic), index: key.index }
 }
 
-/// Collects what the balancer needs to know about brokers, shards and partitions.
+/// Describes the brokers, shards and partitions for the balancer.
 pub(super) fn cluster(image: &CatalogImage, view: &View, description: &ClusterDescription, now_ms: i64) -> Cluster {
     let brokers = view.brokers.iter().map(|(&id, broker)| Broker {
         id,
@@ -39,14 +39,22 @@ pub(super) fn cluster(image: &CatalogImage, view: &View, description: &ClusterDe
         }
     }
 
-    // The balancer no longer waits for moves that started before this time.
-    let awaited_since_ms = now_ms - MOVE_WAIT.as_millis() as i64;
+    let owners = (1..=image.data_shards).filter_map(|shard| {
+        let shard_view = view.shards.get(&shard)?;
+        Some((shard, shard_view.owner))
+    });
+
+    // The balancer waits for moves in progress. Moves older than `MOVE_WAIT` are left out, so that they cannot block
+    // it.
+    let cutoff_ms = now_ms - MOVE_WAIT.as_millis() as i64;
+    let recent_moves = image.moves.running.values().filter(|partition_move| partition_move.started_ms > cutoff_ms);
+
     Cluster {
         brokers: brokers.collect(),
         shards: image.data_shards,
-        owners: (1..=image.data_shards).filter_map(|shard| Some((shard, view.shards.get(&shard)?.owner))).collect(),
+        owners: owners.collect(),
         partitions,
-        moves_in_progress: image.moves.running.values().filter(|running| running.started_ms > awaited_since_ms).count(),
+        moves_in_progress: recent_moves.count(),
         shards_are_balanced: description.balanced,
         has_several_releases: description.brokers.windows(2).any(|pair| pair[0].release != pair[1].release),
     }
@@ -54,6 +62,7 @@ pub(super) fn cluster(image: &CatalogImage, view: &View, description: &ClusterDe
 
 /// Turns the totals of a report into rates per second.
 pub(super) fn loads(report: &TrafficReport) -> Vec<(PartitionKey, Load)> {
+    // The lower bound prevents a division by zero.
     let seconds = report.elapsed.max(Duration::from_millis(1)).as_secs_f64();
     report
         .partitions
@@ -69,8 +78,10 @@ pub(super) fn loads(report: &TrafficReport) -> Vec<(PartitionKey, Load)> {
         .collect()
 }
 
-/// Counts the partitions of each shard, without those of coordinators, which all shards have.
+/// Counts the partitions of each shard. The partitions of coordinators' topics are left out, since all shards have
+/// some.
 pub(super) fn shard_sizes(image: &CatalogImage) -> BTreeMap<ShardId, u64> {
+    // `shard_loads` has the number of all partitions in each shard.
     let mut sizes: BTreeMap<_, _> =
         image.shard_loads.iter().map(|(shard, count)| (*shard, count.unsigned_abs())).collect();
     for topic in CoordinatorKind::ALL.iter().filter_map(|kind| image.topic(kind.topic().name)) {

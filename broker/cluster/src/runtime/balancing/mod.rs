@@ -1,10 +1,11 @@
 //! Runs the [`Balancer`] on the controller: polls the loads of all brokers, adds shards, and starts moves.
 //!
-//! The balancer works in *rounds*, each of which makes one decision and writes it to the catalog. A round that the timer
-//! starts first polls the *loads*: the traffic of each partition. Other rounds start when the next batch of moves is due.
+//! The balancer works in *rounds*, each of which makes one decision and writes it to the catalog. A round that the
+//! timer starts first polls the *loads*: the traffic of each partition. Other rounds start when the next batch of moves
+//! is due.
 //!
-//! The *command* is `lockgate cluster rebalance`. It makes a plan at once, which the following rounds carry out, even if
-//! automatic balancing is switched off.
+//! The *command* is `lockgate cluster rebalance`. It makes a plan at once, which the following rounds carry out, even
+//! if automatic balancing is switched off.
 
 mod input;
 mod report;
@@ -18,7 +19,7 @@ use futures_util::future::{BoxFuture, join_all};
 use kafka_protocol::ResponseError;
 use lockgate_catalog::moves::{MoveCause, MoveRequest};
 use lockgate_cluster_state::balancer::{Balancer, BalancerTiming, Cluster, Decision, LoadReports, Move};
-use lockgate_cluster_state::{Epoch, Event};
+use lockgate_cluster_state::{Address, BrokerId, Epoch, Event};
 use lockgate_common::clock::Clock;
 use lockgate_common::features::Feature;
 use lockgate_services::cluster::ClusterServices;
@@ -34,7 +35,7 @@ use super::admin::no_controller;
 use super::driver::DriverHandle;
 use crate::rpc::{BalancerHandler, PeerMesh, TrafficReport};
 
-/// The number of times that loads are still polled after a command, if balancing is switched off.
+/// If automatic balancing is switched off, loads are polled only after a command, and this many times.
 const POLLS_AFTER_COMMAND: u32 = 6;
 
 pub(super) struct Balancing {
@@ -51,6 +52,7 @@ pub(super) struct Balancing {
     wake: Notify,
     /// When this broker last reported its own traffic.
     last_report: Mutex<Instant>,
+    /// The figures for the cluster's status and the metrics.
     activity: Mutex<Activity>,
 }
 
@@ -62,11 +64,21 @@ struct State {
     polls_for_command: u32,
 }
 
-impl State {
-    /// Whether the current round has to make a decision, as [`Balancing::begin_round`] has determined.
-    fn has_work(&self) -> bool {
-        self.epoch.is_some()
-    }
+/// Why a round starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RoundTrigger {
+    /// The poll interval has passed.
+    Timer,
+    /// The next batch of moves may start.
+    Wake,
+}
+
+/// Whether the balancer runs in a round.
+#[derive(PartialEq, Eq)]
+enum RoundMode {
+    Active,
+    /// This broker is not the controller, no balancing is wanted, or the cluster cannot move partitions.
+    Paused,
 }
 
 /// The result of one poll of all brokers.
@@ -109,8 +121,8 @@ impl Balancing {
         }
     }
 
-    /// Passes the sizes of shards to the state machine. This runs on all brokers, because any of them may become the
-    /// controller.
+    /// Passes the number of partitions in each shard (the catalog's `shard_loads`) to the cluster's state machine,
+    /// whenever it changes. This runs on all brokers, because any of them may become the controller.
     async fn report_shard_sizes(&self) {
         let mut versions = self.cluster.catalog.watch();
         let mut reported_counts = Arc::default();
@@ -134,44 +146,49 @@ impl Balancing {
         let mut last_poll = Instant::now();
 
         loop {
-            let is_poll_due = tokio::select! {
-                _ = ticks.tick() => true,
-                () = self.wake.notified() => false,
+            let trigger = tokio::select! {
+                _ = ticks.tick() => RoundTrigger::Timer,
+                () = self.wake.notified() => RoundTrigger::Wake,
             };
-            let has_work = self.begin_round(is_poll_due).await.has_work();
-            if !has_work {
+            let mode = self.begin_round(trigger).await;
+            if mode == RoundMode::Paused {
                 continue;
             }
 
-            let mut poll = None;
-            if is_poll_due {
-                let previous_poll = last_poll;
-                last_poll = Instant::now();
-                poll = Some(PolledLoads { elapsed: previous_poll.elapsed(), reports: self.poll().await });
-            }
-            self.decide(poll).await;
+            let new_loads = match trigger {
+                RoundTrigger::Timer => {
+                    let previous_poll = last_poll;
+                    last_poll = Instant::now();
+                    Some(PolledLoads { elapsed: previous_poll.elapsed(), reports: self.poll().await })
+                }
+                RoundTrigger::Wake => None,
+            };
+            self.decide(new_loads).await;
         }
     }
 
-    /// Updates the state for a new round, and returns it. The balancer starts afresh after a pause, and after another broker
-    /// was the controller.
-    async fn begin_round(&self, is_poll_due: bool) -> tokio::sync::MutexGuard<'_, State> {
+    /// Updates the state for a new round, and decides whether the balancer runs in it.
+    async fn begin_round(&self, trigger: RoundTrigger) -> RoundMode {
         let mut state = self.state.lock().await;
-        let is_wanted = self.is_enabled || state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
-        if is_poll_due {
+        let is_command_running = state.polls_for_command > 0 || state.balancer.planned_moves() > 0;
+        let is_balancing_wanted = self.is_enabled || is_command_running;
+        if trigger == RoundTrigger::Timer {
             state.polls_for_command = state.polls_for_command.saturating_sub(1);
         }
 
-        let epoch = match self.controller_epoch() {
-            Some(epoch) if is_wanted && self.cluster.can_move_partitions().is_ok() => Some(epoch),
+        let active_epoch = match self.controller_epoch() {
+            Some(epoch) if is_balancing_wanted && self.cluster.can_move_partitions().is_ok() => Some(epoch),
             _ => None,
         };
-        if state.epoch != epoch {
-            state.epoch = epoch;
+
+        // A pause or a change of the controller makes the measured loads outdated, so the balancer starts afresh.
+        if state.epoch != active_epoch {
+            state.epoch = active_epoch;
             state.balancer = Balancer::new(self.timing);
             self.activity.lock().pause();
         }
-        state
+
+        if active_epoch.is_some() { RoundMode::Active } else { RoundMode::Paused }
     }
 
     /// This broker's epoch as the controller, or `None` if it is not the controller.
@@ -182,33 +199,41 @@ impl Balancing {
     /// Collects the loads of all brokers. A broker that does not answer is left out.
     async fn poll(&self) -> LoadReports {
         let view = self.handle.view();
-        let reports = view.brokers.iter().map(|(&id, broker)| async move {
-            let report = if id == self.cluster.membership.id() {
-                Ok(self.take_traffic())
-            } else {
-                self.mesh.take_traffic(&broker.address).await
-            };
-            let report = report.inspect_err(|error| tracing::debug!(broker = id, %error, "load not received")).ok()?;
-            Some((id, input::loads(&report)))
+        let requests = view.brokers.iter().map(|(&id, broker)| async move {
+            let traffic = self.poll_broker(id, &broker.address).await?;
+            Some((id, input::loads(&traffic)))
         });
 
-        let reports = join_all(reports).await.into_iter().flatten().collect();
+        let reports = join_all(requests).await.into_iter().flatten().collect();
         self.activity.lock().set_loads(&reports);
         reports
     }
 
+    /// Takes the traffic report of one broker, which may be this one. Returns `None` if the broker does not answer.
+    async fn poll_broker(&self, id: BrokerId, address: &Address) -> Option<TrafficReport> {
+        if id == self.cluster.membership.id() {
+            return Some(self.take_traffic());
+        }
+
+        let result = self.mesh.take_traffic(address).await;
+        result.inspect_err(|error| tracing::debug!(broker = id, %error, "load not received")).ok()
+    }
+
     /// Gives the balancer the new loads, if this round has polled any, and carries out its decision.
-    async fn decide(&self, poll: Option<PolledLoads>) {
+    async fn decide(&self, new_loads: Option<PolledLoads>) {
         let is_automatic = self.is_enabled;
         let make_decision = self.with_cluster(move |state, cluster| {
-            if let Some(PolledLoads { elapsed, reports }) = &poll {
+            if let Some(PolledLoads { elapsed, reports }) = &new_loads {
                 state.balancer.record(cluster, *elapsed, reports);
             }
             state.balancer.decide(cluster, is_automatic)
         });
         let Some((state, decision)) = make_decision.await else { return };
 
-        let wait = if let Decision::Wait(wait) = decision { Some(wait) } else { None };
+        let reason_to_wait = match decision {
+            Decision::Wait(reason) => Some(reason),
+            Decision::AddShards(_) | Decision::Move { .. } => None,
+        };
         let result = match decision {
             Decision::Wait(_) => Ok(()),
             Decision::AddShards(count) => self.add_shards(count).await,
@@ -218,22 +243,23 @@ impl Balancing {
             tracing::warn!(%error, "balancing step failed: what stays uneven is planned again");
         }
 
-        // The number of planned moves is lowered only now that the catalog has the started ones. Otherwise the status would
-        // briefly show these neither as planned nor as in progress.
-        self.activity.lock().set_state(wait, state.balancer.planned_moves());
+        // The new number of planned moves is published only now that the catalog has the started moves. Otherwise the
+        // status would briefly show those moves neither as planned nor as in progress.
+        self.activity.lock().set_state(reason_to_wait, state.balancer.planned_moves());
     }
 
-    /// Runs `call` with the current cluster, and returns its result with the state still locked. Returns `None` unless this
-    /// broker is the controller.
+    /// Runs `call` with the current cluster, and returns its result with the state still locked. Returns `None` unless
+    /// this broker is the controller.
     ///
-    /// `call` runs on a blocking thread, because planning for a large cluster would stall the threads that serve clients.
+    /// `call` runs on a blocking thread, because planning for a large cluster would stall the threads that serve
+    /// clients.
     async fn with_cluster<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut State, &Cluster) -> T + Send + 'static,
     ) -> Option<(OwnedMutexGuard<State>, T)> {
         let mut state = self.state.clone().lock_owned().await;
-        let no_partition_counts = Arc::default();
-        let description = self.handle.describe(no_partition_counts).await?;
+        // The balancer takes the partitions from the catalog, so the description needs no partition counts.
+        let description = self.handle.describe(Arc::default()).await?;
         let view = self.handle.view();
         let image = self.cluster.catalog.image();
         let now_ms = self.clock.now_ms();
@@ -254,6 +280,7 @@ impl Balancing {
         Ok(())
     }
 
+    /// Writes moves to the catalog, which starts them. `by_command` says that they come from the command's plan.
     async fn start(&self, moves: &[Move], by_command: bool) -> Result<(), MoveError> {
         let cause = if by_command { MoveCause::Rebalance } else { MoveCause::Balancer };
         let requests: Vec<_> = moves
@@ -266,10 +293,16 @@ impl Balancing {
             })
             .collect();
 
-        // Single moves can be refused: since the plan was made, an operator may have deleted or reassigned their partitions.
+        // Single moves can be refused: since the plan was made, an operator may have deleted or reassigned their
+        // partitions.
         let results = self.cluster.start_moves(&requests, self.clock.now_ms()).await?;
-        let reasons_of_started_moves: Vec<_> =
-            moves.iter().zip(results).filter(|(_, result)| result.is_ok()).map(|(planned, _)| planned.reason).collect();
+        let mut reasons_of_started_moves = Vec::new();
+        for (planned_move, result) in moves.iter().zip(results) {
+            if result.is_ok() {
+                reasons_of_started_moves.push(planned_move.reason);
+            }
+        }
+
         tracing::info!(
             count = reasons_of_started_moves.len(),
             cause = cause.as_str(),
@@ -307,8 +340,7 @@ impl Balancing {
             if plan.shards_to_add > 0 {
                 self.add_shards(plan.shards_to_add).await.map_err(control_error)?;
             }
-            let reason_to_wait = None;
-            self.activity.lock().set_state(reason_to_wait, state.balancer.planned_moves());
+            self.activity.lock().set_state(/* reason_to_wait */ None, state.balancer.planned_moves());
             self.wake.notify_one();
         }
         Ok(report::plan_json(&self.cluster.catalog.image(), &plan, dry_run))

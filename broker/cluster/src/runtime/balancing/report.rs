@@ -1,4 +1,5 @@
-//! Reports which partitions have moved and why: in the cluster's status, in metrics, and to `lockgate cluster rebalance`.
+//! Reports which partitions have moved and why: in the cluster's status, in metrics, and to
+//! `lockgate cluster rebalance`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use bytes::Bytes;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::limits::MOVE_HISTORY;
 use lockgate_catalog::moves::{MoveCause, PartitionMove};
-use lockgate_cluster_state::balancer::{Load, LoadReports, Plan, Reason, Unsettled, Wait};
+use lockgate_cluster_state::balancer::{LoadReports, Plan, Reason, Unsettled, Wait};
 use lockgate_cluster_state::{SLOW_BUCKET_MS, View};
 use lockgate_common::extensions::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan};
 use lockgate_monitoring::metrics::ObservedMoves;
@@ -26,7 +27,8 @@ pub(super) struct Activity {
     loads: Vec<BrokerTraffic>,
     /// The number of moves that the balancer has started, by its reason for them.
     started: BTreeMap<Reason, u64>,
-    /// The number of finished moves, by the name of their [`MoveCause`]. It includes moves that the balancer has not started.
+    /// The number of finished moves, by the name of their [`MoveCause`]. It includes moves that the balancer has not
+    /// started.
     finished: BTreeMap<&'static str, u64>,
     pub(super) added_shards: u64,
 }
@@ -39,23 +41,23 @@ impl Activity {
         self.loads = Vec::new();
     }
 
-    /// Records a decision. `wait` is `None` if the balancer has acted.
-    pub(super) fn set_state(&mut self, wait: Option<Wait>, planned: usize) {
-        self.state = Some(match wait {
-            Some(wait) => wait.to_string(),
+    /// Records the balancer's last decision. `reason_to_wait` is `None` if it has added shards or moved partitions.
+    pub(super) fn set_state(&mut self, reason_to_wait: Option<Wait>, planned_moves: usize) {
+        self.state = Some(match reason_to_wait {
+            Some(reason) => reason.to_string(),
             None => "balancing".to_owned(),
         });
-        self.planned = planned;
+        self.planned = planned_moves;
     }
 
     /// Stores the total traffic of each broker.
     pub(super) fn set_loads(&mut self, reports: &LoadReports) {
-        let loads = reports.iter().map(|(&broker, loads)| {
-            let full_weight = 1.0;
-            let sum = loads.iter().fold(Load::default(), |sum, (_, load)| sum.plus(*load, full_weight));
-            BrokerTraffic { broker, bytes_in: sum.bytes_in as u64, bytes_out: sum.bytes_out as u64 }
+        let totals = reports.iter().map(|(&broker, partition_loads)| {
+            let bytes_in: f64 = partition_loads.iter().map(|(_, load)| load.bytes_in).sum();
+            let bytes_out: f64 = partition_loads.iter().map(|(_, load)| load.bytes_out).sum();
+            BrokerTraffic { broker, bytes_in: bytes_in as u64, bytes_out: bytes_out as u64 }
         });
-        self.loads = loads.collect();
+        self.loads = totals.collect();
     }
 
     pub(super) fn count_started(&mut self, reasons: &[Reason]) {
@@ -77,7 +79,7 @@ impl Balancing {
             activity.state.clone().unwrap_or_else(|| Wait::Unsettled(Unsettled::Measuring).to_string())
         };
         let loads = activity.loads.clone();
-        let planned = activity.planned;
+        let planned_moves = activity.planned;
         drop(activity);
 
         // The catalog is read after the planned moves, so that a move that starts in between is counted twice rather
@@ -89,7 +91,7 @@ impl Balancing {
             bucket_is_slow: self.handle.bucket_ms() >= SLOW_BUCKET_MS,
             loads,
             moves_in_progress: image.moves.running.len() as u64,
-            moves_planned: planned as u64,
+            moves_planned: planned_moves as u64,
             moves: recent_moves(&image, view, self.clock.now_ms()),
         }
     }
@@ -108,13 +110,15 @@ impl Balancing {
         }
     }
 
-    /// Follows the catalog. On the controller, it counts the moves that finish, and wakes the balancer when none is left.
+    /// Follows the catalog. On the controller, it counts the moves that finish, and wakes the balancer when none is
+    /// left.
     pub(super) async fn count_finished_moves(&self) {
         let mut versions = self.cluster.catalog.watch();
         let mut running_moves = self.cluster.catalog.image().moves.running.clone();
         while versions.changed().await.is_ok() {
             let image = self.cluster.catalog.image();
-            let previous_moves = std::mem::replace(&mut running_moves, image.moves.running.clone());
+            let previous_moves = running_moves;
+            running_moves = image.moves.running.clone();
             if previous_moves.is_empty() || self.controller_epoch().is_none() {
                 continue;
             }

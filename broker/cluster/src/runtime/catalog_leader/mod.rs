@@ -22,7 +22,7 @@ use lockgate_trust::ClusterTrust;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::format::switch_format;
+use self::format::{SwitchScope, switch_format};
 use super::damage::EMPTY_CATALOG;
 use super::moves::Mover;
 use super::restore_points::identify_new_catalog;
@@ -34,8 +34,8 @@ const REPUBLISH_INTERVAL: Duration = Duration::from_secs(300);
 const PUBLISH_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Pause before the catalog is opened again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// Limit for the wait until other brokers have a change. It matters only if the controller steps down meanwhile: otherwise
-/// the state machine reports every change as replicated within `catalog_bound_ms`, which is shorter.
+/// Limit for the wait until other brokers have a change. It matters only if the controller steps down meanwhile:
+/// otherwise the state machine reports every change as replicated within `catalog_bound_ms`, which is shorter.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct CatalogLeader {
@@ -68,12 +68,13 @@ impl CatalogLeader {
 
         self.catalog.stop_leading();
         self.logs.release(&[CATALOG_PARTITION]);
-        // Only this opening of the shard is removed, never a later one with the same number.
+        // The broker may have opened shard 0 again in the meantime. That newer instance has to stay in the store.
         if self.store.shard(shard.number()).is_some_and(|current| Arc::ptr_eq(&current, &shard)) {
             self.store.remove(shard.number());
         }
     }
 
+    /// Opens the catalog, with retries, and then runs the controller's background work.
     async fn lead(&self, shard: &Shard, may_create: bool) {
         while let Err(error) = self.open_catalog(shard, may_create).await {
             tracing::warn!(%error, "catalog not opened by the new controller, retrying");
@@ -116,8 +117,7 @@ impl CatalogLeader {
         if self.handle.status().wait_for(|status| status.view.is_active(Feature::DataObjects)).await.is_err() {
             return;
         }
-        let is_feature_active = true;
-        while let Err(error) = switch_format(&self.catalog, shard, is_feature_active).await {
+        while let Err(error) = switch_format(&self.catalog, shard, SwitchScope::AnyCluster).await {
             tracing::warn!(%error, "format not switched, retrying");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -152,32 +152,38 @@ impl CatalogLeader {
     async fn open_catalog(&self, shard: &Shard, may_create: bool) -> anyhow::Result<()> {
         // Only an empty shard gets a new catalog.
         let is_new_catalog = shard.partitions().is_empty();
-        if is_new_catalog && !may_create && shard.check_for_lost_catalog().await? {
-            tracing::error!("catalog not created: {EMPTY_CATALOG}");
-            // No retry would help. The broker keeps the shard, so that `/readyz` shows the reason.
-            return std::future::pending().await;
+        if is_new_catalog && !may_create {
+            // The shard also remembers the result, for `/readyz`.
+            let has_lost_catalog = shard.check_for_lost_catalog().await?;
+            if has_lost_catalog {
+                tracing::error!("catalog not created: {EMPTY_CATALOG}");
+                // No retry would help. The broker keeps the shard, so that `/readyz` shows the reason.
+                return std::future::pending().await;
+            }
         }
 
         self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), is_new_catalog).await?;
         let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));
         let version = self.catalog.lead(log, self.replication.clone()).await?;
 
-        // The state machine has to know the version that earlier controllers have committed, because it grants leases on
-        // the catalog by how far each broker has applied it.
+        // The state machine grants a broker a lease on the catalog depending on how many of the committed changes that
+        // broker has applied. So it has to know the version that earlier controllers have committed.
         self.handle.send_event(Event::CatalogApplied { version });
         self.handle.send_event(Event::CatalogCommitted { version });
         tracing::info!(version, "broker became controller");
 
+        // A new cluster hides the real value of `min.insync.replicas` from clients by default.
         mask_in_new_catalog(&self.catalog).await?;
-        // Brokers accept clients as soon as there are data shards, so the format and the first users come before.
-        let is_feature_active = false;
-        switch_format(&self.catalog, shard, is_feature_active).await?;
+
+        // Data shards are added last, because brokers accept clients as soon as there are some.
+        switch_format(&self.catalog, shard, SwitchScope::NewClusterOnly).await?;
         self.trust.install_users(&self.catalog).await?;
         identify_new_catalog(&self.catalog).await?;
         self.catalog.add_data_shards(self.data_shards).await?;
         Ok(())
     }
 
+    /// The bootstrap addresses to publish: the configured ones, or else those of all registered brokers.
     fn addresses(&self, status: &DriverStatus) -> Vec<String> {
         if !self.bootstrap_servers.is_empty() {
             return self.bootstrap_servers.clone();
@@ -215,7 +221,8 @@ pub(super) struct ReplicationWaiter {
 impl VersionBarrier for ReplicationWaiter {
     fn wait_until_applied(&self, version: u64) -> BoxFuture<'_, ()> {
         async move {
-            // The version has to be applied here before the wait for the other brokers begins.
+            // `CatalogCommitted` starts the wait for the other brokers. Before that, the state machine has to know that
+            // this broker has applied the version.
             self.handle.send_event(Event::CatalogApplied { version });
             self.handle.send_event(Event::CatalogCommitted { version });
 

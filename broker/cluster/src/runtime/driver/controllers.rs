@@ -3,8 +3,8 @@
 //! A broker that wins an election creates the object of its epoch, and the others find the controller by listing them.
 //! [`list`], [`create`] and [`read_clock`] each spawn a task, which sends its result to the state machine as an event.
 //!
-//! *Probes* are the small objects below `probe/` with which brokers test the bucket and read its clock. A new controller
-//! deletes the old ones.
+//! *Probes* are the small objects below `probe/` with which brokers test the bucket and read its clock. A new
+//! controller deletes the old ones.
 
 use std::time::Duration;
 
@@ -62,18 +62,21 @@ pub(super) fn list(bucket: &Bucket, handle: &DriverHandle) {
 
 /// The address of the newest controller, which may be dead.
 pub(crate) async fn last_controller(bucket: &Bucket) -> Option<Address> {
-    let epoch = *epochs(bucket).await.ok()?.first()?;
-    Some(read(bucket, epoch).await.ok()?.address)
+    let epochs = epochs(bucket).await.ok()?;
+    let newest_epoch = *epochs.first()?;
+    let controller = read(bucket, newest_epoch).await.ok()?;
+    Some(controller.address)
 }
 
 /// Epochs of all objects, highest first.
 async fn epochs(bucket: &Bucket) -> Result<Vec<Epoch>, Error> {
-    let names: Vec<_> = bucket.store.list(Some(&bucket.path("controller"))).try_collect().await?;
-    let mut epochs: Vec<Epoch> = names.iter().filter_map(|object| object.location.filename()?.parse().ok()).collect();
+    let objects: Vec<_> = bucket.store.list(Some(&bucket.path("controller"))).try_collect().await?;
+    let mut epochs: Vec<Epoch> = objects.iter().filter_map(|object| object.location.filename()?.parse().ok()).collect();
     epochs.sort_unstable_by(|one, other| other.cmp(one));
     Ok(epochs)
 }
 
+/// Reads the newest objects, highest epoch first.
 async fn newest(bucket: &Bucket) -> Result<Vec<ControllerRef>, Error> {
     let mut epochs = epochs(bucket).await?;
     epochs.truncate(MAX_READ_OBJECTS);
@@ -104,24 +107,21 @@ pub(super) fn create(bucket: &Bucket, handle: &DriverHandle, object: ControllerR
     let handle = handle.clone();
     tokio::spawn(async move {
         let epoch = object.epoch;
-        let event = match timeout(handle.bucket_timeout(), created(&bucket, object)).await {
-            Ok(Ok(object)) => Event::ControllerCreated { object },
+        match timeout(handle.bucket_timeout(), created(&bucket, object)).await {
+            Ok(Ok(object)) => {
+                handle.send_event(Event::ControllerCreated { object });
+                clean_up(&bucket).await;
+            }
             Ok(Err(error)) => {
                 tracing::warn!(%error, "controller object not created");
-                Event::ControllerCreateFailed { epoch }
+                handle.send_event(Event::ControllerCreateFailed { epoch });
             }
-            Err(_) => Event::ControllerCreateFailed { epoch },
-        };
-
-        let object_exists = matches!(event, Event::ControllerCreated { .. });
-        handle.send_event(event);
-        if object_exists {
-            clean_up(&bucket).await;
+            Err(_elapsed) => handle.send_event(Event::ControllerCreateFailed { epoch }),
         }
     });
 }
 
-/// Deletes old controller objects and old probes. What fails is left to the next controller.
+/// Deletes old controller objects and old probes. After a failure, the next controller deletes the remaining ones.
 async fn clean_up(bucket: &Bucket) {
     let controllers_result = delete_old(bucket).await;
     let probes_result = delete_old_probes(bucket, PROBE_RETENTION).await;
@@ -132,6 +132,7 @@ async fn clean_up(bucket: &Bucket) {
     }
 }
 
+/// Deletes all controller objects but the newest [`MAX_STORED_OBJECTS`].
 async fn delete_old(bucket: &Bucket) -> Result<(), Error> {
     for epoch in epochs(bucket).await?.into_iter().skip(MAX_STORED_OBJECTS) {
         bucket.store.delete(&path_of(bucket, epoch)).await?;
@@ -185,8 +186,8 @@ pub(super) fn read_clock(bucket: &Bucket, handle: &DriverHandle, incarnation: In
         };
         handle.send_event(Event::StoreClockRead { wall_ms });
 
-        // A failed deletion is expected, because some stores allow only one change of an object per second. The object is
-        // then overwritten later, or deleted as an old probe.
+        // A failed deletion is expected, because some stores allow only one change of an object per second. The object
+        // is then overwritten later, or deleted as an old probe.
         if wall_ms.is_some()
             && let Err(error) = bucket.store.delete(&path).await
         {

@@ -1,11 +1,13 @@
 //! The driver's interface for the rest of the broker: events go in, and copies of leases and status come out.
+//! The *driver* is the task that runs the cluster's state machine, the [`ClusterNode`].
 //!
-//! A [`Lease`] is the time for which this broker may answer reads of a shard, or rely on its copy of the catalog. It counts
-//! from the moment at which the bucket showed who the owner is.
+//! A [`Lease`] is the time for which this broker may answer reads of a shard, or rely on its copy of the catalog. It
+//! counts from the moment at which the bucket showed who the owner is.
 //!
-//! Usually each lease arrives before the previous one expires. On a slow bucket it arrives afterwards, and may have expired
-//! itself. Such a [`LateLease`] still proves that no other broker served the shard before its end, so it *covers* the
-//! requests that had arrived by then. While a shard's leases are late, a request waits for one that covers it.
+//! Usually each lease arrives before the previous one expires. On a slow bucket it arrives afterwards, and may have
+//! expired itself. Such a [`LateLease`] still proves that no other broker served the shard before its end, so it
+//! *covers* the requests that had arrived by then. While a shard's leases are late, a request waits for one that covers
+//! it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +27,14 @@ use tokio::time::{sleep, timeout};
 use super::DriverInput;
 use super::clocks::MachineClocks;
 
-/// Interval at which a pending lease is checked.
+/// The interval at which [`DriverHandle::wait_for_current_catalog`] looks for a new lease.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// Limit for a short operation on a fast bucket; the state machine repeats it.
+/// Time limit for a short operation on a fast bucket. After a timeout, the state machine repeats the operation.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(5);
-/// Messages from other brokers that wait for the driver. The protocol tolerates lost messages, so more are dropped.
+/// How many messages from other brokers may wait for the driver. Further ones are dropped, which the protocol
+/// tolerates.
 const MAX_PENDING_MESSAGES: usize = 1_024;
-/// The key of the catalog among the late leases. It is the same in all epochs.
+/// The key of the catalog's lease among the late leases. That lease belongs to no writer epoch, so the key uses 0.
 const CATALOG_LEASE_KEY: (ShardId, Epoch) = (CATALOG_SHARD, 0);
 
 /// Sends events to the driver and reads its state. Cheap to clone.
@@ -47,7 +50,8 @@ struct DriverState {
     /// The leases for reads of this broker's shards.
     leases: ArcSwap<BTreeMap<ShardId, Lease>>,
     catalog_lease: ArcSwapOption<Lease>,
-    /// The newest late lease of each shard, by the shard's number and writer epoch. It is empty while leases are on time.
+    /// The newest late lease of each shard, by the shard's number and writer epoch. It is empty while leases are on
+    /// time.
     late_leases: ArcSwap<BTreeMap<(ShardId, Epoch), LateLease>>,
     late_leases_changed: Notify,
     /// The usual time of a request to the bucket.
@@ -133,7 +137,7 @@ impl DriverHandle {
         receiver.await.ok().flatten()
     }
 
-    /// Releases everything, and returns when the last heartbeat is queued.
+    /// Has the state machine release all shards and leave the cluster. Returns when the last heartbeat is queued.
     pub async fn stop(&self) {
         self.send_event(Event::Stop);
         self.wait_for_earlier_inputs().await;
@@ -185,13 +189,14 @@ impl DriverHandle {
         if shard == CATALOG_SHARD { self.has_catalog_lease() } else { self.may_read(shard) }
     }
 
-    /// Whether the local catalog is relied on, at once or after a wait for a late lease.
+    /// Whether requests can use the local catalog: it has a lease, or it gets late leases, for which requests can wait.
     pub fn is_catalog_trusted(&self) -> bool {
         self.has_catalog_lease() || self.shared.late_leases.load().contains_key(&CATALOG_LEASE_KEY)
     }
 
-    /// Waits until each of `waiting_shards` has a lease that covers a request from `arrived_at`, or expects no more late
-    /// leases. The covered shards are added to `confirmed_shards` at once, so that the caller has them after a timeout too.
+    /// Waits until each of `waiting_shards` has a lease that covers a request from `arrived_at`, or expects no more
+    /// late leases. The covered shards are added to `confirmed_shards` at once, so that the caller has them after a
+    /// timeout too.
     async fn wait_for_covering_leases(
         &self,
         mut waiting_shards: Vec<(ShardId, Epoch)>,
@@ -206,10 +211,13 @@ impl DriverHandle {
             // A shard without an entry expects no late lease, so it stays unconfirmed.
             waiting_shards.retain(|key| late_leases.contains_key(key));
 
-            let covered_shards = waiting_shards.extract_if(.., |&mut (shard, epoch)| {
-                self.has_lease(shard) || late_leases[&(shard, epoch)].covers(arrived_at)
+            let covered_shards = waiting_shards.extract_if(.., |key| {
+                let (shard, _epoch) = *key;
+                let late_lease = &late_leases[key];
+                self.has_lease(shard) || late_lease.covers(arrived_at)
             });
             confirmed_shards.extend(covered_shards);
+
             if waiting_shards.is_empty() {
                 return;
             }
@@ -217,9 +225,10 @@ impl DriverHandle {
         }
     }
 
-    /// Limit for a few requests to the bucket in a row.
+    /// Time limit for a short operation, which makes a few requests to the bucket in a row. It grows with the latency.
     pub(super) fn bucket_timeout(&self) -> Duration {
-        BUCKET_TIMEOUT + Duration::from_millis(OPERATION_REQUESTS * self.shared.bucket_ms.load(Ordering::Relaxed))
+        let time_of_requests = Duration::from_millis(OPERATION_REQUESTS * self.bucket_ms());
+        BUCKET_TIMEOUT + time_of_requests
     }
 
     /// The usual time of a request to the bucket (ms).

@@ -16,7 +16,8 @@ pub(super) struct Isolation {
 }
 
 impl Isolation {
-    /// Sets the reason from `delivery`, the result of the last message to the controller, and logs it now and then.
+    /// Works out the reason for the isolation, and logs it at most once in [`WARNING_INTERVAL`]. `own` is this broker's
+    /// address, and `delivery` is the result of its last message to the controller, if there is one yet.
     pub(super) fn update(&mut self, own: &Address, controller: &Address, delivery: Option<Result<(), Arc<str>>>) {
         let reason = match delivery {
             _ if own == controller => {
@@ -24,6 +25,7 @@ impl Isolation {
                     "the controller also advertises {own}; give each broker its own address in `cluster.advertised`"
                 )
             }
+            // Messages reach the controller, so it is the controller's answers that get lost.
             Some(Ok(())) => format!(
                 "the controller at {controller} cannot reach this broker at {own}; open this port for the other brokers, and \
                  check this broker's `cluster.advertised`"

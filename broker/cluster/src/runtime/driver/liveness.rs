@@ -1,7 +1,8 @@
 //! Reads and writes the two objects with which a broker asks through the bucket whether the controller is alive.
 //!
 //! A broker that gets no answers over the network writes the *request*, and the controller writes the *response*. The
-//! content of either is a *note*. Failures cause no event, because the state machine repeats its reads and writes anyway.
+//! content of either is a *note*. Failures cause no event, because the state machine repeats its reads and writes
+//! anyway.
 
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{Event, Incarnation, LivenessNote, LivenessObject};
@@ -16,6 +17,7 @@ use super::handle::DriverHandle;
 /// Larger objects are ignored (bytes).
 const MAX_OBJECT_BYTES: u64 = 4 << 10;
 
+/// The JSON form of a [`LivenessNote`].
 #[derive(Serialize, Deserialize)]
 struct StoredNote {
     incarnation: Uuid,
@@ -32,6 +34,7 @@ fn path_of(bucket: &Bucket, object: LivenessObject) -> Path {
     })
 }
 
+/// Reads an object in a task, and reports its note to the state machine.
 pub(super) fn read(bucket: &Bucket, handle: &DriverHandle, object: LivenessObject) {
     let path = path_of(bucket, object);
     let bucket = bucket.clone();
@@ -56,13 +59,16 @@ pub(super) fn read(bucket: &Bucket, handle: &DriverHandle, object: LivenessObjec
     });
 }
 
+/// Writes a note in a task, and reports the success to the state machine.
 pub(super) fn write(bucket: &Bucket, handle: &DriverHandle, object: LivenessObject, note: LivenessNote) {
     let path = path_of(bucket, object);
     let bucket = bucket.clone();
     let LivenessNote { incarnation, number, address, isolated, brokers } = note;
-    let stored = StoredNote { incarnation: incarnation.0, number, address: address.to_string(), isolated, brokers };
+    let stored_note =
+        StoredNote { incarnation: incarnation.0, number, address: address.to_string(), isolated, brokers };
     spawn(handle, async move {
-        bucket.store.put(&path, PutPayload::from(serde_json::to_vec(&stored)?)).await?;
+        let json = serde_json::to_vec(&stored_note)?;
+        bucket.store.put(&path, PutPayload::from(json)).await?;
         Ok(Event::LivenessWritten(object))
     });
 }

@@ -1,9 +1,10 @@
 //! Runs a [`ClusterNode`] with the real bucket, clocks and connections: feeds it events and carries out its effects.
 //!
-//! One task owns the node. Slow operations run in their own tasks and return as events. Request handlers read leases
-//! and status from copies, which are published before any effect is carried out.
+//! The *node* is the cluster's state machine, which does no I/O. One task, the *driver*, owns it. Slow operations run
+//! in their own tasks, and their results return as events. Request handlers read leases and status from copies, which
+//! are published before any effect is carried out.
 //!
-//! At each *tick* of its timer, the driver also measures what the node cannot see by itself: the age of unflushed writes,
+//! At each *tick* of its timer, the driver also measures three things for the node: the age of unflushed writes,
 //! whether messages reach the controller, and the bucket's latency.
 
 mod clocks;
@@ -36,8 +37,8 @@ pub(super) use self::controllers::last_controller;
 pub use self::handle::{DriverHandle, DriverStatus};
 
 use lockgate_cluster_state::{
-    Address, ClusterDescription, ClusterNode, ClusterTiming, Effect, Epoch, Event, Identity, Message, SLOW_BUCKET_MS,
-    ShardId,
+    Address, ClockReading, ClusterDescription, ClusterNode, ClusterTiming, Effect, Epoch, Event, Identity, Message,
+    SLOW_BUCKET_MS, ShardId,
 };
 
 use self::handle::{DriverInboxes, StatusPublisher};
@@ -46,11 +47,11 @@ use self::shards::OpenShards;
 
 /// The bucket's latency is rounded down to a multiple of this, so that a healthy bucket changes no time limit (ms).
 const LATENCY_STEP_MS: u64 = 100;
-/// Time limits grow with the bucket's latency up to this one (ms). Longer limits would not help: on a slower bucket, the
-/// controller's proofs of ownership are too old to grant leases.
+/// The highest latency of the bucket with which time limits still grow (ms). Longer limits would not help: on a slower
+/// bucket, the controller's check that it still owns shard 0 takes too long for it to grant leases.
 const MAX_LATENCY_MS: u64 = 5_000;
-/// A request to the bucket waits for the scheduler about this many times. If these waits explain its latency, the cause is a
-/// lack of CPU and not the bucket.
+/// A request to the bucket waits for the scheduler about this many times. If these waits explain its latency, the cause
+/// is a lack of CPU and not the bucket.
 const TURNS_PER_REQUEST: u32 = 16;
 /// The newest tick counts as one of this many in the moving average of the ticks' delays.
 const AVERAGED_TICKS: u32 = 8;
@@ -86,7 +87,7 @@ pub enum DriverNotice {
     },
 }
 
-/// What a driver needs.
+/// The settings of a driver, and the bucket, clock and connections that it uses.
 pub struct DriverConfig {
     pub identity: Identity,
     pub timing: ClusterTiming,
@@ -207,37 +208,50 @@ impl Driver {
         self.handle(Event::Tick);
     }
 
-    /// Tells the node when the bucket's latency has changed, decides whether a lack of CPU explains it, and warns if it is high.
+    /// Measures the bucket's latency, tells the node if it has changed, and warns if it is high.
     fn check_latency(&mut self) {
         let latency_ms = self.config.requests.latency().as_millis() as u64;
-        let rounded_ms = (latency_ms - latency_ms % LATENCY_STEP_MS).min(MAX_LATENCY_MS);
+        let whole_steps = latency_ms / LATENCY_STEP_MS;
+        let rounded_ms = (whole_steps * LATENCY_STEP_MS).min(MAX_LATENCY_MS);
         let previous_ms = self.handle.set_bucket_ms(rounded_ms);
         if rounded_ms != previous_ms {
             self.handle(Event::BucketLatency { ms: rounded_ms });
         }
 
+        // The delay of ticks shows how long a task waits for the scheduler. If such waits add up to the latency, the
+        // cause is a lack of CPU.
         let scheduler_wait_per_request = TURNS_PER_REQUEST * self.tick_delay;
-        self.shards.lacks_cpu = rounded_ms > 0 && scheduler_wait_per_request >= Duration::from_millis(latency_ms);
+        let is_latency_raised = rounded_ms > 0;
+        self.shards.lacks_cpu = is_latency_raised && scheduler_wait_per_request >= Duration::from_millis(latency_ms);
 
-        let is_slow = rounded_ms >= SLOW_BUCKET_MS;
-        if is_slow && self.warned_of_latency.is_none_or(|at| at.elapsed() >= SLOW_WARNING_INTERVAL) {
-            self.warned_of_latency = Some(Instant::now());
-            let cause = if self.shards.lacks_cpu { "broker short of CPU" } else { "bucket slow" };
-            let scheduling_delay_ms = self.tick_delay.as_millis() as u64;
-            tracing::warn!(
-                latency_ms,
-                scheduling_delay_ms,
-                "{cause}: requests and failovers take longer, and shards are not balanced"
-            );
+        if rounded_ms >= SLOW_BUCKET_MS {
+            self.warn_of_latency(latency_ms);
         }
+    }
+
+    /// Warns of slow requests to the bucket, at most once in [`SLOW_WARNING_INTERVAL`].
+    fn warn_of_latency(&mut self, latency_ms: u64) {
+        if self.warned_of_latency.is_some_and(|warned_at| warned_at.elapsed() < SLOW_WARNING_INTERVAL) {
+            return;
+        }
+        self.warned_of_latency = Some(Instant::now());
+
+        let cause = if self.shards.lacks_cpu { "broker short of CPU" } else { "bucket slow" };
+        let scheduling_delay_ms = self.tick_delay.as_millis() as u64;
+        tracing::warn!(
+            latency_ms,
+            scheduling_delay_ms,
+            "{cause}: requests and failovers take longer, and shards are not balanced"
+        );
     }
 
     /// While the controller does not answer, finds out whether messages reach it, and why this broker is isolated.
     fn check_contact(&mut self) {
         let now = self.clocks.now();
-        let controller = self.node.controller().map(|controller| controller.address.clone());
-        let controller = match controller {
+        let known_controller = self.node.controller().map(|controller| controller.address.clone());
+        let controller = match known_controller {
             Some(address) if self.node.misses_controller(now) => address,
+            // The controller answers, or none is known. In both cases this broker is not isolated.
             _ => {
                 self.isolation = Isolation::default();
                 return;
@@ -257,21 +271,28 @@ impl Driver {
     fn handle(&mut self, event: Event) {
         let now = self.clocks.now();
         let effects = self.node.handle(now, event);
-
-        let cluster_ms = self.node.cluster_ms(now);
-        let clock = &self.config.environment.clock;
-        // Trusting the own clock may set the cluster's time back, which is safe only without shards.
-        if self.node.is_clock_trusted() && self.shards.is_empty() {
-            clock.trust_own_clock();
-        }
-        // The clock refuses a time that is too far ahead. That result is ignored, because the node has checked the same.
-        let _ = clock.observe(cluster_ms);
+        self.update_cluster_clock(now);
 
         // Request handlers have to see that a lease has ended before an effect hands its shard to another broker.
         self.publisher.publish(&self.node, now, self.isolation.reason.clone());
         for effect in effects {
             self.apply_effect(effect);
         }
+    }
+
+    /// Passes the node's estimate of the cluster's time to the clock that the shards use.
+    fn update_cluster_clock(&mut self, now: ClockReading) {
+        let cluster_ms = self.node.cluster_ms(now);
+        let clock = &self.config.environment.clock;
+
+        // Switching to this machine's wall clock may set the time back, which is safe only while no shard is open.
+        if self.node.is_clock_trusted() && self.shards.is_empty() {
+            clock.trust_own_clock();
+        }
+
+        // The clock refuses a time that is too far ahead. The node has made that check already, so the result is
+        // ignored.
+        let _ = clock.observe(cluster_ms);
     }
 
     fn apply_effect(&mut self, effect: Effect) {
