@@ -28,6 +28,12 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a lease is back, members have this long to find the coordinator again before sessions end.
 const LEASE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
+/// The fate of a group's entry in memory after its offsets were checked for expiry.
+enum AfterExpiry {
+    KeepInMemory,
+    RemoveFromMemory,
+}
+
 impl Coordinator for GroupCoordinator {
     type State = AppendLock<Group>;
 
@@ -104,7 +110,8 @@ impl GroupCoordinator {
     /// Handles the passed deadlines of a group whose timer was set for `due_at`.
     fn handle_due_timer(self: &Arc<Self>, entry: &Arc<GroupEntry>, due_at: Instant) {
         self.with_group(entry, |group, now| {
-            // Unless the group has a later timer, it has none left, and `with_group` will schedule the next one.
+            // `timer_at` is the time of the timer that was scheduled last. If that timer is due too, clearing the field
+            // makes `with_group` schedule a new one.
             if group.timer_at.is_some_and(|timer_at| timer_at <= due_at) {
                 group.timer_at = None;
             }
@@ -122,7 +129,7 @@ impl GroupCoordinator {
 
             let now = Instant::now();
             let mut without_lease = self.without_lease.lock();
-            without_lease.retain(|_, at| now.duration_since(*at) < LEASE_GRACE_PERIOD);
+            without_lease.retain(|_, lacked_at| now.duration_since(*lacked_at) < LEASE_GRACE_PERIOD);
             for partition in self.runtime.partitions.iter() {
                 let is_loaded = partition.error().is_none();
                 if is_loaded && !self.runtime.log.has_lease(partition.index) {
@@ -133,7 +140,7 @@ impl GroupCoordinator {
     }
 
     fn lacked_lease_recently(&self, partition: i32) -> bool {
-        self.without_lease.lock().get(&partition).is_some_and(|at| at.elapsed() < LEASE_GRACE_PERIOD)
+        self.without_lease.lock().get(&partition).is_some_and(|lacked_at| lacked_at.elapsed() < LEASE_GRACE_PERIOD)
     }
 
     async fn run_offset_expiration(self: &Arc<Self>) {
@@ -147,42 +154,56 @@ impl GroupCoordinator {
     pub(super) fn remove_expired(self: &Arc<Self>) {
         for partition in self.runtime.partitions.iter() {
             for entry in partition.entries() {
-                let is_group_gone = self.remove_expired_offsets(&entry);
-                if is_group_gone {
-                    partition.remove(&entry);
+                match self.remove_expired_offsets(&entry) {
+                    AfterExpiry::KeepInMemory => {}
+                    AfterExpiry::RemoveFromMemory => {
+                        partition.remove(&entry);
+                    }
                 }
             }
         }
     }
 
-    /// Expires a group's offsets, and deletes the group if it is left empty. Returns whether it can be removed from memory.
-    fn remove_expired_offsets(self: &Arc<Self>, entry: &Arc<GroupEntry>) -> bool {
+    /// Expires a group's offsets, and deletes the group if it is left empty.
+    fn remove_expired_offsets(self: &Arc<Self>, entry: &Arc<GroupEntry>) -> AfterExpiry {
         self.with_group(entry, |group, now| {
             group.clamp_future_timestamps(now);
             self.remove_share_states_of_deleted_topics(entry, group, now);
             if let Err(code) = self.expire_offsets(entry, group, now) {
                 tracing::info!(group = %group.id, %code, "expired offsets cannot be removed");
-                return false;
+                return AfterExpiry::KeepInMemory;
             }
 
-            if !group.is_disposable() {
-                // A deleted group stays in memory until its tombstones are durable.
-                return group.is_dead() && !group.has_in_flight();
+            if group.is_disposable() {
+                self.delete_empty_group(entry, group, now)
+            } else if group.is_dead() && !group.has_in_flight() {
+                // The group was deleted or unloaded earlier, and no tombstone is waiting to become durable.
+                AfterExpiry::RemoveFromMemory
+            } else {
+                AfterExpiry::KeepInMemory
             }
-
-            // Nothing of this group was ever stored, so no tombstones are needed.
-            if !group.was_stored() {
-                self.runtime.forget_holder(entry, group.holder.as_ref(), now.wall_ms);
-                group.close(ResponseError::CoordinatorNotAvailable, now);
-                return true;
-            }
-
-            // `finish_change` will remove the group from memory when the tombstones are durable.
-            if let Err(code) = self.delete(entry, group, now) {
-                tracing::info!(group = %group.id, %code, "empty group cannot be removed");
-            }
-            false
         })
+    }
+
+    /// Deletes a group that has no members, offsets or changes in flight.
+    fn delete_empty_group(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        now: CurrentTime,
+    ) -> AfterExpiry {
+        if !group.was_stored() {
+            // The log has no metadata of this group, so the group needs no tombstone.
+            self.runtime.forget_holder(entry, group.holder.as_ref(), now.wall_ms);
+            group.close(ResponseError::CoordinatorNotAvailable, now);
+            return AfterExpiry::RemoveFromMemory;
+        }
+
+        // `finish_change` will remove the group from memory when the tombstones are durable.
+        if let Err(code) = self.delete(entry, group, now) {
+            tracing::info!(group = %group.id, %code, "empty group cannot be removed");
+        }
+        AfterExpiry::KeepInMemory
     }
 
     /// Appends tombstones for the offsets that the group no longer has to keep.
@@ -192,19 +213,21 @@ impl GroupCoordinator {
         group: &mut Group,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
-        // Offsets have to be moved when their topic is deleted or restored. Force that check even if the catalog has not
-        // changed: a commit may have been in flight while its topic was restored.
+        // `place_offsets` moves the offsets of deleted and restored topics, but only once for each catalog version.
+        // Make it run again, because a commit may have been in flight while its topic was restored.
         group.offsets_placed_at = None;
         self.place_offsets(entry, group, now)?;
 
         let image = self.catalog.image();
-        let mut removable = group.removable_offsets(&image, now);
-        removable.retain(|partition| !group.is_offset_retained(&image, partition));
-        self.remove_offsets(entry, group, removable, now)?;
+        let mut partitions = group.removable_offsets(&image, now);
+        // A deleted topic keeps its offsets for as long as it can be restored.
+        partitions.retain(|partition| !group.is_offset_retained(&image, partition));
+        self.remove_offsets(entry, group, partitions, now)?;
         Ok(())
     }
 
-    /// Removes a group's offsets of deleted topics. Those of a topic that can be restored, or was restored, are moved instead.
+    /// Removes a group's offsets of deleted topics. If a topic can be restored, or was restored, its offsets are moved
+    /// to another name instead: see [`super::restore`].
     ///
     /// Nothing waits for the tombstones, because readers already ignore the offsets of deleted topics: see
     /// [`super::OffsetCommitValue::is_current`].

@@ -1,4 +1,5 @@
-//! Which member has made a group rebalance, and why.
+//! Records the *cause* of each rebalance: a sentence that says which member has made a group rebalance, and why.
+//! Causes are logged, and the most recent ones are kept in memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,17 +11,19 @@ use tokio::time::Instant;
 
 use super::classic::ClassicGroup;
 
-/// The causes that a broker keeps, for all its groups together.
+/// The number of causes that a broker keeps, for all its groups together.
 const KEPT_CAUSES: usize = 1_000;
 /// The text of a cause is cut to this length.
 const CAUSE_CHARACTERS: usize = 600;
-/// Limits the log lines for causes: a group is locked until its line is written, and thousands of members can join at once.
+/// Limits the log lines for causes. A group is locked until its line is written, and thousands of members can join at
+/// once.
 const LOGGED_PER_SECOND: usize = 100;
 
 #[derive(Default)]
 pub struct RebalanceCauses {
     /// The most recent causes, newest first.
     kept: Mutex<VecDeque<Cause>>,
+    /// Limits the rate at which causes are logged.
     logged: Mutex<Logged>,
 }
 
@@ -35,14 +38,15 @@ impl Logged {
     /// Counts a cause. Returns `None` if its log line exceeds the rate limit. Otherwise returns how many lines were
     /// suppressed since the last one that was logged.
     fn admit(&mut self, now: Instant) -> Option<usize> {
-        let mut suppressed = 0;
-        if self.since.is_none_or(|since| (now - since).as_secs() >= 1) {
-            suppressed = self.causes.saturating_sub(LOGGED_PER_SECOND);
+        let mut suppressed_lines = 0;
+        let starts_new_window = self.since.is_none_or(|since| (now - since).as_secs() >= 1);
+        if starts_new_window {
+            suppressed_lines = self.causes.saturating_sub(LOGGED_PER_SECOND);
             *self = Self { since: Some(now), causes: 0 };
         }
 
         self.causes += 1;
-        (self.causes <= LOGGED_PER_SECOND).then_some(suppressed)
+        if self.causes <= LOGGED_PER_SECOND { Some(suppressed_lines) } else { None }
     }
 }
 
@@ -95,6 +99,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get(id) {
             let event = format!("{event}: {reason:.255}");
             let client = MemberClient { id: &member.client_id, host: &member.client_host };
+            // An empty reason leaves the separator at the end of the text.
             self.new_causes.push(describe(id, client, event.trim_end_matches(": ")));
         }
     }

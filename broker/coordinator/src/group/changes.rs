@@ -46,18 +46,21 @@ impl GroupCoordinator {
         group: &mut Group,
         now: CurrentTime,
     ) -> Result<ChangeReceiver, ResponseError> {
-        let mut records = offset_tombstones(&group.id, &group.offset_partitions());
-        records.push((OffsetsTopicKey::Group { group: Arc::clone(&group.id) }, None));
-        let mut records = encoded(records);
-        match &group.kind {
-            GroupKind::Classic(_) => {}
-            GroupKind::Consumer(consumer) => records.extend(consumer.encoded_tombstones()),
-            GroupKind::Streams(streams) => records.extend(streams.encoded_tombstones()),
-            GroupKind::Share(share) => {
-                // A share group has neither committed offsets nor classic metadata, so only its own tombstones are needed.
-                records = share.tombstones().iter().map(|record| record.encode(&group.id)).collect()
+        let records = match &group.kind {
+            GroupKind::Classic(_) => offset_and_metadata_tombstones(group),
+            GroupKind::Consumer(consumer) => {
+                let mut records = offset_and_metadata_tombstones(group);
+                records.extend(consumer.encoded_tombstones());
+                records
             }
-        }
+            GroupKind::Streams(streams) => {
+                let mut records = offset_and_metadata_tombstones(group);
+                records.extend(streams.encoded_tombstones());
+                records
+            }
+            // A share group has neither committed offsets nor classic metadata.
+            GroupKind::Share(share) => share.tombstones().iter().map(|record| record.encode(&group.id)).collect(),
+        };
 
         let receiver = self.write_encoded(entry, group, records, GroupChange::GroupDeleted, now)?;
         self.runtime.forget_holder(entry, group.holder.as_ref(), now.wall_ms);
@@ -65,7 +68,7 @@ impl GroupCoordinator {
         Ok(receiver)
     }
 
-    /// Appends offsets. They replace those that open transactions have for the same partitions.
+    /// Appends committed offsets. Drops the pending offsets that open transactions have for the same partitions.
     pub(super) fn write_offsets(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -135,7 +138,7 @@ impl GroupCoordinator {
         result
     }
 
-    /// Appends the metadata of a classic group once for each entry of `metadata_writes`.
+    /// Appends the metadata of a classic group, once for each write that the current request has queued.
     pub(super) fn write_metadata(self: &Arc<Self>, entry: &Arc<GroupEntry>, group: &mut Group, now: CurrentTime) {
         while let Some((write, value)) = group.take_metadata_write() {
             let record = (OffsetsTopicKey::Group { group: Arc::clone(&group.id) }, Some(value.encode()));
@@ -144,8 +147,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Schedules a timer if the group's next deadline is earlier than before, and updates its memory share. Runs after
-    /// each change, before the lock is released.
+    /// Does the two things that have to follow each change, before the group's lock is released: schedules a timer if
+    /// the next deadline is earlier than the current timer, and recounts the group's memory.
     pub(super) fn schedule_timer(&self, entry: &Arc<GroupEntry>, group: &mut Group) {
         if let Some(next) = group.next_deadline()
             && group.timer_at.is_none_or(|timer_at| next < timer_at)
@@ -180,8 +183,8 @@ impl GroupCoordinator {
         self.apply_when_durable(entry, group, append_result, change, now)
     }
 
-    /// Appends the records of a share group. The states of many partitions are compressed: they differ
-    /// in only a few bytes, and a shard's buffers keep them for a minute.
+    /// Appends the records of a share group. A change with many records is compressed, which saves memory: the delivery
+    /// states of partitions differ in only a few bytes, and a shard buffers its writes for a minute.
     pub(super) fn write_share_records(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -330,12 +333,20 @@ impl GroupCoordinator {
     }
 }
 
+/// Waits for the result of a change. Fails with `NotCoordinator` if the change's task was dropped.
 pub(super) async fn wait_until_durable(receiver: ChangeReceiver) -> Result<(), ResponseError> {
     receiver.await.unwrap_or(Err(ResponseError::NotCoordinator))
 }
 
 fn encoded(records: Vec<(OffsetsTopicKey, Option<Bytes>)>) -> Vec<EncodedRecord> {
     records.into_iter().map(|(key, value)| (key.encode(), value)).collect()
+}
+
+/// Returns the tombstones for all offsets of a group, and for its classic metadata.
+fn offset_and_metadata_tombstones(group: &Group) -> Vec<EncodedRecord> {
+    let mut records = offset_tombstones(&group.id, &group.offset_partitions());
+    records.push((OffsetsTopicKey::Group { group: Arc::clone(&group.id) }, None));
+    encoded(records)
 }
 
 fn offset_tombstones(group: &Arc<str>, partitions: &[TopicPartition]) -> Vec<(OffsetsTopicKey, Option<Bytes>)> {

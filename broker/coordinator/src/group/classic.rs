@@ -39,24 +39,23 @@ pub(super) enum MetadataWrite {
 /// Deadline of the join phase.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinTimer {
-    /// The initial rebalance delay. New members extend it beyond `at` by at most `remaining`.
-    Initial {
-        at: Instant,
-        remaining: Duration,
-    },
-    Rebalance {
-        at: Instant,
-    },
+    /// The first members of an empty group wait for more members until `at`. New members extend this *initial delay*,
+    /// in total by at most `remaining`.
+    Initial { at: Instant, remaining: Duration },
+    /// The members of a group that was not empty have to join again by `at`.
+    Rebalance { at: Instant },
 }
 
 pub(super) struct ClassicGroup {
     pub(super) id: Arc<str>,
     pub(super) settings: Arc<GroupCoordinatorSettings>,
     pub(super) state: GroupState,
-    /// Start of the state (milliseconds since 1970); -1 if the stored group does not have it.
+    /// When the group entered `state` (milliseconds since 1970), or -1 if its record lacks that time.
     pub(super) state_since_ms: i64,
     pub(super) generation: i32,
+    /// The kind of clients in the group, such as "consumer".
     pub(super) protocol_type: Option<Arc<str>>,
+    /// The protocol that was selected for this generation. For consumers, this is the name of an assignor.
     pub(super) protocol: Option<Arc<str>>,
     pub(super) leader: Option<Arc<str>>,
     /// The members are in the order in which they have joined.
@@ -70,6 +69,7 @@ pub(super) struct ClassicGroup {
     pub(super) join_timer: Option<JoinTimer>,
     /// Whether a member has joined since the initial delay was last extended.
     pub(super) new_member_added: bool,
+    /// The time at which the members in `pending_sync` are removed.
     pub(super) sync_deadline: Option<Instant>,
     /// The writes that the current request needs. The coordinator appends them before it releases the group's lock.
     pub(super) metadata_writes: Vec<MetadataWrite>,
@@ -164,7 +164,7 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(member)
     }
 
-    /// Whether the member id and the instance id belong to the same member of this group.
+    /// Checks that the member exists, and that the instance id, if there is one, belongs to it.
     pub(super) fn check_member(&self, member: &str, instance: Option<&Arc<str>>) -> Result<(), ResponseError> {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
@@ -218,7 +218,8 @@ impl ClassicGroup {
         self.members.values().map(ClassicMember::bytes).sum()
     }
 
-    /// Whether all members support one of these protocols.
+    /// Whether a client with this protocol type and these protocol names can join. One of its protocols has to be
+    /// supported by all members. An empty group only requires that the client has a type and a protocol.
     pub(super) fn supports_any<'a>(&self, protocol_type: &str, mut names: impl Iterator<Item = &'a Arc<str>>) -> bool {
         if self.state == GroupState::Empty {
             return !protocol_type.is_empty() && names.next().is_some();
@@ -244,6 +245,7 @@ impl ClassicGroup {
             }
         }
 
+        // In a tie, the protocol that got its first vote earliest wins.
         let most_votes = *votes.values().max()?;
         votes.into_iter().find(|(_, count)| *count == most_votes).map(|(name, _)| Arc::clone(name))
     }
@@ -261,7 +263,7 @@ impl ClassicGroup {
             .collect()
     }
 
-    /// The response to a member's JoinGroup.
+    /// Returns the response to a member's JoinGroup. `with_members` adds the list of members, which a leader needs.
     pub(super) fn join_response(&self, member: &Arc<str>, with_members: bool) -> JoinResponse {
         JoinResponse {
             generation: self.generation,
@@ -287,11 +289,11 @@ impl ClassicGroup {
 
     /// The next time for [`Self::expire_deadlines`].
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let join = self.join_timer.map(|timer| match timer {
+        let join_deadline = self.join_timer.map(|timer| match timer {
             JoinTimer::Initial { at, .. } | JoinTimer::Rebalance { at } => at,
         });
-        let sessions = self.members.values().filter_map(|member| member.deadline);
-        let pending = self.pending_join.values().copied();
-        sessions.chain(pending).chain(join).chain(self.sync_deadline).min()
+        let session_deadlines = self.members.values().filter_map(|member| member.deadline);
+        let unused_id_deadlines = self.pending_join.values().copied();
+        session_deadlines.chain(unused_id_deadlines).chain(join_deadline).chain(self.sync_deadline).min()
     }
 }

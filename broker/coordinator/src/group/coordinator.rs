@@ -1,5 +1,8 @@
 //! The group coordinator's requests. Each finds its group, changes it under its lock and, where it stores something,
 //! returns when that is durable.
+//!
+//! Groups are stored in the partitions of the offsets topic. JoinGroup, SyncGroup, Heartbeat and LeaveGroup belong to
+//! the *classic* protocol, but a *consumer* group (KIP-848) accepts them too, from members that have not migrated yet.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,9 +36,9 @@ pub struct GroupCoordinator {
     pub(super) settings: Arc<GroupCoordinatorSettings>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) runtime: CoordinatorRuntime<AppendLock<Group>>,
-    /// Has the topics whose partitions consumer groups assign.
+    /// The source of the topics whose partitions are assigned.
     pub(super) catalog: Arc<Catalog>,
-    /// The zones that members with a rack are matched with.
+    /// Returns the availability zones of the shards, so that members can get partitions in their own zone.
     pub(super) zones: Option<ShardZoneSource>,
     pub causes: RebalanceCauses,
     pub(super) timers: GroupTimers,
@@ -48,6 +51,34 @@ pub struct GroupCoordinator {
 enum SyncAnswer {
     Ready(SyncResult),
     Pending(oneshot::Receiver<SyncResult>),
+}
+
+/// The decision about a request to delete offsets.
+struct OffsetDeletion {
+    /// A result for each requested partition.
+    results: Vec<Result<(), ResponseError>>,
+    /// The partitions that have an offset which may be deleted.
+    deletable_partitions: Vec<TopicPartition>,
+}
+
+impl OffsetDeletion {
+    fn plan(group: &Group, partitions: Vec<TopicPartition>) -> Self {
+        let subscribed_topics = group.subscribed();
+        let mut results = Vec::with_capacity(partitions.len());
+        let mut deletable_partitions = Vec::new();
+        for (topic, partition) in partitions {
+            if subscribed_topics.contains(&topic) {
+                results.push(Err(ResponseError::GroupSubscribedToTopic));
+                continue;
+            }
+
+            results.push(Ok(()));
+            if group.offsets.get(&topic, partition).is_some() {
+                deletable_partitions.push((topic, partition));
+            }
+        }
+        Self { results, deletable_partitions }
+    }
 }
 
 impl GroupCoordinator {
@@ -75,12 +106,14 @@ impl GroupCoordinator {
     pub async fn join(self: &Arc<Self>, requester: &Requester, join: JoinRequest) -> JoinResult {
         let refused = |code| JoinError { code, member: Arc::clone(&join.member) };
         self.check_join(&join).map_err(refused)?;
-        let entry = if join.member.is_empty() {
+        let is_new_member = join.member.is_empty();
+        let entry = if is_new_member {
             self.find_or_create(&join.group, Some(requester)).map_err(refused)?
         } else {
             self.find_member_group(&join.group).map_err(refused)?
         };
 
+        // A consumer group answers here. All other kinds of group are handled below.
         if let Some(result) = self.join_consumer(requester, &entry, &join).await {
             return result;
         }
@@ -98,8 +131,8 @@ impl GroupCoordinator {
 
     fn check_join(&self, join: &JoinRequest) -> Result<(), ResponseError> {
         check_group_id(&join.group)?;
-        let sessions = self.settings.min_session_timeout..=self.settings.max_session_timeout;
-        if !sessions.contains(&join.session_timeout) {
+        let allowed_timeouts = self.settings.min_session_timeout..=self.settings.max_session_timeout;
+        if !allowed_timeouts.contains(&join.session_timeout) {
             return Err(ResponseError::InvalidSessionTimeout);
         }
 
@@ -112,7 +145,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Stores the assignments of a leader, and returns the member's own.
+    /// Handles a SyncGroup: returns the member's assignment. The leader's request also stores the assignments of all.
     pub async fn sync(self: &Arc<Self>, requester: &Requester, sync: SyncRequest) -> SyncResult {
         check_group_id(&sync.identity.group)?;
         let entry = self.find_member_group(&sync.identity.group)?;
@@ -170,6 +203,7 @@ impl GroupCoordinator {
             return Ok(vec![Err(ResponseError::UnknownMemberId); members.len()]);
         };
 
+        // A consumer group answers here. All other kinds of group are handled below.
         if let Some(result) = self.leave_consumer(requester, &entry, members) {
             return result;
         }
@@ -212,11 +246,13 @@ impl GroupCoordinator {
 
         let receiver = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_commit(identity, &offsets, now)?;
+            // Move the offsets of deleted topics away first, so that this commit cannot overwrite them.
             self.place_offsets(&entry, group, now)?;
             if !group.has_room_for(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
 
+            // Mark the commits of a group's first hour, by which short-lived groups are recognized.
             for (_, value) in &mut offsets {
                 value.second_of_first_hour = group.offsets.second_of_first_hour(value.commit_timestamp);
             }
@@ -240,22 +276,9 @@ impl GroupCoordinator {
         let entry = self.runtime.partitions.find(group)?.ok_or(ResponseError::GroupIdNotFound)?;
         let (results, receiver) = self.with_group_for(Some(requester), &entry, |group, now| {
             group.check_offset_delete()?;
-            let subscribed = group.subscribed();
-
-            let mut results = Vec::with_capacity(partitions.len());
-            let mut deleted = Vec::new();
-            for (topic, partition) in partitions {
-                if subscribed.contains(&topic) {
-                    results.push(Err(ResponseError::GroupSubscribedToTopic));
-                    continue;
-                }
-                results.push(Ok(()));
-                if group.offsets.get(&topic, partition).is_some() {
-                    deleted.push((topic, partition));
-                }
-            }
-
-            Ok((results, self.remove_offsets(&entry, group, deleted, now)?))
+            let OffsetDeletion { results, deletable_partitions } = OffsetDeletion::plan(group, partitions);
+            let receiver = self.remove_offsets(&entry, group, deletable_partitions, now)?;
+            Ok((results, receiver))
         })?;
 
         if let Some(receiver) = receiver {
@@ -284,7 +307,8 @@ impl GroupCoordinator {
         self.runtime.partitions.find(group)?.ok_or(ResponseError::UnknownMemberId)
     }
 
-    /// Returns a group. If it does not exist, creates an empty classic one, which counts towards the requester's limits.
+    /// Returns a group. If it does not exist, creates an empty classic one. The requester becomes the new group's
+    /// *holder*: the principal towards whose limit it counts.
     pub(super) fn find_or_create(
         &self,
         group: &Arc<str>,

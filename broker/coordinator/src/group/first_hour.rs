@@ -12,16 +12,21 @@ const HOUR_SECONDS: u16 = 3_600;
 impl GroupOffsets {
     /// Returns the mark for a commit at this time, counted from 1, or `None` if the group's first hour is over.
     pub(super) fn second_of_first_hour(&self, commit_ms: i64) -> Option<NonZeroU16> {
-        let Some(earlier) = self.iter().next() else { return Some(NonZeroU16::MIN) };
+        let Some(earlier_commit) = self.iter().next() else {
+            // The group's first commit starts the hour, and gets the mark 1.
+            return Some(NonZeroU16::MIN);
+        };
 
-        // Any earlier commit tells when the hour began: it has its own time and its mark.
-        let seconds_since = (commit_ms / 1_000 - earlier.value.commit_timestamp / 1_000).max(0);
+        // The new mark is that of any earlier commit plus the seconds since. If that commit has no mark, or the sum
+        // overflows, the hour is over.
+        let seconds_since = (commit_ms / 1_000 - earlier_commit.value.commit_timestamp / 1_000).max(0);
         let seconds_since = u16::try_from(seconds_since).ok()?;
-        let earlier_second = earlier.value.second_of_first_hour?;
+        let earlier_second = earlier_commit.value.second_of_first_hour?;
         let second = earlier_second.checked_add(seconds_since)?;
         if second.get() <= HOUR_SECONDS { Some(second) } else { None }
     }
 
+    /// Whether the group has offsets, and committed all of them in its first hour.
     pub(super) fn are_all_of_first_hour(&self) -> bool {
         self.iter().next().is_some() && self.iter().all(|stored| stored.value.second_of_first_hour.is_some())
     }

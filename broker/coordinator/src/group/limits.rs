@@ -5,7 +5,7 @@ use std::time::Duration;
 pub use lockgate_catalog::limits::{MAX_NAME_BYTES, MAX_OFFSET_METADATA_BYTES};
 pub use lockgate_share_groups::limits::MAX_SHARE_MEMBER_ID_CHARS;
 
-/// Groups in memory. Clients create groups by naming them.
+/// The most groups in memory. A limit is needed because a client creates a group just by using its name.
 pub const MAX_GROUPS: usize = 200_000;
 
 /// Protocols (assignors) of one member. Clients send one to five.
@@ -17,7 +17,7 @@ pub const MAX_GROUP_BYTES: usize = 8 << 20;
 /// `max.message.bytes` of the offsets topic: a record with [`MAX_GROUP_BYTES`], with room for its framing.
 pub const MAX_BATCH_BYTES: usize = 10 << 20;
 
-/// Size at which a batch is appended if a change has many records (bytes, before framing).
+/// A change with many records is split into batches of about this size (bytes, before framing).
 pub const BATCH_BYTES: usize = 512 << 10;
 
 /// Partitions with a committed offset or a delivery state in one group.
@@ -38,8 +38,10 @@ pub const MEMBER_BYTES: usize = 512;
 /// Members and offsets of all groups (bytes): a hundred thousand members with 4 KiB each and some million offsets.
 pub const MAX_BYTES: usize = 1 << 30;
 
-/// Groups, and their bytes, beyond which mirrors add nothing, so that a source cannot use up the room of local groups.
+/// Mirrors add nothing once a broker has this many groups, so that a source cluster cannot crowd out local groups.
 pub const MAX_GROUPS_FOR_MIRRORS: usize = MAX_GROUPS / 2;
+
+/// Likewise, mirrors add nothing beyond this memory of all groups (bytes).
 pub const MAX_BYTES_FOR_MIRRORS: usize = MAX_BYTES / 2;
 
 /// The most metric series about individual groups: about 2 MiB of text.
@@ -54,7 +56,8 @@ pub const MAX_REGEX_PROGRAM_BYTES: usize = 1 << 20;
 /// Minimum time between evaluations of a regular expression because of changed topics (milliseconds), as in Kafka.
 pub const MIN_REGEX_REFRESH_INTERVAL_MS: u64 = 10_000;
 
-/// Members plus partitions up to which a group is assigned without delay: that takes some hundred microseconds.
+/// A group is assigned without delay if its members and partitions together are at most this many. Computing such an
+/// assignment takes some hundred microseconds.
 pub const MAX_IMMEDIATE_ASSIGNMENT: u32 = 500;
 
 /// Each member and each partition of a larger group adds this to the minimum time between its assignments. It is about
@@ -72,7 +75,8 @@ pub const ZONE_SETTLE_TIME: Duration = Duration::from_secs(30);
 pub const MAX_ZONE_SETTLE_TIME: Duration = Duration::from_secs(600);
 
 /// The most links in an assignment by zones. A link pairs a kind of partition (by subscribers and zone) with a class of
-/// members (by subscription and zone). A usual group has nine. The time grows with their square, to tens of milliseconds.
+/// members (by subscription and zone). A usual group has nine links. The computing time grows with the square of their
+/// number, and is tens of milliseconds at this limit.
 pub const MAX_ZONE_LINKS: usize = 2_500;
 
 /// Minimum heartbeat interval of members that wait for their first assignment.
@@ -87,7 +91,7 @@ pub const TOPOLOGY_ITEM_BYTES: usize = 128;
 /// Characters of an unknown assignor's name that the error message repeats.
 pub const MAX_ASSIGNOR_NAME_CHARS: usize = 100;
 
-/// Delay until expired members are fenced again after a failed append.
+/// The delay before the next attempt to remove (fence) expired members, after an append has failed.
 pub const FENCE_RETRY: Duration = Duration::from_secs(1);
 
 /// Members of one group: `group.max.size`, which Kafka does not limit by default.

@@ -1,7 +1,8 @@
 //! The groups of one partition of the offsets topic, restored from its records.
 //!
-//! [`LoadedPartition::read`] replays the records in order. [`LoadedPartition::into_groups`] then puts the members and the
-//! offsets of each group together. An offset that was committed in a transaction is *pending* until the transaction's marker.
+//! [`LoadedPartition::read`] replays the records in order. [`LoadedPartition::into_groups`] then puts the members and
+//! the offsets of each group together. An offset that was committed in a transaction is *pending* until the marker that
+//! commits or aborts the transaction.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,6 +28,9 @@ use crate::runtime::{StateLog, StoredHolders, log_skipped_record};
 
 type OffsetsByPartition = HashMap<TopicPartition, OffsetCommitValue>;
 
+/// The number of a change that is always durable, because real changes are numbered from 1.
+const ALREADY_DURABLE: u64 = 0;
+
 /// The latest values of all keys in a partition.
 #[derive(Default)]
 pub(super) struct LoadedPartition {
@@ -49,15 +53,17 @@ impl LoadedPartition {
     }
 
     fn apply_batch(&mut self, log: &dyn StateLog, partition: i32, batch: DecodedBatch) {
-        let (records, producer_id) = match batch {
-            DecodedBatch::Records(records) => (records, None),
-            DecodedBatch::Transactional { producer_id, records, .. } => (records, Some(producer_id)),
-            DecodedBatch::Marker { marker, .. } => {
-                self.end_transaction(&marker);
-                return;
+        match batch {
+            DecodedBatch::Records(records) => self.apply_records(log, partition, records, None),
+            DecodedBatch::Transactional { producer_id, records, .. } => {
+                self.apply_records(log, partition, records, Some(producer_id))
             }
-        };
+            DecodedBatch::Marker { marker, .. } => self.end_transaction(&marker),
+        }
+    }
 
+    /// Applies records, and skips those that cannot be decoded. Only records of a transaction have a `producer_id`.
+    fn apply_records(&mut self, log: &dyn StateLog, partition: i32, records: Vec<Record>, producer_id: Option<i64>) {
         for record in records {
             let offset = record.offset;
             if let Err(error) = self.apply(record, producer_id) {
@@ -77,6 +83,7 @@ impl LoadedPartition {
             return self.add_pending(producer_id, key, record.value);
         }
 
+        // Each decoder returns `None` for the keys of other kinds of group.
         if let Some((group, change)) = ConsumerRecord::decode(&key, record.value.as_ref())? {
             apply_modern_record(&mut self.consumer_groups, group, change);
             return Ok(());
@@ -150,8 +157,8 @@ impl LoadedPartition {
         self.pending.retain(|_, producers| !producers.is_empty());
     }
 
-    /// Returns the groups with their sessions started. Offsets without a group belong to consumers that assign
-    /// partitions themselves.
+    /// Returns the groups with their sessions started. Consumers that assign partitions themselves store only offsets,
+    /// which get an empty classic group here.
     pub(super) fn into_groups(
         mut self,
         settings: &Arc<GroupCoordinatorSettings>,
@@ -169,6 +176,7 @@ impl LoadedPartition {
             group.offsets.apply(offsets.into_iter().collect());
         }
 
+        // `finish_load` returns `None` for a group that was deleted.
         for (id, consumer) in self.consumer_groups {
             let Some(mut consumer) = consumer.finish_load(settings) else { continue };
             consumer.start_sessions(image, now);
@@ -192,9 +200,7 @@ impl LoadedPartition {
         for (id, producers) in self.pending {
             for (producer_id, offsets) in producers.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
                 let group = find_or_create(&mut groups, Arc::clone(&id), settings, now);
-                // Loaded offsets are already durable, so there is no change in flight to wait for.
-                let last_change = 0;
-                group.offsets.pending.add(producer_id, offsets.into_iter().collect(), last_change);
+                group.offsets.pending.add(producer_id, offsets.into_iter().collect(), ALREADY_DURABLE);
             }
         }
 

@@ -24,6 +24,7 @@ pub struct JoinRequest {
     pub group: Arc<str>,
     /// Empty for a new member.
     pub member: Arc<str>,
+    /// The instance id of a static member, which keeps its place when it restarts.
     pub instance: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
@@ -76,6 +77,7 @@ pub struct SyncRequest {
     pub identity: MemberIdentity,
     pub protocol_type: Option<Arc<str>>,
     pub protocol: Option<Arc<str>>,
+    /// Member ids with their encoded assignments.
     pub assignments: Vec<(Arc<str>, Bytes)>,
 }
 
@@ -110,11 +112,12 @@ pub(super) struct ClassicMember {
     pub(super) assignment: Bytes,
     /// Whether the member waits for its first generation.
     pub(super) is_new: bool,
-    /// A waiting JoinGroup.
+    /// The channel for the response to a JoinGroup that is waiting.
     pub(super) joining: Option<oneshot::Sender<JoinResult>>,
-    /// A waiting SyncGroup.
+    /// The channel for the response to a SyncGroup that is waiting.
     pub(super) syncing: Option<oneshot::Sender<SyncResult>>,
-    /// End of the session; `None` while a request has been waiting for longer than the session.
+    /// The end of the session. It is `None` if the session ran out while a request was waiting. The response to that
+    /// request starts a new session.
     pub(super) deadline: Option<Instant>,
 }
 
@@ -173,7 +176,7 @@ impl ClassicMember {
         }
     }
 
-    /// Updates the member from a repeated join, which replaces an earlier one that still waits.
+    /// Updates the member from another JoinGroup. `reply` replaces the channel of an earlier one that is still waiting.
     pub(super) fn update(&mut self, join: JoinRequest, reply: Option<oneshot::Sender<JoinResult>>) {
         self.client_id = join.client_id;
         self.client_host = join.client_host;
@@ -183,6 +186,7 @@ impl ClassicMember {
         self.joining = reply;
     }
 
+    /// Returns the member's metadata for a protocol, or empty bytes if it does not support the protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         let supported = self.protocols.iter().find(|supported| &*supported.name == protocol);
         supported.map(|supported| supported.metadata.clone()).unwrap_or_default()
@@ -216,7 +220,8 @@ impl ClassicMember {
         self.answer_sync(Err(code));
     }
 
-    /// Approximate size in the group's record, and in memory without [`super::limits::MEMBER_BYTES`].
+    /// Returns the member's approximate size in the group's record. In memory, it takes
+    /// [`super::limits::MEMBER_BYTES`] more.
     pub(super) fn bytes(&self) -> usize {
         let instance_bytes = self.instance.as_ref().map_or(0, |instance| instance.len());
         let name_bytes = self.id.len() + instance_bytes + self.client_id.len() + self.client_host.len();

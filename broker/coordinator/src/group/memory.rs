@@ -18,13 +18,14 @@ impl GroupMemory {
         self.0.total() as usize
     }
 
-    /// Returns the room for a change. Timers, mirrors and other brokers have no requester.
+    /// Returns the limit check for a change by `requester`. Changes by timers, mirrors and other brokers have none.
     pub(super) fn room<'a>(&'a self, requester: Option<&'a Requester>) -> MemoryRoom<'a> {
         MemoryRoom { total: Some(&self.0), principal: requester.map(|requester| &*requester.principal) }
     }
 }
 
-/// Decides whether a change fits into the memory limit. A part of the limit is reserved for principals that use little memory.
+/// Decides whether a change fits into the memory limit. A part of the limit, the *reserve*, is only for principals that
+/// use little memory.
 #[derive(Clone, Copy)]
 pub(super) struct MemoryRoom<'a> {
     /// The memory of all groups. It is `None` only in tests without a limit.
@@ -36,14 +37,18 @@ impl MemoryRoom<'_> {
     #[cfg(test)]
     pub(super) const UNLIMITED: Self = Self { total: None, principal: None };
 
-    /// Whether `growth` more bytes are within the limit. Concurrent requests can exceed it by their own size, which is
-    /// limited.
+    /// Whether `growth` more bytes are within the limit. This counts nothing yet, so concurrent requests together can
+    /// exceed the limit by their own sizes.
     pub(super) fn fits(self, growth: usize) -> bool {
         let Some(total) = self.total else { return true };
-        let admits =
-            |principal| total.admits_at(SharedLimit::fixed(MAX_BYTES), total.total(), principal, growth as u64);
-        // Try without the reserve first. Only if that fails does the principal's own usage matter.
-        admits(None) || (self.principal.is_some() && admits(self.principal))
+        let limit = SharedLimit::fixed(MAX_BYTES);
+        let fits_without_reserve = total.admits_at(limit, total.total(), None, growth as u64);
+        if fits_without_reserve {
+            return true;
+        }
+
+        // Only a principal can use the reserve.
+        self.principal.is_some() && total.admits_at(limit, total.total(), self.principal, growth as u64)
     }
 }
 
@@ -52,6 +57,7 @@ impl MemoryRoom<'_> {
 pub(super) struct GroupMemoryShare(Holding);
 
 impl GroupMemoryShare {
+    /// Returns a share of 0 bytes that is not charged to a principal yet.
     pub(super) fn new(total: &GroupMemory) -> Self {
         Self(total.0.take(None, 0))
     }

@@ -1,8 +1,10 @@
-//! Offsets that a mirror copies from its source. They are stored as ordinary commits with a special commit time, which
-//! distinguishes them from the group's own commits, also after a change of coordinator.
+//! Offsets that a mirror copies from its *source*, another cluster. They are stored as ordinary commits with a special
+//! commit time, which distinguishes them from the group's own commits, also after a change of coordinator.
 //!
 //! A group has *moved here* once its consumers have used this cluster since the mirror was created. From then on the
 //! mirror leaves its offsets alone.
+//!
+//! A share group has no committed offsets. Its position in a partition is the start offset of its delivery state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +35,7 @@ pub struct MirroredOffset {
     pub metadata: String,
 }
 
-/// What has become of the offsets that a mirror wants to store.
+/// The result of an attempt to store a mirror's offsets.
 enum CopyOutcome {
     /// The group is a share group, or has moved here.
     Refused,
@@ -42,8 +44,11 @@ enum CopyOutcome {
 }
 
 impl GroupCoordinator {
-    /// Stores the offsets that differ. Returns false, and stores nothing, if the group is a share group or has committed
-    /// here since `mirror_created_ms`. Earlier commits are from before a failover, and the failback replaces them.
+    /// Stores those offsets of the source that differ from the local ones. Returns false, and stores nothing, if the
+    /// group is a share group or has committed here since `mirror_created_ms`.
+    ///
+    /// Commits from before that time are replaced: the group made them before it failed over to the source, and this
+    /// mirror brings it back.
     pub async fn store_mirrored_offsets(
         self: &Arc<Self>,
         id: &Arc<str>,
@@ -143,23 +148,7 @@ impl GroupCoordinator {
         topics.retain(|id| image.topic_by_id(*id).is_some_and(|topic| topic.active_mirror().is_some()));
 
         let receiver = self.with_group(&entry, |group, now| {
-            if group.has_moved(mirror_created_ms) || group.is_dead() {
-                return Err(ResponseError::NonEmptyGroup);
-            }
-
-            let partitions =
-                group.offsets.partitions_where(|_, value| value.topic_id.is_some_and(|id| topics.contains(&id)));
-            let removes_all_offsets = match &group.kind {
-                GroupKind::Share(share) => share.topics().all(|origin| topics.contains(&origin.topic)),
-                GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
-                    partitions.len() == group.offsets.len()
-                }
-            };
-            if removes_all_offsets && group.is_empty() {
-                self.delete(&entry, group, now).map(Some)
-            } else {
-                self.remove_offsets(&entry, group, partitions, now)
-            }
+            self.append_removal_of_copies(&entry, group, mirror_created_ms, &topics, now)
         })?;
         if let Some(receiver) = receiver {
             return wait_until_durable(receiver).await;
@@ -169,9 +158,39 @@ impl GroupCoordinator {
         self.delete_share_offsets(None, id, &Vec::from_iter(topics)).await.map_err(|error| error.code)?;
         Ok(())
     }
+
+    /// The part of [`Self::remove_copied_offsets`] that runs under the group's lock. Deletes the whole group if it
+    /// would be left without offsets and members. Returns `None` if nothing was appended.
+    fn append_removal_of_copies(
+        self: &Arc<Self>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        mirror_created_ms: i64,
+        topics: &BTreeSet<Uuid>,
+        now: CurrentTime,
+    ) -> Result<Option<ChangeReceiver>, ResponseError> {
+        if group.has_moved(mirror_created_ms) || group.is_dead() {
+            return Err(ResponseError::NonEmptyGroup);
+        }
+
+        let partitions =
+            group.offsets.partitions_where(|_, value| value.topic_id.is_some_and(|id| topics.contains(&id)));
+        let removes_all_offsets = match &group.kind {
+            GroupKind::Share(share) => share.topics().all(|origin| topics.contains(&origin.topic)),
+            GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
+                partitions.len() == group.offsets.len()
+            }
+        };
+
+        if removes_all_offsets && group.is_empty() {
+            self.delete(entry, group, now).map(Some)
+        } else {
+            self.remove_offsets(entry, group, partitions, now)
+        }
+    }
 }
 
-/// Converts the source's offsets to commits. Leaves out topics that have become writable while the offsets were on their way.
+/// Converts the source's offsets to commits. Leaves out topics whose mirroring has ended since the offsets were read.
 fn commit_values(
     image: &CatalogImage,
     offsets: Vec<MirroredOffset>,
@@ -238,8 +257,8 @@ impl Group {
         !self.offsets.pending.is_empty() || has_own_in_flight || self.offsets.iter().any(|stored| is_own(stored.value))
     }
 
-    /// Whether an expired offset is kept because of a mirror. The retention time of a mirrored topic's offsets begins only when
-    /// the mirroring ends.
+    /// Whether an expired offset is kept because of a mirror. The retention time of a mirrored topic's offsets begins
+    /// only when the mirroring ends.
     pub(super) fn is_kept_for_mirror(
         &self,
         image: &CatalogImage,
@@ -248,16 +267,17 @@ impl Group {
     ) -> bool {
         let Some(value) = self.offsets.get(name, *partition) else { return false };
         let topic = image.topic(name).filter(|topic| value.topic_id.is_none_or(|id| id == topic.id));
-        let Some(origin) = topic.and_then(|topic| topic.mirror.as_ref()) else {
-            // The topic has not reached this broker yet, or was deleted and restored. A copied offset is kept, because its
-            // commit time says nothing about its age.
+        let Some(mirror) = topic.and_then(|topic| topic.mirror.as_ref()) else {
+            // A copied offset can lack a mirrored topic if the topic has not reached this broker yet, or was deleted
+            // and restored. Such an offset is kept, because its commit time says nothing about its age.
             return value.commit_timestamp == COPIED_TIMESTAMP;
         };
 
-        match &origin.state {
+        match &mirror.state {
             TopicMirrorState::Ended { at_ms, .. } => {
                 now.wall_ms.saturating_sub(*at_ms) < self.settings.offsets_retention_ms
             }
+            // The mirroring has not ended, so the retention time has not begun.
             _ => true,
         }
     }

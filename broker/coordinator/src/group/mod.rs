@@ -1,9 +1,13 @@
 //! The group coordinator. It owns members, assignments and committed offsets of groups.
 //!
-//! Each group ([`state`]) is a state machine with a lock, and is of one kind at a time. In a [`classic`] group the
-//! leader assigns the partitions. In a [`consumer`] or [`streams`] group the coordinator does, with the code in [`modern`].
-//! These have [`offsets`]. A [`share`] group has delivery states instead. Changes are appended to a partition of
-//! `__consumer_offsets` under the group's lock, and take effect when they are durable ([`changes`]).
+//! Each group ([`state`]) is a state machine with a lock, and is of one kind at a time:
+//!
+//! - In a [`classic`] group, one member, the leader, assigns the partitions.
+//! - In a [`consumer`] or [`streams`] group, the coordinator assigns them, with the code in [`modern`].
+//! - In a [`share`] group, several members can read one partition. It has delivery states in place of [`offsets`].
+//!
+//! Changes are appended to a partition of `__consumer_offsets` under the group's lock, and take effect when they are
+//! durable ([`changes`]).
 
 mod background;
 mod causes;

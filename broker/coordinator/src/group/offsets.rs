@@ -1,8 +1,8 @@
 //! Committed offsets of groups, and their expiry.
 //!
-//! An offset is *in flight* from its append until it is durable, and *pending* while its transaction is open. It expires
-//! after the retention time, unless a member subscribes to its topic. Offsets are stored by topic name, and carry the topic's id
-//! to tell a deleted topic from a new one with the same name.
+//! An offset is *in flight* from its append until it is durable, and *pending* while its transaction is open. It
+//! expires after the retention time, unless a member subscribes to its topic. Offsets are stored by topic name, and
+//! carry the topic's id to tell a deleted topic from a new one with the same name.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -30,7 +30,9 @@ pub type TopicPartition = (Arc<str>, i32);
 #[derive(Debug, Default)]
 pub struct GroupOffsets {
     topics: BTreeMap<Arc<str>, BTreeMap<i32, OffsetCommitValue>>,
+    /// The number of offsets in `topics`.
     len: usize,
+    /// The approximate memory of the offsets in `topics`.
     bytes: usize,
     pub(super) pending: PendingTransactionalOffsets,
 }
@@ -42,7 +44,7 @@ pub struct StoredOffset<'a> {
     pub value: &'a OffsetCommitValue,
 }
 
-/// What a commit would add to a group.
+/// The offsets and bytes that a commit would add to a group.
 pub(super) struct OffsetGrowth {
     /// The number of additional offsets.
     count: usize,
@@ -65,10 +67,12 @@ impl GroupOffsets {
         })
     }
 
+    /// Returns the number of durable offsets. Pending ones do not count.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Whether there are neither durable nor pending offsets.
     pub fn is_empty(&self) -> bool {
         self.len == 0 && self.pending.is_empty()
     }
@@ -78,7 +82,7 @@ impl GroupOffsets {
         self.bytes + self.pending.bytes()
     }
 
-    /// By how many offsets and bytes these would increase the total.
+    /// Returns how much the group would grow if these offsets were committed.
     pub(super) fn growth(&self, offsets: &[(TopicPartition, OffsetCommitValue)]) -> OffsetGrowth {
         let mut count = 0;
         let mut bytes = 0;
@@ -117,7 +121,7 @@ impl GroupOffsets {
         }
     }
 
-    /// Partitions whose topic and offset match.
+    /// Returns the partitions for whose topic name and durable offset `matches` returns true.
     pub(super) fn partitions_where(
         &self,
         matches: impl Fn(&Arc<str>, &OffsetCommitValue) -> bool,
@@ -140,7 +144,8 @@ impl OffsetCommitValue {
         let Some(id) = self.topic_id else { return true };
         match image.topic(topic) {
             Some(topic) => topic.id == id,
-            // A topic that this broker has not received yet counts as current. The alias of a deleted topic never does.
+            // A topic that this broker has not received yet counts as current. An offset under an alias never does: an
+            // alias is the name under which `restore.rs` keeps the offsets of a deleted topic.
             None => is_of_later_catalog(image, self) && parse_id_alias(topic).is_none(),
         }
     }
@@ -210,13 +215,13 @@ impl Group {
     }
 
     fn is_within_limits(&self, OffsetGrowth { count, bytes }: OffsetGrowth, room: MemoryRoom<'_>) -> bool {
-        let fits = |current: usize, growth: usize, max: usize| growth == 0 || current + growth <= max;
-        fits(self.offsets.len() + self.offsets.pending.len(), count, MAX_OFFSETS_PER_GROUP)
-            && fits(self.offsets.bytes(), bytes, MAX_OFFSET_BYTES_PER_GROUP)
-            && room.fits(bytes)
+        let current_count = self.offsets.len() + self.offsets.pending.len();
+        let count_fits = count == 0 || current_count + count <= MAX_OFFSETS_PER_GROUP;
+        let bytes_fit = bytes == 0 || self.offsets.bytes() + bytes <= MAX_OFFSET_BYTES_PER_GROUP;
+        count_fits && bytes_fit && room.fits(bytes)
     }
 
-    /// Whether the client may commit. A commit by a member restarts its session.
+    /// Checks that the client may commit. In a classic group, this also restarts the member's session.
     pub(super) fn check_commit(
         &mut self,
         identity: &MemberIdentity,
@@ -232,7 +237,7 @@ impl Group {
         }
     }
 
-    /// Whether offsets may be deleted. The caller keeps those of [`Self::subscribed`] topics.
+    /// Checks that offsets may be deleted. The caller has to keep the offsets of [`Self::subscribed`] topics.
     pub(super) fn check_offset_delete(&self) -> Result<(), ResponseError> {
         self.check_alive()?;
         let subscriptions_are_known = match &self.kind {
@@ -243,7 +248,7 @@ impl Group {
         if subscriptions_are_known { Ok(()) } else { Err(ResponseError::NonEmptyGroup) }
     }
 
-    /// Returns the topics that members subscribe to. This decodes all subscriptions, so call it once and not for each topic.
+    /// Returns the topics that members subscribe to. This decodes all subscriptions, so do not call it for each topic.
     pub(super) fn subscribed(&self) -> SubscribedTopics {
         match &self.kind {
             GroupKind::Classic(classic) => classic.subscribed(),
@@ -274,12 +279,17 @@ impl Group {
         self.without_pending_commits(deleted)
     }
 
-    /// Returns the partitions whose offsets are past their retention time, except in topics that a member subscribes to.
-    pub(super) fn expired_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
-        // Brokers may have different settings. The longest retention that any of them has reported applies.
+    /// Returns the retention time of offsets. Brokers may have different settings, and the longest one applies.
+    fn longest_retention_ms(&self, image: &CatalogImage) -> i64 {
         let reported_ms = image.broker_settings.longest(Retention::Offsets, 0).saturating_mul(MS_PER_MINUTE);
-        let retention_ms = self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX));
-        // No consumer could commit between a restore point and its restore, so a restore starts the retention time again.
+        self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX))
+    }
+
+    /// Returns the partitions whose offsets are past their retention time, except in subscribed topics.
+    pub(super) fn expired_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
+        let retention_ms = self.longest_retention_ms(image);
+        // If the cluster was restored to an earlier point in time, it lacks all commits since that point, so its
+        // offsets look older than they are. Their retention time therefore starts again at the restore.
         let recent_restore =
             image.restored.as_ref().filter(|restored| now.wall_ms.saturating_sub(restored.at_ms) < retention_ms);
 
@@ -351,7 +361,8 @@ impl ClassicGroup {
             return Ok(());
         }
 
-        if identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none() {
+        let is_anonymous = identity.generation < 0 && identity.member.is_empty() && identity.instance.is_none();
+        if is_anonymous {
             return Err(ResponseError::UnknownMemberId);
         }
         self.check_identity(identity)?;
@@ -393,6 +404,7 @@ impl ClassicGroup {
             GroupState::Empty if self.state_since_ms < 0 => Some(value.commit_timestamp),
             GroupState::Empty => Some(self.state_since_ms),
             GroupState::Stable if self.has_consumer_protocol_type() => Some(value.commit_timestamp),
+            // The group is rebalancing, or its members are not consumers, so any of its offsets may be in use.
             _ => None,
         }
     }

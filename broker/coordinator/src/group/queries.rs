@@ -73,8 +73,8 @@ impl GroupCounts {
 }
 
 impl GroupCoordinator {
-    /// Calls `read` with a group's durable offsets, none if the group does not exist. Waits for commits in flight: a
-    /// client may commit and fetch without waiting for the first response.
+    /// Calls `read` with a group's durable offsets, which are empty if the group does not exist. First waits for
+    /// commits that are not durable yet, because a client may fetch without waiting for the response to its commit.
     pub async fn read_offsets<R>(
         self: &Arc<Self>,
         group: &str,
@@ -87,14 +87,15 @@ impl GroupCoordinator {
             commits.wait().await?;
         }
 
+        // Look the group up again, because it may have been deleted or unloaded during the wait.
         match partition.get(group)? {
             Some(entry) => Ok(read(&entry.lock().offsets)),
             None => Ok(read(&GroupOffsets::default())),
         }
     }
 
-    /// Moves a group's offsets to the current names of their topics. Returns what a read has to wait for, or `None` if no change
-    /// of offsets is in flight.
+    /// Prepares a read: moves the offsets of deleted and restored topics (see [`super::restore`]). Returns a wait for
+    /// these moves and all other changes of offsets, or `None` if all are durable already.
     fn commits_in_flight(self: &Arc<Self>, entry: Arc<GroupEntry>) -> Result<Option<DurabilityWait>, ResponseError> {
         let mut group = entry.lock();
         self.place_offsets(&entry, &mut group, self.now())?;
@@ -139,7 +140,7 @@ impl GroupCoordinator {
 
     /// Returns all loaded groups, and an error if some are not loaded.
     pub fn list(&self) -> (Vec<GroupListing>, Option<ResponseError>) {
-        // The error is read first. Otherwise a partition could finish loading in between, and be missing without an error.
+        // Read the error first. Otherwise a partition could finish loading in between, and be missing without an error.
         let error = self.runtime.partitions.listing_error();
         let mut groups: Vec<_> = self.runtime.partitions.entries().into_iter().map(listing).collect();
         groups.retain(|group| group.state != GroupState::Dead);

@@ -4,8 +4,8 @@
 //! 2. The group holds back the response to each JoinGroup, in the member's `joining` field.
 //! 3. When all members have joined, or at the deadline, a new generation begins and all responses are sent.
 //!
-//! A group that was empty always waits for an *initial delay* in step 2, so that members which start together need only one
-//! rebalance. A *static* member has an instance id, and keeps its place when it restarts. All others are *dynamic*.
+//! A group that was empty always waits for an *initial delay* in step 2, so that members which start together need only
+//! one rebalance. A *static* member has an instance id, and keeps its place when it restarts. All others are *dynamic*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use tokio::sync::oneshot;
 
 use super::classic::{ClassicGroup, JoinTimer, MetadataWrite};
 use super::limits::{MAX_GROUP_BYTES, MEMBER_BYTES};
-use super::member::{ClassicMember, JoinError, JoinRequest, JoinResult, new_member_id, protocol_bytes};
+use super::member::{ClassicMember, JoinError, JoinRequest, JoinResponse, JoinResult, new_member_id, protocol_bytes};
 use super::memory::MemoryRoom;
 use super::state::{CurrentTime, GroupState};
 
-/// How long a new member waits for its first generation. It has no session before, because it does not know its id.
+/// How long a new member may wait for its first generation. Until then, this timeout replaces its session timeout.
 const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 type JoinSender = oneshot::Sender<JoinResult>;
@@ -73,7 +73,7 @@ impl ClassicGroup {
         };
 
         let has_memory = self.has_memory_for(join, room);
-        // The ids that were handed out but not used yet are limited too. Only a client that asks for an id adds to them.
+        // Ids that were handed out but not used yet are limited too. Only a client without an id adds to them.
         let pending_ids = if join.member.is_empty() { self.pending_join.len() } else { 0 };
         let is_within_limits = has_free_place && has_memory && pending_ids < max_size;
         if !is_within_limits {
@@ -99,7 +99,8 @@ impl ClassicGroup {
         bytes_of_others + requested_bytes <= MAX_GROUP_BYTES && room.fits(added_bytes)
     }
 
-    /// Handles the first JoinGroup of a new member. A newer dynamic client only gets its id, and has to join again with it.
+    /// Handles the first JoinGroup of a new member. From version 4, a dynamic member only gets its id here, and has to
+    /// join again with it.
     fn join_without_id(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = new_member_id(&join);
         if join.instance.is_none() && join.require_known_member_id {
@@ -114,6 +115,7 @@ impl ClassicGroup {
     fn join_existing(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = Arc::clone(&join.member);
         if self.pending_join.contains_key(&id) {
+            // Only dynamic members get their ids in advance.
             if join.instance.is_some() {
                 return refuse(reply, ResponseError::UnknownMemberId, &id);
             }
@@ -128,15 +130,10 @@ impl ClassicGroup {
         match self.state {
             GroupState::PreparingRebalance => self.rejoin(join, reply, now),
             // A retry: the client did not receive the response.
-            GroupState::CompletingRebalance if has_same_protocols => {
-                let response = self.join_response(&id, self.is_leader(&id));
-                // The client may have disconnected.
-                let _ = reply.send(Ok(response));
-            }
-            // A follower with unchanged metadata needs no rebalance. A leader always gets one: it joins to change the assignment.
+            GroupState::CompletingRebalance if has_same_protocols => self.answer_with_current_generation(&id, reply),
+            // An unchanged follower needs no rebalance. A leader does, because it joins to change the assignment.
             GroupState::Stable if has_same_protocols && !self.is_leader(&id) => {
-                let with_members = false;
-                let _ = reply.send(Ok(self.join_response(&id, with_members)));
+                self.answer_with_current_generation(&id, reply)
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.note_cause(&id, "joined again", &join.reason);
@@ -144,6 +141,13 @@ impl ClassicGroup {
             }
             _ => refuse(reply, ResponseError::UnknownMemberId, &id),
         }
+    }
+
+    /// Answers a JoinGroup at once, without a rebalance.
+    fn answer_with_current_generation(&self, id: &Arc<str>, reply: JoinSender) {
+        let response = self.join_response(id, self.is_leader(id));
+        // The client may have disconnected.
+        let _ = reply.send(Ok(response));
     }
 
     fn join_new(&mut self, id: Arc<str>, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
@@ -172,26 +176,24 @@ impl ClassicGroup {
     /// A restarted static member replaces the member with its instance id. Clients with the old member id are fenced.
     fn join_replacing_static(&mut self, old: Arc<str>, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = new_member_id(&join);
-        let may_skip = join.may_skip_assignment;
+        let may_skip_assignment = join.may_skip_assignment;
         let old_leader = self.leader.clone();
         let is_replaced = self.replace_static(&old, &id, join.instance.clone());
         if !is_replaced {
             return refuse(reply, ResponseError::UnknownMemberId, &old);
         }
+
         let Some(member) = self.members.get_mut(&id) else { return };
         member.update(join, None);
         member.restart_session(now.at);
 
         // A stable group needs no rebalance if its protocol stays the same.
         if self.state == GroupState::Stable && self.select_protocol() == self.protocol {
-            // A leader is told to skip the assignment. It still gets the list of members, as every leader does.
-            let skips_assignment = may_skip && self.is_leader(&id);
-            let mut response = self.join_response(&id, skips_assignment);
-            response.skip_assignment = skips_assignment;
-            // An older client would send new assignments as the leader, so it gets the previous leader's id.
-            if !may_skip && let Some(leader) = old_leader {
-                response.leader = leader;
-            }
+            let response = if may_skip_assignment {
+                self.response_that_skips_assignment(&id)
+            } else {
+                self.response_as_follower(&id, old_leader)
+            };
             self.metadata_writes.push(MetadataWrite::StaticMemberReplaced { reply, response });
             return;
         }
@@ -199,10 +201,26 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&id) {
             member.joining = Some(reply);
         }
-        let no_reason = "";
-        self.note_cause(&id, "restarted", no_reason);
+        self.note_cause(&id, "restarted", "");
         // Even a rebalance that is completing starts again, because the leader may be assigning to the old member id.
         self.rebalance(now);
+    }
+
+    /// Returns the response for a restarted static member of a stable group. If it is the leader, it gets the list of
+    /// members as usual, but is told not to compute new assignments.
+    fn response_that_skips_assignment(&self, id: &Arc<str>) -> JoinResponse {
+        let is_leader = self.is_leader(id);
+        JoinResponse { skip_assignment: is_leader, ..self.join_response(id, is_leader) }
+    }
+
+    /// Like [`Self::response_that_skips_assignment`], for an older client, which always computes assignments if it is
+    /// the leader. The response has the leader's id from before the restart, so the client takes itself for a follower.
+    fn response_as_follower(&self, id: &Arc<str>, old_leader: Option<Arc<str>>) -> JoinResponse {
+        let mut response = self.join_response(id, false);
+        if let Some(leader) = old_leader {
+            response.leader = leader;
+        }
+        response
     }
 
     /// Replaces a member's id, and keeps its position. Returns false if there is no member `old`.
@@ -215,7 +233,8 @@ impl ClassicGroup {
         if self.is_leader(old) {
             self.leader = Some(Arc::clone(new));
         }
-        if self.pending_sync.remove(old) {
+        let was_sync_pending = self.pending_sync.remove(old);
+        if was_sync_pending {
             self.pending_sync.insert(Arc::clone(new));
         }
         if let Some(instance) = instance {
@@ -290,12 +309,13 @@ impl ClassicGroup {
         if !self.members.is_empty() {
             let has_leader = self.elect_joined_leader();
             if !has_leader {
-                // Only static members are left, and none has joined. They keep their places until their sessions expire.
+                // Only static members are left, and none has joined. They stay until their sessions expire.
                 self.join_timer = Some(JoinTimer::Rebalance { at: now.at + self.rebalance_timeout() });
                 return;
             }
         }
 
+        // After an overflow, the count starts again at 1, because 0 means that the group was never stored.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.pending_sync.clear();
         self.protocol = self.select_protocol();
@@ -329,7 +349,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Makes sure that the leader is a member that has joined in this rebalance. Returns false if there is no such member.
+    /// Makes sure that the leader is a member that has joined in this rebalance. Returns false if no member has.
     fn elect_joined_leader(&mut self) -> bool {
         if let Some(id) = &self.leader
             && let Some(leader) = self.members.get(id)

@@ -9,6 +9,8 @@
 //! | 17, 19 to 23 | of streams groups | see [`super::streams::records`] |
 //!
 //! Other keys belong to features that Lockgate does not have, and are ignored.
+//!
+//! A key begins with its number, and a value with its version. A *flexible* version ends with optional, tagged fields.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -46,7 +48,7 @@ pub struct OffsetCommitValue {
     pub expire_timestamp: Option<i64>,
     /// For a commit within an hour of the group's first one: the second of that hour, from 1. The coordinator sets it.
     pub second_of_first_hour: Option<NonZeroU16>,
-    /// Id of the topic. `None` in records of older versions, and together with an expiry time.
+    /// The id of the topic. Older record versions lack it, including the only version that has an expiry time.
     pub topic_id: Option<Uuid>,
 }
 
@@ -57,7 +59,7 @@ pub(super) struct GroupMetadataValue {
     pub generation: i32,
     pub protocol: Option<Arc<str>>,
     pub leader: Option<Arc<str>>,
-    /// Start of the group's state (milliseconds since 1970), or -1.
+    /// When the group entered its state (milliseconds since 1970), or -1 if the record's version lacks that time.
     pub state_timestamp: i64,
     pub members: Vec<GroupMemberValue>,
 }
@@ -79,14 +81,18 @@ pub(super) struct GroupMemberValue {
 const LEGACY_OFFSET_KEY: i16 = 0;
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
-/// Versions of offset values. Only version 1 has an expiry time, and only version 4 a topic id.
+
+// The versions in which values are written. Only offsets of version 1 have an expiry time, and only those of version 4
+// have a topic id.
 const OFFSET_VALUE: i16 = 3;
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const OFFSET_VALUE_WITH_TOPIC: i16 = 4;
 const GROUP_VALUE: i16 = 3;
+
 /// The latest version of both offset and group values.
 const LATEST: i16 = 4;
 const FIRST_FLEXIBLE: i16 = 4;
+
 const TOPIC_ID_TAG: u32 = 0;
 /// Lockgate's own tag, with a number far from Kafka's. Kafka's tools and earlier releases skip it.
 const FIRST_HOUR_TAG: u32 = 10_000;
@@ -175,20 +181,26 @@ impl OffsetCommitValue {
             }
         }
 
-        reader.read_tagged_fields(|tag, field| {
-            if tag == TOPIC_ID_TAG {
-                let id = Uuid::from_slice(&field).map_err(|_| RecordError::InvalidLength(field.len() as i64))?;
-                value.topic_id = if id.is_nil() { None } else { Some(id) };
-            } else if tag == FIRST_HOUR_TAG
-                && let Some(bytes) = field.first_chunk()
-            {
-                value.second_of_first_hour = NonZeroU16::new(u16::from_be_bytes(*bytes));
-            }
-            Ok(())
-        })?;
-
+        reader.read_tagged_fields(|tag, field| value.set_tagged_field(tag, &field))?;
         reader.finish()?;
         Ok(value)
+    }
+
+    /// Decodes one tagged field into this value. Unknown tags are ignored.
+    fn set_tagged_field(&mut self, tag: u32, field: &[u8]) -> Result<(), RecordError> {
+        match tag {
+            TOPIC_ID_TAG => {
+                let id = Uuid::from_slice(field).map_err(|_| RecordError::InvalidLength(field.len() as i64))?;
+                self.topic_id = if id.is_nil() { None } else { Some(id) };
+            }
+            FIRST_HOUR_TAG => {
+                if let Some(bytes) = field.first_chunk() {
+                    self.second_of_first_hour = NonZeroU16::new(u16::from_be_bytes(*bytes));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
     }
 }
 

@@ -1,11 +1,11 @@
 //! Keeps the offsets of a deleted topic during its grace period, and gives them back when it is restored.
 //!
-//! Offsets are stored by topic name, and a new topic may take the name of a deleted one. So the deleted topic's offsets are
-//! *parked*: moved to an *alias*, which is a name made from the topic's id. When the topic is restored, they are *unparked*:
-//! moved to its current name. An offset that needs either step is *misplaced*.
+//! Offsets are stored by topic name, and a new topic may take the name of a deleted one. So the deleted topic's offsets
+//! are *parked*: moved to an *alias*, which is a name made from the topic's id. When the topic is restored, they are
+//! *unparked*: moved to its current name. An offset that needs either step is *misplaced*.
 //!
-//! A move writes a copy under the new name, and only then a tombstone under the old one, so a crash loses no offset. A move
-//! that was based on an outdated catalog is undone by the opposite step.
+//! A move writes a copy under the new name, and only then a tombstone under the old one, so a crash loses no offset. A
+//! move that was based on an outdated catalog is undone by the opposite step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +28,24 @@ enum Step {
     Unpark,
 }
 
+impl Step {
+    /// Whether an offset that moves replaces an offset of the same topic at its destination. The later commit wins. If
+    /// both have the same millisecond, the one that is already parked counts as the earlier.
+    fn replaces(self, moving: &OffsetCommitValue, existing: &OffsetCommitValue) -> bool {
+        match self {
+            Step::Park => existing.commit_timestamp <= moving.commit_timestamp && existing != moving,
+            Step::Unpark => existing.commit_timestamp < moving.commit_timestamp,
+        }
+    }
+}
+
+/// The move that a misplaced offset needs next.
+struct NextMove {
+    step: Step,
+    /// The topic name or alias to which the offset moves.
+    new_name: Arc<str>,
+}
+
 #[derive(Default)]
 struct OffsetMoves {
     /// The offsets to write, under their new names.
@@ -36,21 +54,26 @@ struct OffsetMoves {
     removed: Vec<TopicPartition>,
 }
 
-/// Returns the next step for an offset that is stored under `topic`, and the name to which that step moves it.
-/// Returns `None` if the offset can stay.
-fn next_step(image: &CatalogImage, topic: &str, value: &OffsetCommitValue) -> Option<(Step, Arc<str>)> {
+/// Returns the next move of an offset that is stored under `topic`, or `None` if the offset can stay.
+fn next_step(image: &CatalogImage, topic: &str, value: &OffsetCommitValue) -> Option<NextMove> {
     let id = value.topic_id?;
     let current_name = image.topic_names.get(&id);
     let is_parked = parse_id_alias(topic).is_some();
     if is_parked {
-        return current_name.map(|name| (Step::Unpark, name.as_str().into()));
+        return current_name.map(|name| NextMove { step: Step::Unpark, new_name: name.as_str().into() });
     }
 
     let needs_parking = match current_name {
+        // If the topic was restored under another name, its offsets get there by way of the alias.
         Some(name) => name.as_str() != topic,
+        // A deleted topic is in `retained` during its grace period.
         None => image.retained.contains_key(&id),
     };
-    if needs_parking { Some((Step::Park, id_alias(id))) } else { None }
+    if needs_parking { Some(NextMove { step: Step::Park, new_name: id_alias(id) }) } else { None }
+}
+
+fn is_misplaced(image: &CatalogImage, topic: &str, value: &OffsetCommitValue) -> bool {
+    next_step(image, topic, value).is_some()
 }
 
 impl Group {
@@ -60,15 +83,18 @@ impl Group {
         id.is_some_and(|id| image.retained.contains_key(&id))
     }
 
+    /// Whether any offset is misplaced, including those that are appended but not durable yet (*in flight*).
     fn has_misplaced_offsets(&self, image: &CatalogImage) -> bool {
-        let is_misplaced = |topic: &str, value: &OffsetCommitValue| next_step(image, topic, value).is_some();
-        self.offsets.iter().any(|stored| is_misplaced(stored.topic, stored.value))
-            || self.in_flight().any(|change| match change {
-                GroupChange::OffsetsCommitted(offsets) => {
-                    offsets.iter().any(|((topic, _), value)| is_misplaced(topic, value))
-                }
-                _ => false,
-            })
+        if self.offsets.iter().any(|offset| is_misplaced(image, offset.topic, offset.value)) {
+            return true;
+        }
+
+        self.in_flight().any(|change| match change {
+            GroupChange::OffsetsCommitted(offsets) => {
+                offsets.iter().any(|((topic, _), value)| is_misplaced(image, topic, value))
+            }
+            _ => false,
+        })
     }
 
     /// The offsets as they will be when all changes in flight are durable.
@@ -97,19 +123,16 @@ impl Group {
         let mut moves = OffsetMoves::default();
         for (source, &value) in &latest {
             let (topic, partition) = source;
-            let Some((needed_step, new_name)) = next_step(image, topic, value) else { continue };
-            if needed_step != step {
-                continue;
-            }
+            let new_name = match next_step(image, topic, value) {
+                Some(next_move) if next_move.step == step => next_move.new_name,
+                // The offset needs the other step, or none.
+                Some(_) | None => continue,
+            };
 
             let target = (new_name, *partition);
             let offset_at_target = moves.copies.get(&target).or_else(|| latest.get(&target).copied());
             let needs_copy = match offset_at_target {
-                // The later commit wins. If two commits have the same millisecond, the parked one is the earlier.
-                Some(existing) if existing.topic_id == value.topic_id => match step {
-                    Step::Park => existing.commit_timestamp <= value.commit_timestamp && existing != value,
-                    Step::Unpark => existing.commit_timestamp < value.commit_timestamp,
-                },
+                Some(existing) if existing.topic_id == value.topic_id => step.replaces(value, existing),
                 // The name belongs to a topic that this broker does not know yet, so both offsets stay where they are.
                 Some(existing) if is_of_later_catalog(image, existing) => continue,
                 // The place is free, or has the offset of another topic that had this name.
@@ -120,7 +143,7 @@ impl Group {
                 moves.copies.insert(target, OffsetCommitValue { expire_timestamp: None, ..value.clone() });
             }
 
-            // The source stays while an open transaction has an offset for it, because the tombstone would delete that too.
+            // The old key stays while an open transaction has an offset for it, which a tombstone would delete too.
             if !self.offsets.is_unstable(topic, *partition) {
                 moves.removed.push(source.clone());
             }
@@ -137,8 +160,8 @@ pub(super) fn is_of_later_catalog(image: &CatalogImage, value: &OffsetCommitValu
 }
 
 impl GroupCoordinator {
-    /// Moves offsets to the names or aliases that their topics have in the catalog. Each commit and each read calls this
-    /// first, because a request may see a change of the catalog before the background task does.
+    /// Moves offsets to the names or aliases that their topics have in the catalog. Each commit and each read calls
+    /// this first, because a request may see a change of the catalog before the background task does.
     pub(super) fn place_offsets(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -158,13 +181,15 @@ impl GroupCoordinator {
             }
         }
 
-        // If an open transaction has a misplaced offset, the next call has to check again, because it may be committed by then.
-        let is_final =
-            group.offsets.pending.entries().all(|((topic, _), value)| next_step(&image, topic, value).is_none());
-        group.offsets_placed_at = if is_final { Some(image.version) } else { None };
+        // A misplaced offset of an open transaction can move only after its commit, so the next call has to look again.
+        let needs_another_check =
+            group.offsets.pending.entries().any(|((topic, _), value)| is_misplaced(&image, topic, value));
+        group.offsets_placed_at = if needs_another_check { None } else { Some(image.version) };
         Ok(())
     }
 
+    /// Appends the copies, and then the tombstones. There is no need to wait until they are durable: a read waits for
+    /// all changes in flight, and a commit follows them in the log.
     fn write_moves(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -173,8 +198,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
         if !copies.is_empty() {
-            // Nothing waits here: a read waits for all changes in flight, and a commit follows them in the log.
-            drop(self.write_offsets(entry, group, copies.into_iter().collect(), now)?);
+            let _receiver = self.write_offsets(entry, group, copies.into_iter().collect(), now)?;
         }
         let _receiver = self.remove_offsets(entry, group, removed, now)?;
         Ok(())

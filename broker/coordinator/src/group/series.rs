@@ -1,7 +1,8 @@
 //! Collects the metrics of individual groups: state, members and committed offsets.
 //!
-//! The number of time series is limited. Groups get one series for each partition until the limit is reached. The next groups
-//! get only *sums*, one series for each topic. When the limit of sums is reached too, the remaining groups are omitted.
+//! The number of time series is limited. Groups get one series for each partition until the limit is reached. The next
+//! groups get only *sums*, one series for each topic. When the limit of sums is reached too, the remaining groups are
+//! omitted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,12 +18,12 @@ use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::offsets::StoredOffset;
 use super::state::{Group, GroupKind, GroupState};
 
-/// Each group has two series besides those of its offsets: its state and its members. Its rebalances do not count.
+/// The series that count towards the limit for each group, besides those of its offsets: its state and its members.
 const SERIES_PER_GROUP: usize = 2;
 /// The limit of sums is this multiple of the limit of series.
 const SUMS_PER_SERIES: usize = 5;
 
-/// A group with its own series.
+/// The values for the metrics of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSeries {
     pub group: Arc<str>,
@@ -41,7 +42,7 @@ pub struct GroupSeries {
     pub is_short_lived: bool,
 }
 
-/// A member as its operator knows it.
+/// The client that a partition is assigned to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionOwner {
     pub client_id: Arc<str>,
@@ -61,7 +62,7 @@ pub struct CommittedOffset {
     pub topic_id: Uuid,
     pub partition: i32,
     pub offset: i64,
-    /// The delivery state of a share group. The lag needs it, because such a group may have finished records after `offset`.
+    /// The delivery state of a share group. Records after `offset` that the group has finished do not count as lag.
     pub snapshot: Option<Snapshot>,
 }
 
@@ -77,19 +78,20 @@ impl CommittedOffset {
 }
 
 impl GroupCoordinator {
-    /// Returns the groups for the metrics, and the number of omitted series. Groups get all their series while `max_series`
-    /// lasts, and only sums after that. Their order is fixed, so that each scrape has the same groups.
+    /// Returns the groups for the metrics, and the number of omitted series. Groups get all their series while
+    /// `max_series` lasts, and only sums after that. Their order is fixed, so that each scrape has the same groups.
     pub fn series(&self, image: &CatalogImage, max_series: usize) -> (Vec<GroupSeries>, usize) {
         let mut groups = Vec::new();
         let mut series_left = max_series;
         // Partitions without a commit have a limit of their own, so that they displace no group.
         let mut uncommitted_left = max_series;
         let mut sums_left = max_series.saturating_mul(SUMS_PER_SERIES);
-        let mut omitted = 0;
+        let mut omitted_series = 0;
 
         for entry in self.groups_in_series_order() {
             let mut group = group_series(&entry.lock(), image);
             let series_needed = SERIES_PER_GROUP + group.offsets.len();
+            // The offsets of one topic are next to each other.
             let topic_count = group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
             let sums_needed = SERIES_PER_GROUP + topic_count;
             if series_needed <= series_left {
@@ -98,16 +100,18 @@ impl GroupCoordinator {
                 sums_left -= sums_needed;
                 group.has_only_sums = true;
             } else {
-                omitted += series_needed;
+                omitted_series += series_needed;
                 continue;
             }
 
-            omitted += group.uncommitted.len().saturating_sub(uncommitted_left);
-            group.uncommitted.truncate(uncommitted_left);
+            if group.uncommitted.len() > uncommitted_left {
+                omitted_series += group.uncommitted.len() - uncommitted_left;
+                group.uncommitted.truncate(uncommitted_left);
+            }
             uncommitted_left -= group.uncommitted.len();
             groups.push(group);
         }
-        (groups, omitted)
+        (groups, omitted_series)
     }
 
     /// Returns the live groups: first those with members and then the empty ones, each in the order of their names.

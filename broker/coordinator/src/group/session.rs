@@ -1,8 +1,8 @@
 //! Classic groups after the join phase: assignments, heartbeats, leaving members and expired deadlines.
 //!
-//! Each member of a new generation sends a SyncGroup, and the leader's has the assignments of all. The responses are held back
-//! until those are durable. The group is then `Stable`, and each heartbeat restarts its member's *session*. A member whose
-//! session expires is removed, which starts the next rebalance.
+//! Each member of a new generation sends a SyncGroup. The leader's request has the assignments of all members, and the
+//! responses are held back until those are durable. The group is then `Stable`, and each heartbeat restarts its
+//! member's *session*. A member whose session expires is removed, which starts the next rebalance.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -35,6 +35,7 @@ impl ClassicGroup {
         let id = sync.identity.member;
         self.pending_sync.remove(&id);
         let response = self.sync_response(&id);
+        // `check_sync` has verified that the member exists.
         let Some(member) = self.members.get_mut(&id) else { return receiver };
         if self.state == GroupState::Stable {
             member.restart_session(now.at);
@@ -56,9 +57,9 @@ impl ClassicGroup {
         }
         self.check_identity(identity)?;
 
-        let differs =
-            |requested: &Option<Arc<str>>, actual: &Option<Arc<str>>| requested.is_some() && requested != actual;
-        if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &self.protocol) {
+        let has_wrong_type = sync.protocol_type.is_some() && sync.protocol_type != self.protocol_type;
+        let has_wrong_protocol = sync.protocol.is_some() && sync.protocol != self.protocol;
+        if has_wrong_type || has_wrong_protocol {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
 
@@ -77,7 +78,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Stores the leader's assignments. Members without one get an empty one, and unknown member ids are ignored.
+    /// Queues the write of the leader's assignments, or starts another rebalance if they are too large. A member that
+    /// the leader has left out gets an empty assignment, and unknown member ids are ignored.
     fn accept_assignments(
         &mut self,
         leader: Arc<str>,
@@ -168,8 +170,8 @@ impl ClassicGroup {
         if self.state == GroupState::PreparingRebalance { Err(ResponseError::RebalanceInProgress) } else { Ok(()) }
     }
 
-    /// Removes a member. Operators can remove static members by their instance id alone. The caller starts one
-    /// rebalance for all removed members with [`Self::rebalance_remaining`].
+    /// Removes a member. If `member` is empty, the instance id alone names it, which lets operators remove static
+    /// members. The caller starts one rebalance for all removed members with [`Self::rebalance_remaining`].
     pub(super) fn leave(
         &mut self,
         member: &str,
@@ -193,10 +195,15 @@ impl ClassicGroup {
         };
 
         self.note_cause(&id, "left", reason);
-        if let Some(mut member) = self.remove(&id) {
+        self.remove_and_refuse(&id);
+        Ok(())
+    }
+
+    /// Removes a member, and answers its waiting requests with an error and an empty member id.
+    fn remove_and_refuse(&mut self, id: &str) {
+        if let Some(mut member) = self.remove(id) {
             member.refuse(ResponseError::UnknownMemberId, Arc::default());
         }
-        Ok(())
     }
 
     /// Rebalances after [`Self::leave`].
@@ -241,9 +248,11 @@ impl ClassicGroup {
         if member.deadline.is_none_or(|deadline| deadline > now.at) {
             return;
         }
+
+        // A member with a waiting request sends no heartbeats, so its session is suspended until the response. A new
+        // member is the exception, because its deadline is the limit for that very wait.
         let is_waiting = member.joining.is_some() || member.syncing.is_some();
         if is_waiting && !member.is_new {
-            // A member with a waiting request sends no heartbeats. The response restarts its session.
             member.deadline = None;
             return;
         }
@@ -263,9 +272,7 @@ impl ClassicGroup {
 
         for id in std::mem::take(&mut self.pending_sync) {
             self.note_cause(&id, "was removed", "no SyncGroup in time");
-            if let Some(mut member) = self.remove(&id) {
-                member.refuse(ResponseError::UnknownMemberId, Arc::default());
-            }
+            self.remove_and_refuse(&id);
         }
         self.rebalance(now);
     }

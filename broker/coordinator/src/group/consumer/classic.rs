@@ -1,9 +1,11 @@
 //! Members of a consumer group that use the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. None of
 //! them is the leader, because the coordinator assigns the partitions.
 //!
-//! Such a member sees its member epoch as the generation. It can move towards its target assignment only by joining again, so
-//! the group answers `RebalanceInProgress` whenever there is a step to take. The JoinGroup then reports the partitions
-//! that the member owns, and the following SyncGroup returns its new assignment.
+//! Such a member sees its member epoch as the generation. It can move towards its target assignment only by joining
+//! again, so the group answers `RebalanceInProgress` whenever there is a step to take. The JoinGroup then reports the
+//! partitions that the member owns, and the following SyncGroup returns its new assignment.
+//!
+//! A *static* member has an instance id, by which it keeps its place when it restarts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +37,7 @@ impl ConsumerGroup {
 
         self.check_classic_join(join, &id).map_err(refused)?;
         if is_new && join.require_known_member_id && join.instance.is_none() {
+            // The client has to join again with this id, so that a lost response leaves no member behind.
             return Err(JoinError { code: ResponseError::MemberIdRequired, member: id });
         }
 
@@ -59,9 +62,9 @@ impl ConsumerGroup {
                 protocols: join.protocols.clone(),
             }),
         };
-        let owned = partitions_by_id(context.image, &subscription.owned);
+        let owned_partitions = partitions_by_id(context.image, &subscription.owned);
         self.update_member(&id, metadata, context, now).map_err(|error| refused(error.code))?;
-        self.reconcile(&id, Some(&owned)).map_err(|error| refused(error.code))?;
+        self.reconcile(&id, Some(&owned_partitions)).map_err(|error| refused(error.code))?;
         let Some(generation) = self.members.get(&id).map(|member| member.current.epoch) else {
             return Err(refused(ResponseError::UnknownMemberId));
         };
@@ -96,7 +99,7 @@ impl ConsumerGroup {
         if self.supports(join) { Ok(()) } else { Err(ResponseError::InconsistentGroupProtocol) }
     }
 
-    /// Whether all other classic members support one of these protocols.
+    /// Whether the joining client is a consumer, and offers a protocol that all other classic members support.
     fn supports(&self, join: &JoinRequest) -> bool {
         if &*join.protocol_type != CONSUMER_PROTOCOL_TYPE {
             return false;
@@ -117,10 +120,10 @@ impl ConsumerGroup {
     fn join_static_member(&mut self, join: &JoinRequest, id: &Arc<str>, is_new: bool) -> Result<(), GroupError> {
         let Some(instance) = &join.instance else { return Ok(()) };
         match self.static_members.get(instance).cloned() {
-            Some(old) if is_new => {
-                self.replace(&old, id);
+            Some(owner_id) if is_new => {
+                self.replace(&owner_id, id);
             }
-            Some(old) if old == *id => {}
+            Some(owner_id) if owner_id == *id => {}
             Some(_) => return Err(ResponseError::FencedInstanceId.into()),
             None if is_new => {}
             None => return Err(ResponseError::UnknownMemberId.into()),
@@ -128,6 +131,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
+    /// Handles a SyncGroup, and returns the member's current assignment.
     pub(in crate::group) fn classic_sync(
         &mut self,
         sync: &SyncRequest,
@@ -140,28 +144,29 @@ impl ConsumerGroup {
 
         let classic = member.metadata.classic.clone().unwrap_or_default();
         let protocol = classic.protocols.first().map(|protocol| Arc::clone(&protocol.name));
-        let differs = |requested: Option<&str>, actual: Option<&str>| requested.is_some() && requested != actual;
-        if differs(sync.protocol_type.as_deref(), Some(CONSUMER_PROTOCOL_TYPE))
-            || differs(sync.protocol.as_deref(), protocol.as_deref())
-        {
+        let has_wrong_type = sync.protocol_type.as_deref().is_some_and(|name| name != CONSUMER_PROTOCOL_TYPE);
+        let has_wrong_protocol = sync.protocol.is_some() && sync.protocol != protocol;
+        if has_wrong_type || has_wrong_protocol {
             return Err(ResponseError::InconsistentGroupProtocol);
         }
 
-        // The group has a newer epoch, so the assignment is outdated. A member that has to revoke partitions gets it
-        // anyway, because it cannot reach the new epoch before it has revoked them.
-        if self.epoch.epoch > member.current.epoch && member.current.state != MemberState::UnrevokedPartitions {
+        // A member that has to revoke partitions gets even an outdated assignment, because it cannot reach the group's
+        // epoch before it has revoked them.
+        let is_assignment_outdated = self.epoch.epoch > member.current.epoch;
+        if is_assignment_outdated && member.current.state != MemberState::UnrevokedPartitions {
             self.require_rejoin(&id, now);
             return Err(ResponseError::RebalanceInProgress);
         }
 
         let assignment = classic_assignment(member, image);
-        let session = now.at + member.session_timeout(self.consumer_settings().session_timeout);
+        let session_deadline = now.at + member.session_timeout(self.consumer_settings().session_timeout);
         let deadlines = self.deadlines_of(&id);
-        deadlines.session = Some(session);
+        deadlines.session = Some(session_deadline);
         deadlines.sync = None;
         Ok(SyncResponse { protocol_type: sync.protocol_type.clone(), protocol: sync.protocol.clone(), assignment })
     }
 
+    /// Handles a Heartbeat: extends the member's session, and tells it whether it has to join again.
     pub(in crate::group) fn classic_heartbeat(
         &mut self,
         identity: &MemberIdentity,
@@ -176,8 +181,8 @@ impl ConsumerGroup {
             || current.state == MemberState::UnrevokedPartitions
             || (current.state == MemberState::UnreleasedPartitions && !self.waits_for_unreleased(&id));
 
-        let session = now.at + member.session_timeout(self.consumer_settings().session_timeout);
-        self.deadlines_of(&id).session = Some(session);
+        let session_deadline = now.at + member.session_timeout(self.consumer_settings().session_timeout);
+        self.deadlines_of(&id).session = Some(session_deadline);
         if has_to_join {
             self.require_rejoin(&id, now);
             return Err(ResponseError::RebalanceInProgress);
@@ -187,9 +192,8 @@ impl ConsumerGroup {
 
     /// Whether other members still own partitions that the member waits for.
     fn waits_for_unreleased(&self, id: &str) -> bool {
-        let (Some(member), Some(target)) = (self.members.get(id), self.target_assignments.get(id)) else {
-            return false;
-        };
+        let Some(member) = self.members.get(id) else { return false };
+        let Some(target) = self.target_assignments.get(id) else { return false };
         member.current.state == MemberState::UnreleasedPartitions
             && target.partitions().any(|(topic, partition)| {
                 !member.current.assigned.contains(topic, partition) && self.owners.contains_key(&(topic, partition))
@@ -220,7 +224,8 @@ impl ConsumerGroup {
         Ok(Arc::clone(&identity.member))
     }
 
-    /// Looks up the members of a LeaveGroup, given as member id and instance id. Returns the member id or an error for each.
+    /// Looks up the members of a LeaveGroup, each given as member id and instance id. Returns the member id or an error
+    /// for each.
     pub(super) fn classic_leavers(
         &self,
         members: &[(Arc<str>, Option<Arc<str>>)],
@@ -233,6 +238,7 @@ impl ConsumerGroup {
             None => member,
             Some(instance) => {
                 let current = self.static_members.get(instance).ok_or(ResponseError::UnknownMemberId)?;
+                // An administrator can name a static member by its instance id alone, with an empty member id.
                 if !member.is_empty() && member != current {
                     return Err(ResponseError::FencedInstanceId);
                 }
@@ -250,6 +256,7 @@ pub(super) fn partitions_by_id(image: &CatalogImage, partitions: &[(Arc<str>, i3
 
 /// Encodes a member's current assignment for the classic protocol.
 pub(super) fn classic_assignment(member: &ConsumerMember, image: &CatalogImage) -> bytes::Bytes {
+    // The assignment is encoded in the same version as the member's subscription.
     let classic = member.metadata.classic.as_ref();
     let subscription = classic.and_then(|classic| classic.protocols.first()).map(|protocol| protocol.metadata.clone());
 

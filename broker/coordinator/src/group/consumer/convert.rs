@@ -20,8 +20,15 @@ use crate::group::records::GroupMemberValue;
 use crate::group::state::{CurrentTime, GroupState};
 use crate::runtime::records::RecordError;
 
+/// A member of a classic group, converted for a consumer group.
+struct UpgradedMember {
+    metadata: MemberMetadata,
+    owned_partitions: Vec<TopicPartition>,
+}
+
 impl ConsumerGroup {
-    /// Upgrades a classic group. The caller has to append the new group's pending records. An empty group starts at epoch 0.
+    /// Upgrades a classic group. The caller has to append the new group's pending records. An empty group starts at
+    /// epoch 0.
     pub(super) fn from_classic(group: &ClassicGroup, context: &RequestContext) -> Result<Self, GroupError> {
         let mut consumer = Self::new(Arc::clone(&group.id), Arc::clone(&group.settings));
         if group.members.is_empty() {
@@ -30,23 +37,21 @@ impl ConsumerGroup {
         consumer.check_upgrade(group)?;
 
         for member in group.members.values() {
-            let (metadata, owned) =
+            let UpgradedMember { metadata, owned_partitions } =
                 upgrade_member(member, group.protocol.as_deref()).map_err(|_| malformed_protocol(&group.id))?;
 
             // A leader can assign a partition to several members. The first one keeps it.
-            let mut assigned = partitions_by_id(context.image, &owned);
+            let mut assigned = partitions_by_id(context.image, &owned_partitions);
             let duplicates: Vec<_> =
                 assigned.partitions().filter(|partition| consumer.owners.contains_key(partition)).collect();
             for (topic, partition) in duplicates {
                 assigned.remove(topic, partition);
             }
 
-            let epoch = group.generation;
-            let state = MemberState::Stable;
             let current = CurrentAssignment {
-                epoch,
-                previous_epoch: epoch,
-                state,
+                epoch: group.generation,
+                previous_epoch: group.generation,
+                state: MemberState::Stable,
                 assigned: assigned.clone(),
                 ..Default::default()
             };
@@ -90,8 +95,8 @@ impl ConsumerGroup {
             && self.may_downgrade(remaining.len())
     }
 
-    /// Whether the group is downgraded because a classic static member may have replaced the last member with the
-    /// consumer protocol.
+    /// Whether the group has to be downgraded after this JoinGroup. A new static member can take the place of the last
+    /// member with the consumer protocol, which leaves only classic members.
     pub(super) fn replaced_last_consumer_member(&self, join: &JoinRequest) -> bool {
         let is_new_static_member = join.instance.is_some() && join.member.is_empty();
         is_new_static_member
@@ -103,7 +108,7 @@ impl ConsumerGroup {
         self.consumer_settings().migration.downgrades() && member_count <= self.settings.max_size
     }
 
-    /// The group without these members, as a classic one. The caller starts a rebalance.
+    /// Converts the group to a classic one, without the `leaving` members. The caller starts a rebalance.
     pub(super) fn to_classic(&self, leaving: &[Arc<str>], image: &CatalogImage, now: CurrentTime) -> ClassicGroup {
         let mut group = ClassicGroup::new(Arc::clone(&self.id), Arc::clone(&self.settings), now);
         group.generation = self.epoch.epoch;
@@ -140,16 +145,14 @@ fn malformed_protocol(group: &str) -> GroupError {
     GroupError::new(ResponseError::GroupIdNotFound, message)
 }
 
-/// Returns a classic member's metadata in the form of a consumer group, and the partitions that it owns.
-fn upgrade_member(
-    member: &ClassicMember,
-    protocol: Option<&str>,
-) -> Result<(MemberMetadata, Vec<TopicPartition>), RecordError> {
-    let selected = member.protocols.iter().find(|supported| Some(&*supported.name) == protocol);
-    let selected = selected.or(member.protocols.first());
-    let encoded = selected.map(|protocol| protocol.metadata.clone()).unwrap_or_default();
-    let subscription = embedded::decode_subscription(&encoded)?;
-    let owned = embedded::decode_assignment(&member.assignment)?;
+/// Decodes a member's subscription and assignment. The subscription is that for the group's `protocol`, or for the
+/// member's first protocol if it does not support the group's.
+fn upgrade_member(member: &ClassicMember, protocol: Option<&str>) -> Result<UpgradedMember, RecordError> {
+    let group_protocol = member.protocols.iter().find(|supported| Some(&*supported.name) == protocol);
+    let member_protocol = group_protocol.or(member.protocols.first());
+    let subscription_bytes = member_protocol.map(|protocol| protocol.metadata.clone()).unwrap_or_default();
+    let subscription = embedded::decode_subscription(&subscription_bytes)?;
+    let owned_partitions = embedded::decode_assignment(&member.assignment)?;
 
     let metadata = MemberMetadata {
         instance: member.instance.clone(),
@@ -165,5 +168,5 @@ fn upgrade_member(
             protocols: member.protocols.clone(),
         }),
     };
-    Ok((metadata, owned))
+    Ok(UpgradedMember { metadata, owned_partitions })
 }

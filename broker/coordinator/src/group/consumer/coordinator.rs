@@ -1,8 +1,8 @@
 //! Requests to consumer groups. Each changes the group under its lock, appends the change as one batch and returns when
 //! that is durable.
 //!
-//! Groups also change their protocol here. A classic group is *upgraded* when the first member with the consumer protocol
-//! joins. A consumer group is *downgraded* when the last such member leaves and classic members remain.
+//! Groups also change their protocol here. A classic group is *upgraded* when the first member with the consumer
+//! protocol joins. A consumer group is *downgraded* when the last such member leaves and classic members remain.
 
 use std::sync::Arc;
 
@@ -30,6 +30,12 @@ enum JoinOutcome {
     NotAConsumerGroup,
 }
 
+/// The response to a heartbeat, which may be sent only after `durability`.
+struct PendingResponse {
+    response: ConsumerHeartbeatResponse,
+    durability: DurabilityWait,
+}
+
 impl GroupCoordinator {
     /// Handles a ConsumerGroupHeartbeat. `may_describe` returns whether the client has access to a topic.
     pub async fn consumer_heartbeat(
@@ -47,7 +53,7 @@ impl GroupCoordinator {
         let image = self.catalog.image();
         let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), may_describe };
-        let (response, durability) = self.handle_heartbeat(requester, &entry, &request, &context)?;
+        let PendingResponse { response, durability } = self.handle_heartbeat(requester, &entry, &request, &context)?;
         durability.wait().await?;
         Ok(response)
     }
@@ -63,7 +69,7 @@ impl GroupCoordinator {
         entry: &Arc<GroupEntry>,
         request: &ConsumerHeartbeatRequest,
         context: &RequestContext,
-    ) -> Result<(ConsumerHeartbeatResponse, DurabilityWait), GroupError> {
+    ) -> Result<PendingResponse, GroupError> {
         let now = self.now();
         let mut group = entry.lock();
         group.check_alive()?;
@@ -72,7 +78,7 @@ impl GroupCoordinator {
         let result = match &mut group.kind {
             GroupKind::Share(_) | GroupKind::Streams(_) => return Err(not_a_consumer_group(&entry.id)),
             GroupKind::Classic(_) if request.epoch != JOIN_GROUP_EPOCH => return Err(not_a_consumer_group(&entry.id)),
-            // An upgrade. The heartbeat is applied to a converted copy, so that the group stays classic after an error.
+            // An upgrade. The heartbeat changes a converted copy, so that the group stays classic after an error.
             GroupKind::Classic(classic) => {
                 let mut consumer = Box::new(ConsumerGroup::from_classic(classic, context)?);
                 let tombstone = classic.tombstone();
@@ -81,15 +87,16 @@ impl GroupCoordinator {
                     Ok(response)
                 })
             }
-            // A downgrade, which also removes the member and schedules the timer.
+            // A downgrade. `downgrade` itself removes the member and schedules the timer, so this arm returns early.
             GroupKind::Consumer(consumer)
                 if request.epoch == LEAVE_GROUP_EPOCH && consumer.should_downgrade_without(leaving_members) =>
             {
                 let response = dry_run_leave(consumer, request, context)?;
                 self.downgrade(entry, &mut group, leaving_members, context.image, now)?;
                 group.note_use(requester);
-                return Ok((response, DurabilityWait::new(&group)));
+                return Ok(PendingResponse { response, durability: DurabilityWait::new(&group) });
             }
+            // The usual case: the group keeps its protocol.
             GroupKind::Consumer(consumer) => {
                 self.apply_heartbeat(requester, consumer, request, context, now).and_then(|response| {
                     self.append_pending::<ConsumerProtocol>(entry, &mut group, now)?;
@@ -98,9 +105,10 @@ impl GroupCoordinator {
             }
         };
 
+        // Even a refused heartbeat may have set deadlines, so its error is returned only after these steps.
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
-        result.map(|response| (response, DurabilityWait::new(&group)))
+        Ok(PendingResponse { response: result?, durability: DurabilityWait::new(&group) })
     }
 
     /// Applies a heartbeat in memory. The caller has to append the group's pending records.
@@ -183,8 +191,8 @@ impl GroupCoordinator {
         self.append_pending::<ConsumerProtocol>(entry, group, now)
     }
 
-    /// Handles the JoinGroup of a classic member of a consumer group. Returns `None` if the group is of another kind, or
-    /// becomes classic because it is empty.
+    /// Handles the JoinGroup of a classic member of a consumer group. Returns `None` if the group is of another kind,
+    /// or becomes classic because it is empty.
     pub(in crate::group) async fn join_consumer(
         self: &Arc<Self>,
         requester: &Requester,
@@ -231,25 +239,13 @@ impl GroupCoordinator {
             return Ok(JoinOutcome::NotAConsumerGroup);
         }
 
-        let bytes_before = consumer.bytes();
-        let response = match consumer.classic_join(join, &context, now) {
-            Ok(response) => response,
-            Err(error) => {
-                consumer.roll_back();
-                return Err(error);
-            }
-        };
-        let added_bytes = consumer.bytes().saturating_sub(bytes_before);
-        if !self.memory.room(Some(requester)).fits(added_bytes) {
-            consumer.roll_back();
-            return Err(refused(ResponseError::GroupMaxSizeReached));
-        }
-
+        let response = self.apply_classic_join(requester, consumer, join, &context, now)?;
         self.append_pending::<ConsumerProtocol>(entry, &mut group, now).map_err(refused)?;
-        if group.as_consumer().is_some_and(|consumer| consumer.replaced_last_consumer_member(join)) {
-            // The classic member has replaced the last member with the consumer protocol, a static one.
-            let leaving_members = &[];
-            if let Err(code) = self.downgrade(entry, &mut group, leaving_members, &image, now) {
+
+        let needs_downgrade = group.as_consumer().is_some_and(|consumer| consumer.replaced_last_consumer_member(join));
+        if needs_downgrade {
+            // No member has to leave, because the join has already removed the one that it replaced.
+            if let Err(code) = self.downgrade(entry, &mut group, &[], &image, now) {
                 tracing::warn!(group = %entry.id, %code, "group cannot be downgraded to classic protocol");
             }
         }
@@ -259,8 +255,34 @@ impl GroupCoordinator {
         Ok(JoinOutcome::Joined { response, durability: DurabilityWait::new(&group) })
     }
 
+    /// Applies a JoinGroup in memory. Rolls the group back if the request is refused or exceeds the memory limit.
+    fn apply_classic_join(
+        &self,
+        requester: &Requester,
+        consumer: &mut ConsumerGroup,
+        join: &JoinRequest,
+        context: &RequestContext,
+        now: CurrentTime,
+    ) -> JoinResult {
+        let bytes_before = consumer.bytes();
+        let response = match consumer.classic_join(join, context, now) {
+            Ok(response) => response,
+            Err(error) => {
+                consumer.roll_back();
+                return Err(error);
+            }
+        };
+
+        let added_bytes = consumer.bytes().saturating_sub(bytes_before);
+        if !self.memory.room(Some(requester)).fits(added_bytes) {
+            consumer.roll_back();
+            return Err(JoinError { code: ResponseError::GroupMaxSizeReached, member: Arc::clone(&join.member) });
+        }
+        Ok(response)
+    }
+
     /// Handles a LeaveGroup, with which classic members leave a consumer group or an administrator removes any members.
-    /// Returns `None` if the group is of another kind.
+    /// Each member is given as member id and instance id. Returns `None` if the group is of another kind.
     pub(in crate::group) fn leave_consumer(
         self: &Arc<Self>,
         requester: &Requester,
@@ -270,12 +292,12 @@ impl GroupCoordinator {
         let now = self.now();
         let image = self.catalog.image();
         let mut group = entry.lock();
-        let leavers = match &group.kind {
+        let lookups = match &group.kind {
             GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return None,
             GroupKind::Consumer(consumer) => consumer.classic_leavers(members),
         };
 
-        let mut ids: Vec<_> = leavers.iter().flatten().cloned().collect();
+        let mut ids: Vec<_> = lookups.iter().filter_map(|lookup| lookup.as_ref().ok()).cloned().collect();
         ids.sort();
         ids.dedup();
         let result = if ids.is_empty() { Ok(()) } else { self.fence_consumers(entry, &mut group, &ids, &image, now) };
@@ -283,8 +305,11 @@ impl GroupCoordinator {
         self.schedule_timer(entry, &mut group);
         group.note_use(requester);
 
-        let member_results = leavers.into_iter().map(|leaver| leaver.map(|_id| ()));
-        Some(result.map(|()| member_results.collect()))
+        if let Err(code) = result {
+            return Some(Err(code));
+        }
+        let member_results = lookups.into_iter().map(|lookup| lookup.map(|_id| ())).collect();
+        Some(Ok(member_results))
     }
 }
 

@@ -11,6 +11,7 @@ use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWri
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ConsumerSubscription {
     pub(super) topics: BTreeSet<Arc<str>>,
+    /// The partitions that the member has now, as topic name and partition index.
     pub(super) owned: Vec<(Arc<str>, i32)>,
     pub(super) rack: Option<Arc<str>>,
 }
@@ -41,7 +42,11 @@ pub(in crate::group) fn decode_assignment(bytes: &Bytes) -> Result<Vec<(Arc<str>
 }
 
 fn read_partitions(reader: &mut RecordReader) -> Result<Vec<(Arc<str>, i32)>, RecordError> {
-    let topics = reader.read_array(|reader| Ok((reader.read_string()?, reader.read_array(RecordReader::read_i32)?)))?;
+    let topics = reader.read_array(|reader| {
+        let topic = reader.read_string()?;
+        let indexes = reader.read_array(RecordReader::read_i32)?;
+        Ok((topic, indexes))
+    })?;
 
     let mut partitions = Vec::new();
     for (topic, indexes) in topics {

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberMetadata};
 use super::records::ConsumerRecord;
+use super::target::EpochIncrease;
 use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, named, target};
 use crate::group::ConsumerGroupSettings;
 use crate::group::limits::{MAX_ASSIGNOR_NAME_CHARS, MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
@@ -43,7 +44,7 @@ pub struct ConsumerHeartbeatRequest {
     pub client_host: Arc<str>,
     /// The names of the subscribed topics.
     pub names: Option<Vec<Arc<str>>>,
-    /// An empty one removes the regular expression.
+    /// The subscribed regular expression. An empty string ends that subscription.
     pub regex: Option<Arc<str>>,
     pub assignor: Option<Arc<str>>,
     /// The member's partitions, by topic id.
@@ -67,7 +68,7 @@ impl ConsumerHeartbeatRequest {
         matches!(self.epoch, LEAVE_GROUP_EPOCH | LEAVE_GROUP_STATIC_MEMBER_EPOCH)
     }
 
-    /// Checks the request without the group. Order and messages are Kafka's.
+    /// Makes the checks that do not need the group. Their order and messages are Kafka's.
     pub(super) fn check(&self, settings: &ConsumerGroupSettings) -> Result<(), GroupError> {
         let invalid = |message: &str| Err(GroupError::new(ResponseError::InvalidRequest, message));
         let is_empty = |text: &Option<Arc<str>>| text.as_ref().is_some_and(|text| text.is_empty());
@@ -90,14 +91,14 @@ impl ConsumerHeartbeatRequest {
             JOIN_GROUP_EPOCH if self.rebalance_timeout_ms == TIMEOUT_UNCHANGED => {
                 return invalid("RebalanceTimeoutMs must be provided in first request.");
             }
-            JOIN_GROUP_EPOCH if self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) => {
+            JOIN_GROUP_EPOCH if !self.reports_no_partitions() => {
                 return invalid("TopicPartitions must be empty when (re-)joining.");
             }
             JOIN_GROUP_EPOCH if self.names.is_none() && self.regex.is_none() => {
                 return invalid("Either SubscribedTopicNames or SubscribedTopicRegex must be set in first request.");
             }
             LEAVE_GROUP_STATIC_MEMBER_EPOCH if self.instance.is_none() => return invalid("InstanceId can't be null."),
-            ..LEAVE_GROUP_STATIC_MEMBER_EPOCH => return invalid("MemberEpoch is invalid."),
+            epoch if epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH => return invalid("MemberEpoch is invalid."),
             _ => {}
         }
 
@@ -110,6 +111,11 @@ impl ConsumerHeartbeatRequest {
             target::compile_regex(regex)?;
         }
         Ok(())
+    }
+
+    /// Whether the list of owned partitions is present and empty.
+    fn reports_no_partitions(&self) -> bool {
+        self.owned.as_ref().is_some_and(Vec::is_empty)
     }
 
     fn check_assignor(&self, settings: &ConsumerGroupSettings) -> Result<(), GroupError> {
@@ -148,7 +154,7 @@ impl ConsumerHeartbeatRequest {
         }
     }
 
-    /// Whether the request has all values. Its response then has all values, too.
+    /// Whether the member sends its whole state, and not just changes. The response then always has its assignment.
     fn is_full_request(&self) -> bool {
         let subscribes = self.names.is_some() || self.regex.is_some();
         let has_all_fields = self.rebalance_timeout_ms != TIMEOUT_UNCHANGED && subscribes && self.owned.is_some();
@@ -188,15 +194,16 @@ impl ConsumerGroup {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         self.check_group_size(&request.member, request.instance.as_ref())?;
-        let owned = request.owned.as_ref().map(|owned| owned.iter().copied().collect::<Assignment>());
+        let owned_partitions = request.owned.as_ref().map(|owned| owned.iter().copied().collect::<Assignment>());
         let id =
             if request.member.is_empty() { Uuid::new_v4().to_string().into() } else { Arc::clone(&request.member) };
-        let old_member = self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned.as_ref())?;
+        let old_member =
+            self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned_partitions.as_ref())?;
 
         let old_assignment = old_member.as_ref().map(|member| member.current.assigned.clone());
         let metadata = request.updated_metadata(&old_member.unwrap_or_default().metadata);
         self.update_member(&id, metadata, context, now)?;
-        let current = self.keep_member(&id, owned.as_ref(), context.image, now)?;
+        let current = self.keep_member(&id, owned_partitions.as_ref(), context.image, now)?;
 
         // A member that waits for its first assignment is told to come back as soon as that can be computed.
         let times = ConsumerProtocol::times(self, context.image);
@@ -258,16 +265,23 @@ impl ConsumerGroup {
 
         let matches_changed = self.refresh_regexes(deferred_regex.as_ref(), context, now);
         let group_assignor_changed = old_group_assignor.is_some_and(|old| old != self.preferred_assignor());
-        self.update_epoch(subscription_changed || matches_changed || group_assignor_changed, context.image);
+        if subscription_changed || matches_changed || group_assignor_changed {
+            self.update_epoch(EpochIncrease::Always, context.image);
+        } else {
+            self.update_epoch(EpochIncrease::IfTopicsChanged, context.image);
+        }
 
         let zones_need_assignment = self.follow_zones(context, now);
         if zones_need_assignment {
-            self.update_epoch(zones_need_assignment, context.image);
+            self.update_epoch(EpochIncrease::Always, context.image);
         }
 
-        // A classic member cannot wait for a delayed assignment: it would join again and again.
-        let skips_delay = self.members.get(id).is_some_and(ConsumerMember::is_classic);
-        self.update_target_assignment(context, now, skips_delay);
+        // Large groups delay their next assignment. A classic member cannot wait for it: it would join again and again.
+        let is_classic_member = self.members.get(id).is_some_and(ConsumerMember::is_classic);
+        if is_classic_member || !self.is_too_soon_to_assign(now) {
+            self.update_target_assignment(context, now);
+        }
+
         if subscription_changed {
             self.revoke_unsubscribed(id, context.image);
         }

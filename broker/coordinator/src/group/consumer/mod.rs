@@ -36,11 +36,12 @@ pub(super) use queries::named;
 pub use queries::{ConsumerGroupDescription, ConsumerGroupMemberDescription, TopicIdPartitions};
 use records::{ConsumerRecord, ResolvedRegex, SubscriptionRecord};
 use subscriptions::SubscriptionCounts;
+use target::EpochIncrease;
 pub(super) use target::metadata_hash;
 use zones::ZoneChanges;
 pub use zones::{ShardZoneSource, ShardZones};
 
-/// What a request needs besides the group.
+/// The catalog, zones and access rights with which a request is handled.
 pub(super) struct RequestContext<'a> {
     pub(super) image: &'a CatalogImage,
     pub(super) shard_zones: Option<&'a ShardZones>,
@@ -96,12 +97,17 @@ impl Protocol for ConsumerProtocol {
     }
 
     fn apply(&mut self, record: SubscriptionRecord) -> SubscriptionRecord {
-        let SubscriptionRecord::Regex(regex, value) = record else { return record };
-        let before = match value {
-            Some(resolved) => self.regexes.insert(Arc::clone(&regex), resolved),
-            None => self.regexes.remove(&regex),
-        };
-        SubscriptionRecord::Regex(regex, before)
+        match record {
+            // This record of Kafka 4.0 has no effect, so it reverts itself.
+            SubscriptionRecord::PartitionMetadata => SubscriptionRecord::PartitionMetadata,
+            SubscriptionRecord::Regex(regex, new_matches) => {
+                let old_matches = match new_matches {
+                    Some(matches) => self.regexes.insert(Arc::clone(&regex), matches),
+                    None => self.regexes.remove(&regex),
+                };
+                SubscriptionRecord::Regex(regex, old_matches)
+            }
+        }
     }
 
     fn tombstones(&self) -> Vec<SubscriptionRecord> {
@@ -120,8 +126,7 @@ impl Protocol for ConsumerProtocol {
 
     fn on_members_removed(group: &mut ConsumerGroup, image: &CatalogImage) {
         group.remove_unused_regexes();
-        let subscriptions_changed = true;
-        group.update_epoch(subscriptions_changed, image);
+        group.update_epoch(EpochIncrease::Always, image);
     }
 }
 

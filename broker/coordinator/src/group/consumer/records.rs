@@ -1,9 +1,10 @@
-//! Records of consumer groups, in Kafka's format. The only version of each value is 0, which is flexible.
+//! Records of consumer groups, in Kafka's format. The only version of each value is 0. It is *flexible*: each structure
+//! ends with a list of optional, *tagged* fields.
 //!
 //! | key | record | value |
 //! | --- | --- | --- |
 //! | 3 | `ConsumerGroupMetadata` | group epoch, hash of the subscribed topics' metadata |
-//! | 4 | `ConsumerGroupPartitionMetadata` | of Kafka 4.0: ignored, and deleted with the group |
+//! | 4 | `ConsumerGroupPartitionMetadata` | written by Kafka 4.0; ignored, and deleted with the group |
 //! | 5 | `ConsumerGroupMemberMetadata` | subscription and settings of a member |
 //! | 6 | `ConsumerGroupTargetAssignmentMetadata` | epoch of the target assignment |
 //! | 7 | `ConsumerGroupTargetAssignmentMember` | partitions that a member should have |
@@ -33,6 +34,10 @@ const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 
 const VALUE_VERSION: i16 = 0;
+const FIRST_FLEXIBLE_VERSION: i16 = 0;
+
+/// The first byte of a nullable structure that is not null.
+const STRUCTURE_PRESENT: i8 = 1;
 
 // The tags of tagged fields. Each is the only one in its structure.
 const METADATA_HASH_TAG: u32 = 0;
@@ -53,7 +58,7 @@ pub(in crate::group) enum SubscriptionRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct ResolvedRegex {
     pub(in crate::group) topics: BTreeSet<Arc<str>>,
-    /// Version of the catalog's image.
+    /// The version of the catalog whose topics were matched.
     pub(in crate::group) version: i64,
     /// When the expression was matched (ms since 1970).
     pub(in crate::group) at_ms: i64,
@@ -85,7 +90,7 @@ impl ConsumerRecord {
         }
     }
 
-    /// Returns the group and its record; `None` if this is not a consumer group's.
+    /// Returns the group id and the record, or `None` if the key does not belong to a consumer group.
     pub(in crate::group) fn decode(
         key: &Bytes,
         value: Option<&Bytes>,
@@ -141,6 +146,7 @@ pub(in crate::group) fn encode_value<T>(
 fn encode_group_epoch(group: &GroupEpoch) -> Bytes {
     let mut value = RecordWriter::with_version(VALUE_VERSION, FLEXIBLE);
     value.put_i32(group.epoch);
+    // A tagged field is omitted if it has its default value.
     if group.metadata_hash == 0 {
         value.put_tagged_fields(&[]);
     } else {
@@ -182,10 +188,9 @@ fn encode_member_metadata(metadata: &MemberMetadata) -> Bytes {
     value.finish()
 }
 
-/// Encodes a nullable structure, whose first byte is 1 if it is present.
 fn encode_classic_metadata(classic: &ClassicMemberMetadata) -> Bytes {
     let mut field = RecordWriter::new(FLEXIBLE);
-    field.put_i8(1);
+    field.put_i8(STRUCTURE_PRESENT);
     field.put_i32(classic.session_timeout_ms);
     field.put_array_len(classic.protocols.len());
     for protocol in &classic.protocols {
@@ -217,8 +222,8 @@ fn put_topics(value: &mut RecordWriter, assignment: &Assignment, current: Option
     }
 }
 
-/// Writes the partitions of a topic or subtopology, and the tagged fields that end its structure. With `current`, a tagged
-/// field has the epoch in which the member got each partition.
+/// Writes the partitions of a topic or subtopology, and the tagged fields that end its structure. With `current`, a
+/// tagged field has the epoch in which the member got each partition.
 pub(in crate::group) fn put_partitions<K: Clone + Ord>(
     value: &mut RecordWriter,
     key: &K,
@@ -248,13 +253,13 @@ pub(in crate::group) fn decode_value<T>(
     read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
 ) -> Result<Option<T>, RecordError> {
     let Some(value) = value else { return Ok(None) };
-    let (mut reader, _) = RecordReader::with_version(value.clone(), VALUE_VERSION, VALUE_VERSION)?;
+    let (mut reader, _version) = RecordReader::with_version(value.clone(), VALUE_VERSION, FIRST_FLEXIBLE_VERSION)?;
     let decoded = read(&mut reader)?;
     reader.finish()?;
     Ok(Some(decoded))
 }
 
-/// Decodes a value whose tagged fields are not needed.
+/// Like [`decode_value`], but `read` reads only the untagged fields. The tagged ones are skipped.
 pub(in crate::group) fn read_value<T>(
     value: Option<&Bytes>,
     read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
@@ -379,7 +384,7 @@ fn read_resolved_regex(reader: &mut RecordReader) -> Result<ResolvedRegex, Recor
 #[cfg(fuzzing)]
 pub(in crate::group) fn fuzz(bytes: &Bytes) {
     for number in [GROUP, PARTITION_METADATA, MEMBER, TARGET_EPOCH, TARGET, CURRENT, REGEX] {
-        let id = (number == MEMBER || number >= TARGET).then_some("m");
+        let id = matches!(number, MEMBER | TARGET | CURRENT | REGEX).then_some("m");
         if let Ok(Some((group, record))) = ConsumerRecord::decode(&encode_key(number, "g", id), Some(bytes)) {
             let (key, value) = record.encode(&group);
             assert_eq!(ConsumerRecord::decode(&key, value.as_ref()), Ok(Some((group, record))));

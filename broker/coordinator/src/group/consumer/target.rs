@@ -20,6 +20,14 @@ use crate::group::limits::{MAX_REGEX_BYTES, MAX_REGEX_PROGRAM_BYTES, MIN_REGEX_R
 use crate::group::modern::GroupError;
 use crate::group::state::CurrentTime;
 
+/// When [`ConsumerGroup::update_epoch`] increases the group epoch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EpochIncrease {
+    Always,
+    /// Only if the names, ids or partition counts of the subscribed topics have changed.
+    IfTopicsChanged,
+}
+
 /// Compiles an expression that matches whole topic names. Kafka's syntax is RE2's, which `regex` almost supports.
 pub(super) fn compile_regex(regex: &str) -> Result<Regex, GroupError> {
     if regex.len() > MAX_REGEX_BYTES {
@@ -39,8 +47,8 @@ pub(super) fn compile_regex(regex: &str) -> Result<Regex, GroupError> {
     build(&format!(r"\A(?:{regex})\z")).map_err(|error| invalid(error.to_string()))
 }
 
-/// Hash of the subscribed topics' names, ids and partition counts. Kafka's hash is another one, so groups that are
-/// moved between Kafka and Lockgate rebalance once.
+/// Hashes the subscribed topics' names, ids and partition counts. Kafka uses a different hash function, so a group that
+/// is moved between Kafka and Lockgate rebalances once.
 pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
     if topics.is_empty() {
         return 0;
@@ -58,8 +66,8 @@ pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
 }
 
 impl ConsumerGroup {
-    /// Resolves the regular expressions that are new or due for a refresh. If `deferred_regex` is new, it is left for the next
-    /// call. Returns whether any matches have changed.
+    /// Resolves the regular expressions that are new or due for a refresh. If `deferred_regex` is new, it is left for
+    /// the next call. Returns whether any matches have changed.
     pub(super) fn refresh_regexes(
         &mut self,
         deferred_regex: Option<&Arc<str>>,
@@ -109,8 +117,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// As in Kafka, an expression is resolved again at most every ten seconds if topics have changed. It is also resolved at a
-    /// longer interval, because ACLs may have changed.
+    /// Whether an expression has to be resolved again. As in Kafka, that happens at most every ten seconds if the
+    /// catalog has changed. It also happens at a longer interval, because access rights may have changed.
     fn is_due(&self, resolved: &ResolvedRegex, image: &CatalogImage, now: CurrentTime) -> bool {
         // The difference is absolute, because the clock may have been set back.
         let age_ms = now.wall_ms.abs_diff(resolved.at_ms);
@@ -119,8 +127,9 @@ impl ConsumerGroup {
         age_ms >= interval_ms || (image_changed && age_ms >= MIN_REGEX_REFRESH_INTERVAL_MS)
     }
 
-    /// Increases the group epoch if the caller forces that, or the metadata of subscribed topics has changed.
-    pub(super) fn update_epoch(&mut self, force_new_epoch: bool, image: &CatalogImage) {
+    /// Updates the hash of the subscribed topics, and increases the group epoch as `increase` says.
+    pub(super) fn update_epoch(&mut self, increase: EpochIncrease, image: &CatalogImage) {
+        let force_new_epoch = increase == EpochIncrease::Always;
         let is_hash_current = self.hashed_image_version == Some(image.version);
         if is_hash_current && !force_new_epoch {
             return;
@@ -130,15 +139,16 @@ impl ConsumerGroup {
         self.set_metadata_hash(force_new_epoch, metadata_hash(&topics), image);
     }
 
-    /// Computes the target assignment for the current group epoch. `at_once` ignores the time since the last one.
-    pub(super) fn update_target_assignment(&mut self, context: &RequestContext, now: CurrentTime, at_once: bool) {
+    /// Whether the minimum interval since the last target assignment is still running.
+    pub(super) fn is_too_soon_to_assign(&self, now: CurrentTime) -> bool {
+        let has_target_assignment = self.target_assignment_epoch > 0;
+        has_target_assignment && self.next_assignment_at.is_some_and(|earliest| now.at < earliest)
+    }
+
+    /// Computes the target assignment for the current group epoch, unless the group already has it.
+    pub(super) fn update_target_assignment(&mut self, context: &RequestContext, now: CurrentTime) {
         let is_up_to_date = self.epoch.epoch <= self.target_assignment_epoch;
         if is_up_to_date {
-            return;
-        }
-        let is_too_soon =
-            self.target_assignment_epoch > 0 && self.next_assignment_at.is_some_and(|until| now.at < until);
-        if is_too_soon && !at_once {
             return;
         }
 
@@ -148,10 +158,10 @@ impl ConsumerGroup {
         self.set_target_assignment(targets, partition_count, now);
     }
 
-    /// Time until the next target assignment, for members that are not in the current one.
+    /// Returns how long a new member has to wait for its first target assignment, or `None` if it is not waiting.
     pub(super) fn time_to_assignment(&self, id: &str, now: CurrentTime) -> Option<Duration> {
-        let is_missing = self.epoch.epoch > self.target_assignment_epoch && !self.target_assignments.contains_key(id);
-        if !is_missing {
+        let is_waiting = self.epoch.epoch > self.target_assignment_epoch && !self.target_assignments.contains_key(id);
+        if !is_waiting {
             return None;
         }
         self.next_assignment_at.map(|until| until.saturating_duration_since(now.at))
@@ -194,11 +204,11 @@ impl ConsumerGroup {
         }
 
         let mut winner = configured.first().copied().unwrap_or(Assignor::Uniform);
-        let mut most = 0;
+        let mut most_votes = 0;
         for (assignor, count) in votes {
-            if count > most {
+            if count > most_votes {
                 winner = assignor;
-                most = count;
+                most_votes = count;
             }
         }
         winner

@@ -1,10 +1,12 @@
-//! Reassigns a group when its partitions or members move to other availability zones. A member's zone is its rack, and a
-//! partition's zone is that of its shard. A partition is *local* if it is in the zone of its member.
+//! Reassigns a group when its partitions or members move to other availability zones. A member's zone is its rack, and
+//! a partition's zone is that of its shard. A partition is *local* if it is in the zone of its member.
 //!
-//! Failovers and restarts change zones only briefly. So a change is first just noted, as *unchecked*. When the zones have
-//! settled, the *check* computes a trial assignment. The group gets a new epoch only if that has more local partitions.
+//! Failovers and restarts change zones only briefly. So a change is first just noted, as *unchecked*. When the zones
+//! have settled, the *check* computes a trial assignment. The group gets a new epoch only if the trial assignment has
+//! more local partitions than the current one.
 //!
-//! None of this is stored. A group that was just loaded starts with an unchecked change, in case its previous coordinator had one.
+//! None of this is stored. A group that was just loaded starts with an unchecked change, in case its previous
+//! coordinator had one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -25,7 +27,7 @@ pub type ShardZoneSource = Arc<dyn Fn() -> Option<ShardZones> + Send + Sync>;
 
 #[derive(Debug, Default)]
 pub(super) struct ZoneChanges {
-    /// What `hash` was computed from.
+    /// The inputs from which `hash` was computed. The hash is computed again only when they change.
     hashed: Option<HashInputs>,
     /// A hash of the zones that the subscribed partitions are in.
     hash: Option<u64>,
@@ -126,6 +128,7 @@ impl ConsumerGroup {
 
         let zones_with_shards: HashSet<&Arc<str>> = shard_zones.values().collect();
         let mut zone_numbers: HashMap<&Arc<str>, Zone> = HashMap::new();
+        // Both maps have the same member ids, so they yield the members in the same order.
         for (member, member_spec) in self.members.values().zip(spec.members.values_mut()) {
             member_spec.zone = match &member.metadata.rack {
                 Some(rack) if zones_with_shards.contains(rack) => {
@@ -140,7 +143,7 @@ impl ConsumerGroup {
         }
 
         for topic in spec.topics.keys().filter_map(|id| context.image.topic_by_id(*id)) {
-            let zones = zones_of(topic, shard_zones).map(|zone| zone_numbers.get(zone?).copied());
+            let zones = zones_of(topic, shard_zones).map(|zone| zone.and_then(|name| zone_numbers.get(name).copied()));
             spec.zones.insert(topic.id, zones.collect());
         }
     }

@@ -1,7 +1,7 @@
 //! Stores the changes of *modern* (consumer and streams) groups, and *fences* (removes) their expired members.
 //!
-//! A request first changes its group in memory, which leaves *pending* records. These are then appended as one batch. If either
-//! step fails, the group is rolled back.
+//! A request first changes its group in memory, which leaves *pending* records. These are then appended as one batch.
+//! If either step fails, the group is rolled back.
 
 use std::sync::Arc;
 
@@ -69,7 +69,8 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Appends the group's pending records, or reverts them after an error.
+    /// Appends the group's pending records, or reverts them after an error. If they start a rebalance, records its
+    /// cause. Does nothing unless the group has protocol `P`.
     pub(in crate::group) fn append_pending<P: Protocol>(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -83,6 +84,8 @@ impl GroupCoordinator {
 
         let records = modern.encoded_pending_records().collect();
         let append_result = self.append_change(entry, group, records, now);
+
+        // The append needed the whole group, so its modern part has to be borrowed again.
         if let Some(modern) = P::group(&mut group.kind) {
             match append_result {
                 Ok(()) => modern.clear_pending(),
@@ -100,6 +103,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) {
         let image = self.catalog.image();
+        // At most one of these calls has an effect: the one for the group's protocol.
         fence_expired::<ConsumerProtocol>(group, now, |group, ids| {
             self.fence_consumers(entry, group, ids, &image, now)
         });
@@ -115,6 +119,7 @@ impl GroupCoordinator {
     /// version 9 and TxnOffsetCommit version 6.
     pub fn check_commit_version(&self, identity: &MemberIdentity, has_member_epoch: bool) -> Result<(), ResponseError> {
         let Some(entry) = self.runtime.partitions.find(&identity.group)? else {
+            // Only the newer versions report a member's missing group here. Tools commit with a negative generation.
             let is_member = identity.generation >= 0;
             return if is_member && has_member_epoch { Err(ResponseError::GroupIdNotFound) } else { Ok(()) };
         };
@@ -129,7 +134,7 @@ impl GroupCoordinator {
         if needs_member_epoch && !has_member_epoch { Err(ResponseError::UnsupportedVersion) } else { Ok(()) }
     }
 
-    /// Whether a member may fetch offsets with this epoch (from OffsetFetch version 9).
+    /// Checks that a member may fetch offsets with this epoch (from OffsetFetch version 9).
     pub fn check_fetch(&self, group: &str, member: Option<&str>, epoch: i32) -> Result<(), ResponseError> {
         let Some(entry) = self.runtime.partitions.find(group)? else { return Ok(()) };
         let group = entry.lock();
@@ -141,7 +146,8 @@ impl GroupCoordinator {
     }
 }
 
-/// If the group has protocol `P`, calls `fence` with its expired members. After an error, they expire again later.
+/// If the group has protocol `P`, calls `fence` with the ids of its expired members. If that fails, the members get a
+/// new deadline, at which their removal is tried again.
 fn fence_expired<P: Protocol>(
     group: &mut Group,
     now: CurrentTime,

@@ -1,4 +1,7 @@
-//! The deadlines after which members are removed.
+//! The deadlines after which members are *fenced* (removed from the group).
+//!
+//! Each member has to send a heartbeat before its session ends, and to *revoke* (give up) partitions in time when it is
+//! told to. A member with the classic protocol also has deadlines for JoinGroup and SyncGroup.
 
 use std::sync::Arc;
 
@@ -17,7 +20,7 @@ impl<P: Protocol> ModernGroup<P> {
         self.deadlines.entry(Arc::clone(id)).or_default()
     }
 
-    /// Members with a deadline that has passed.
+    /// Returns the sorted ids of the members with a deadline that has passed, and logs the reason for each.
     pub(in crate::group) fn expired_members(&self, now: CurrentTime) -> Vec<Arc<str>> {
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now.at);
         let mut expired = Vec::new();
@@ -54,7 +57,8 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Removes passed revocation deadlines of earlier epochs. The timer would otherwise be due at once.
+    /// Removes the revocation deadlines that have passed but no longer apply, because the member has another epoch by
+    /// now. Such a deadline would otherwise make the group's timer fire again and again.
     pub(in crate::group) fn remove_void_deadlines(&mut self, now: CurrentTime) {
         for (id, deadlines) in &mut self.deadlines {
             let Some(RevocationDeadline { epoch, at }) = deadlines.revocation else { continue };
@@ -65,8 +69,8 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Returns the earliest deadline. If the group has a timer, only the deadlines that have changed since the last call
-    /// are considered, because the timer already covers the others.
+    /// Returns the earliest deadline, and clears the list of changed deadlines. If the group has a timer, only the
+    /// deadlines in that list are considered, because the timer already covers the others.
     pub(in crate::group) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
         let changed_deadlines = std::mem::take(&mut self.changed_deadlines);
         if has_timer {

@@ -17,7 +17,7 @@ pub(in crate::group) const LEAVE_GROUP_EPOCH: i32 = -1;
 /// The epoch with which a static member leaves temporarily. It keeps its partitions until its session expires.
 pub(in crate::group) const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
-/// The state of a member's reconciliation, with Kafka's numbers.
+/// How far a member has come towards the assignment that it should have, its *target*. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) enum MemberState {
     /// Has its target assignment for its epoch.
@@ -25,7 +25,7 @@ pub(in crate::group) enum MemberState {
     Stable = 1,
     /// Has to revoke partitions and report that.
     UnrevokedPartitions = 2,
-    /// Waits for partitions of other members.
+    /// Waits for partitions that other members have not revoked yet.
     UnreleasedPartitions = 3,
     /// A newer version has stored a state that this one does not know.
     Unknown = 127,
@@ -42,7 +42,7 @@ impl MemberState {
     }
 }
 
-/// The partitions and epochs of a member.
+/// The partitions and epochs of a member. The key `K` is a topic id, or in a streams group a subtopology and role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct CurrentAssignment<K> {
     pub(in crate::group) epoch: i32,
@@ -71,7 +71,7 @@ impl<K: Clone + Ord> CurrentAssignment<K> {
     }
 }
 
-/// What a member says about itself.
+/// The ids, subscription and settings that a member sends in its requests.
 pub(in crate::group) trait Metadata: Clone + Debug + Default + PartialEq {
     fn instance(&self) -> Option<&Arc<str>>;
     fn client(&self) -> MemberClient<'_>;
@@ -102,7 +102,7 @@ impl<K, M: Metadata> Member<K, M> {
     }
 }
 
-/// A member is removed when one of these passes. They are not stored: a load starts them again.
+/// A member is removed when one of these deadlines passes. They are not stored: loading the group starts them again.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::group) struct MemberDeadlines {
     pub(in crate::group) session: Option<Instant>,

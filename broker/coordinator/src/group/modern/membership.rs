@@ -1,10 +1,10 @@
 //! Members that join, stay and leave, and checks for requests with offsets.
 //!
-//! A *dynamic* member is known by its member id alone. A *static* member also has an instance id. It can leave temporarily, and
-//! the next member that joins with that instance id takes over its partitions.
+//! A *dynamic* member is known by its member id alone. A *static* member also has an instance id. It can leave
+//! temporarily, and the next member that joins with that instance id takes over its partitions.
 //!
-//! Each request carries the epoch that the member last received. `owned` is always the set of partitions that the member
-//! reports in its heartbeat, or `None` if the heartbeat omits them.
+//! Each request carries the epoch that the member last received. `owned` is always the set of partitions that the
+//! member reports in its heartbeat, or `None` if the heartbeat omits them.
 
 use std::sync::Arc;
 
@@ -106,9 +106,11 @@ impl<P: Protocol> ModernGroup<P> {
     ) -> Result<Option<MemberOf<P>>, GroupError> {
         let is_joining = epoch == JOIN_GROUP_EPOCH;
         match self.static_members.get(instance).cloned() {
+            // The instance id is new. The member id may be new too, or belong to a member that joins again.
             None if is_joining => Ok(self.members.get(id).cloned()),
             None => Err(unknown_instance(instance)),
             Some(owner_id) if owner_id == *id => self.resume_static_member(id, epoch, owned),
+            // A restarted member takes its instance id over from its previous member id.
             Some(owner_id) if is_joining => {
                 self.check_instance_released(id, instance, &owner_id)?;
                 Ok(self.replace(&owner_id, id))
@@ -133,7 +135,8 @@ impl<P: Protocol> ModernGroup<P> {
         Ok(Some(member))
     }
 
-    /// Checks that member `id` may take an instance id over from member `old`.
+    /// Checks that member `id` may take an instance id over from member `old`. The old member must have left, unless it
+    /// uses the classic protocol, which has no temporary leave.
     fn check_instance_released(&self, id: &str, instance: &str, old: &str) -> Result<(), GroupError> {
         let is_released = self
             .members
@@ -167,7 +170,8 @@ impl<P: Protocol> ModernGroup<P> {
         Some(member)
     }
 
-    /// Ends a heartbeat: reconciles the member's assignment, extends its session, and returns the assignment.
+    /// Takes the last steps of a heartbeat: moves the member towards its target assignment, and updates its deadlines.
+    /// Returns its new current assignment.
     pub(in crate::group) fn keep_member(
         &mut self,
         id: &Arc<str>,
@@ -243,6 +247,7 @@ impl<P: Protocol> ModernGroup<P> {
         }
         P::on_members_removed(self, image);
         if self.is_empty() {
+            // There is nothing to assign, so the empty target assignment is already that of the new epoch.
             self.put(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
         }
     }
@@ -253,9 +258,11 @@ impl<P: Protocol> ModernGroup<P> {
         self.put(GroupRecord::MemberMetadata(Arc::clone(id), None));
     }
 
-    /// Checks that the client may commit offsets. A tool, which sends no epoch, may if the group has no members. A member may
-    /// use an earlier epoch for partitions that it has owned since that epoch. Otherwise each new group epoch would
-    /// abort all transactions in progress.
+    /// Checks that the client may commit offsets. `identity.generation` is its member epoch.
+    ///
+    /// A tool sends a negative epoch, and may commit if the group has no members. A member may use an earlier epoch for
+    /// partitions that it has owned since that epoch. Without this rule, each new group epoch would abort all
+    /// transactions in progress.
     pub(in crate::group) fn check_commit(
         &self,
         identity: &MemberIdentity,
@@ -267,23 +274,23 @@ impl<P: Protocol> ModernGroup<P> {
 
         let current = &self.members.get(&identity.member).ok_or(ResponseError::UnknownMemberId)?.current;
         if identity.generation < current.epoch {
-            let has_kept_all = offsets.iter().all(|((topic, partition), offset)| {
+            let owns_all_since_that_epoch = offsets.iter().all(|((topic, partition), offset)| {
                 let key = self.protocol.key_of(topic, offset);
                 key.is_some_and(|key| current.epoch_of(key, *partition) <= identity.generation)
             });
-            if has_kept_all {
+            if owns_all_since_that_epoch {
                 return Ok(());
             }
         }
         self.check_epoch_of_member(&identity.member, identity.generation)
     }
 
-    /// Whether a member may fetch offsets with this epoch.
+    /// Checks that a client may fetch offsets. A tool, which sends neither a member id nor an epoch, always may.
     pub(in crate::group) fn check_fetch(&self, member: Option<&str>, epoch: i32) -> Result<(), ResponseError> {
-        match member {
-            None if epoch < 0 => Ok(()),
-            member => self.check_epoch_of_member(member.unwrap_or_default(), epoch),
+        if member.is_none() && epoch < 0 {
+            return Ok(());
         }
+        self.check_epoch_of_member(member.unwrap_or_default(), epoch)
     }
 
     fn check_epoch_of_member(&self, member: &str, epoch: i32) -> Result<(), ResponseError> {
@@ -294,14 +301,14 @@ impl<P: Protocol> ModernGroup<P> {
         Err(if member.is_classic() { ResponseError::IllegalGeneration } else { ResponseError::StaleMemberEpoch })
     }
 
-    /// Whether the member uses the consumer protocol, whose epochs older requests do not have.
+    /// Whether the member exists and identifies itself by a member epoch. A classic member sends a generation instead.
     pub(in crate::group) fn uses_member_epochs(&self, member: &str) -> bool {
         self.members.get(member).is_some_and(|member| !member.is_classic())
     }
 }
 
-/// Accepts the current epoch, and epoch 0 of a member that joins again. The previous epoch is accepted without
-/// additional partitions: the member may not have received the last response.
+/// Accepts the member's current epoch, and the epoch for joining again. Also accepts its previous epoch, because the
+/// last response may have been lost, but only if all partitions that the member reports are still assigned to it.
 fn check_member_epoch<P: Protocol>(
     member: &MemberOf<P>,
     epoch: i32,

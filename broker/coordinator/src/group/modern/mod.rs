@@ -1,9 +1,9 @@
-//! What [consumer](super::consumer) and [streams](super::streams) groups share, which Kafka calls a modern group. The
-//! coordinator computes a target assignment, and each member reconciles its own with it. A [`Protocol`] says what is
-//! assigned, and what members say about themselves.
+//! The common code of [consumer](super::consumer) and [streams](super::streams) groups, which Kafka calls *modern*
+//! groups. A [`Protocol`] supplies the parts that differ.
 //!
-//! The *group epoch* rises whenever members, subscriptions or subscribed topics change. The *target assignment* says what each
-//! member should have in that epoch, and a member's *current assignment* says what it has now.
+//! The *group epoch* rises whenever members, subscriptions or subscribed topics change. The coordinator then computes
+//! the *target assignment*: the partitions that each member should have in that epoch. A member's *current assignment*
+//! is the partitions that it has now. *Reconciling* moves the current assignment towards the target.
 //!
 //! The state consists of the group's records ([`ModernGroup::apply`]), so that a restart at any point leads to the
 //! same state. A request applies its records at once. They are rolled back if the request is refused or the append
@@ -41,7 +41,7 @@ pub(super) use membership::unknown_member;
 
 /// The part of a group that only its protocol has.
 pub(super) trait Protocol: Debug + Default + Sized + 'static {
-    /// A key and a partition index name what is assigned. In a consumer group, the key is a topic id.
+    /// A key and a partition index identify one item of an assignment. In a consumer group, the key is a topic id.
     type Key: Clone + Debug + Default + Ord;
     /// A resource that only one member can own at a time. In a consumer group it is a partition.
     type Claim: Debug + Eq + Hash;
@@ -61,7 +61,7 @@ pub(super) trait Protocol: Debug + Default + Sized + 'static {
     /// Timeouts from the group's configs, or the broker's.
     fn times(group: &ModernGroup<Self>, image: &CatalogImage) -> GroupTimes;
 
-    /// What a member has to own to get a partition.
+    /// Returns the claims that a member has to own in order to get a partition.
     fn claims(member: &Self::Metadata, key: Self::Key, partition: i32) -> impl Iterator<Item = Self::Claim>;
 
     /// For the key of an active streams task, returns the key of its standby. All other keys have none.
@@ -116,13 +116,13 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) target_assignments: BTreeMap<Arc<str>, Partitions<P::Key>>,
     /// Member ids by instance id.
     pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
-    /// The member that owns each claim. It still owns a partition while it revokes it, so no other member gets that yet.
+    /// The member that owns each claim. A member owns a partition until it has finished revoking it.
     pub(super) owners: HashMap<P::Claim, Arc<str>>,
     /// The earliest time for the next target assignment, see [`Self::set_target_assignment`]. `None` after a load.
     pub(super) next_assignment_at: Option<Instant>,
     /// Version of the catalog's image at the last check of the metadata hash. `None` after a load.
     pub(super) hashed_image_version: Option<u64>,
-    /// Counts the changes of members' metadata and assignments, so that data derived from them can tell when it is outdated.
+    /// Counts the changes of members' metadata and assignments, so that a cache can tell when it is outdated.
     pub(super) member_changes: u32,
     deadlines: HashMap<Arc<str>, MemberDeadlines>,
     /// Members with new deadlines since the last [`Self::next_deadline`].
@@ -169,8 +169,8 @@ impl<P: Protocol> ModernGroup<P> {
         }
 
         self.settings = Arc::clone(settings);
-        // Rebuild the owners from the final assignments. Those from the replay may be wrong, because compaction has removed
-        // intermediate records.
+        // Rebuild the owners from the final assignments. The replay may have left wrong owners, because compaction has
+        // removed intermediate records.
         self.owners.clear();
         for id in Vec::from_iter(self.members.keys().cloned()) {
             self.take_claims(&id);
@@ -248,6 +248,7 @@ impl<P: Protocol> ModernGroup<P> {
             let member = group.members.entry(Arc::clone(id)).or_default();
             std::mem::replace(&mut member.current, assignment.unwrap_or_default())
         });
+        // In memory, the default value stands for a member without an assignment.
         if before == CurrentAssignment::default() { None } else { Some(before) }
     }
 
@@ -279,13 +280,9 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Sets a member's metadata and returns the previous one. `None` removes the member.
     fn set_metadata(&mut self, id: &Arc<str>, metadata: Option<P::Metadata>) -> Option<P::Metadata> {
-        let before = match (metadata, self.members.get_mut(id)) {
-            (None, _) => self.members.remove(id).map(|member| member.metadata),
-            (Some(metadata), Some(member)) => Some(std::mem::replace(&mut member.metadata, metadata)),
-            (Some(metadata), None) => {
-                self.members.insert(Arc::clone(id), Member { metadata, current: Default::default() });
-                None
-            }
+        let before = match metadata {
+            Some(metadata) => self.insert_metadata(id, metadata),
+            None => self.members.remove(id).map(|member| member.metadata),
         };
         let after = self.members.get(id).map(|member| &member.metadata);
 
@@ -304,7 +301,16 @@ impl<P: Protocol> ModernGroup<P> {
         before
     }
 
-    /// Applies a record and adds it to those of the current request.
+    /// Replaces a member's metadata and returns the previous one, or adds the member and returns `None`.
+    fn insert_metadata(&mut self, id: &Arc<str>, metadata: P::Metadata) -> Option<P::Metadata> {
+        if let Some(member) = self.members.get_mut(id) {
+            return Some(std::mem::replace(&mut member.metadata, metadata));
+        }
+        self.members.insert(Arc::clone(id), Member { metadata, current: Default::default() });
+        None
+    }
+
+    /// Applies a record, and adds it to the pending records of the current request.
     pub(super) fn put(&mut self, record: Record<P>) {
         let inverse = self.apply(record.clone());
         self.pending.push(PendingRecord { record, inverse });
@@ -315,7 +321,8 @@ impl<P: Protocol> ModernGroup<P> {
         self.pending.iter().map(|pending| &pending.record)
     }
 
-    /// Why the current request raises the group epoch, if it does. These protocols have no field for a client's reason.
+    /// Describes why the pending records raise the group epoch, or returns `None` if they do not. Clients of these
+    /// protocols send no reason, so it is derived from the first change of a member.
     fn pending_cause(&self) -> Option<String> {
         if !self.pending_records().any(|record| matches!(record, GroupRecord::GroupEpoch(_))) {
             return None;
@@ -349,6 +356,7 @@ impl<P: Protocol> ModernGroup<P> {
             reverted.push(record);
         }
 
+        // The metadata hash may have been reverted too, so the next request has to compute it again.
         self.hashed_image_version = None;
         for record in &reverted {
             self.remove_deadlines_of_non_member(record);
@@ -387,7 +395,7 @@ impl<P: Protocol> ModernGroup<P> {
         self.tombstones().iter().map(|record| P::encode(record, &self.id)).collect()
     }
 
-    /// Increases the group epoch if that is requested, or the hash has changed.
+    /// Stores the hash of the subscribed topics. Increases the group epoch if the hash differs, or if that is forced.
     pub(super) fn set_metadata_hash(&mut self, force_new_epoch: bool, metadata_hash: i64, image: &CatalogImage) {
         self.hashed_image_version = Some(image.version);
         if force_new_epoch || metadata_hash != self.epoch.metadata_hash {
@@ -395,16 +403,17 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Stores the target assignment of the current group epoch. For large groups there is a minimum time until the next
-    /// one, as with Kafka's `group.consumer.assignment.interval.ms`. Otherwise each of many joining members would cause
-    /// one.
+    /// Stores the target assignment of the current group epoch.
+    ///
+    /// A large group then has to wait before its next assignment, as with Kafka's
+    /// `group.consumer.assignment.interval.ms`. So many members that join together cause only a few assignments.
     pub(super) fn set_target_assignment(
         &mut self,
         targets: impl IntoIterator<Item = (Arc<str>, Partitions<P::Key>)>,
-        partitions: usize,
+        partition_count: usize,
         now: CurrentTime,
     ) {
-        let items = u32::try_from(self.members.len() + partitions).unwrap_or(u32::MAX);
+        let items = u32::try_from(self.members.len() + partition_count).unwrap_or(u32::MAX);
         let interval = ASSIGNMENT_INTERVAL_PER_ITEM.saturating_mul(items).min(MAX_ASSIGNMENT_INTERVAL);
         self.next_assignment_at = Some(if items <= MAX_IMMEDIATE_ASSIGNMENT { now.at } else { now.at + interval });
 

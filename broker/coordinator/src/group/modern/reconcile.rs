@@ -1,12 +1,12 @@
 //! Reconciles a member's current assignment with its target, so that no partition ever has two owners. Each heartbeat
 //! moves the member on as far as it can:
 //!
-//! 1. `UnrevokedPartitions`: the member is told to give up what is not in its target, until it reports that it has.
+//! 1. `UnrevokedPartitions`: the member has to *revoke* (give up) the partitions outside its target, and report that.
 //! 2. `UnreleasedPartitions`: it has the target's epoch, but other members still own some of its new partitions.
 //! 3. `Stable`: it has its whole target.
 //!
-//! In a streams group the partitions are tasks, and an *active* task can have *standby* copies on other members. Consumer groups
-//! have no standbys.
+//! In a streams group the partitions are tasks, and an *active* task can have *standby* copies on other members.
+//! Consumer groups have no standbys.
 
 use std::sync::Arc;
 
@@ -17,8 +17,17 @@ use super::{
     Protocol,
 };
 
+/// A member's partitions, divided by [`ModernGroup::split_by_target`].
+struct Split<K> {
+    /// The partitions that the member keeps.
+    assigned: Partitions<K>,
+    /// The partitions that the member has to give up.
+    revoking: Partitions<K>,
+}
+
 impl<P: Protocol> ModernGroup<P> {
-    /// Moves a member one step towards its target. `owned` are the partitions in its request, if any.
+    /// Moves a member one step towards its target. `owned` is the set of partitions that the member reports in its
+    /// request, or `None` if the request omits them.
     pub(in crate::group) fn reconcile(
         &mut self,
         id: &Arc<str>,
@@ -30,33 +39,37 @@ impl<P: Protocol> ModernGroup<P> {
         }
 
         let current = &member.current;
-        // The epoch that the member gets if it has to revoke partitions in this step.
-        let revocation_epoch = match current.state {
-            MemberState::UnrevokedPartitions if may_still_have(owned, &current.revoking) => return Ok(()),
-            MemberState::UnrevokedPartitions if P::RAISES_EPOCH_AFTER_REVOCATION => {
-                (current.epoch + 1).min(self.target_assignment_epoch)
-            }
-            MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => current.epoch,
-            MemberState::Unknown if owned.is_none_or(|owned| !owned.is_empty()) => {
-                return Err(GroupError::new(
-                    ResponseError::FencedMemberEpoch,
-                    format!(
-                        "The {} group member is in a unknown state. The member must abandon all its partitions and \
-                         rejoin.",
-                        P::NAME
-                    ),
-                ));
-            }
-            MemberState::Unknown => self.target_assignment_epoch,
-        };
+        let is_still_revoking =
+            current.state == MemberState::UnrevokedPartitions && may_still_have(owned, &current.revoking);
+        if is_still_revoking {
+            return Ok(());
+        }
 
-        let next = self.next_assignment(id, member, revocation_epoch, owned);
+        // A member whose state was stored by a newer release has to start over without partitions.
+        let reports_no_partitions = owned.is_some_and(Partitions::is_empty);
+        if current.state == MemberState::Unknown && !reports_no_partitions {
+            return Err(unknown_state(P::NAME));
+        }
+
+        let next = self.next_assignment(id, member, self.revocation_epoch(current), owned);
         if next != *current {
             self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
         }
         Ok(())
     }
 
+    /// Returns the epoch that a member gets if its next step is to revoke partitions.
+    fn revocation_epoch(&self, current: &CurrentAssignment<P::Key>) -> i32 {
+        match current.state {
+            MemberState::UnrevokedPartitions if P::RAISES_EPOCH_AFTER_REVOCATION => {
+                (current.epoch + 1).min(self.target_assignment_epoch)
+            }
+            MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => current.epoch,
+            MemberState::Unknown => self.target_assignment_epoch,
+        }
+    }
+
+    /// Returns a member's assignment after its next step: revoking partitions if it has to, and otherwise getting more.
     fn next_assignment(
         &self,
         id: &str,
@@ -67,7 +80,7 @@ impl<P: Protocol> ModernGroup<P> {
         let current = &member.current;
         let empty_target = Partitions::default();
         let target = self.target_assignments.get(id).unwrap_or(&empty_target);
-        let (assigned, revoking) = Self::split_by_target(&current.assigned, target);
+        let Split { assigned, revoking } = Self::split_by_target(&current.assigned, target);
 
         let mut next = CurrentAssignment { previous_epoch: current.epoch, assigned, ..Default::default() };
         if !revoking.is_empty() && may_still_have(owned, &revoking) {
@@ -102,7 +115,7 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Adds the target's partitions that no other member owns to `next`. If any are left, `next` is marked as waiting for them.
+    /// Adds the target's partitions that no other member owns to `next`. If any are left, marks `next` as waiting.
     fn grant_free_partitions(
         &self,
         id: &str,
@@ -126,7 +139,7 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Returns the epochs in which a member got the partitions that it keeps, where they are earlier than its next epoch.
+    /// Returns the epoch in which a member got each partition that it keeps, if that is earlier than its next epoch.
     fn epochs_of_kept_partitions(
         current: &CurrentAssignment<P::Key>,
         next: &CurrentAssignment<P::Key>,
@@ -145,10 +158,7 @@ impl<P: Protocol> ModernGroup<P> {
     }
 
     /// Splits a member's partitions into those that it keeps and those that it has to revoke.
-    fn split_by_target(
-        current: &Partitions<P::Key>,
-        target: &Partitions<P::Key>,
-    ) -> (Partitions<P::Key>, Partitions<P::Key>) {
+    fn split_by_target(current: &Partitions<P::Key>, target: &Partitions<P::Key>) -> Split<P::Key> {
         let mut assigned = Partitions::default();
         let mut revoking = Partitions::default();
         for (key, partition) in current.partitions() {
@@ -159,7 +169,8 @@ impl<P: Protocol> ModernGroup<P> {
             }
         }
 
-        // A standby that is to become active stays until then. If it were revoked, the member would close its stores.
+        // If the target makes a standby active, the member keeps the standby until it gets the active task. Revoking
+        // the standby would make the member close the task's state stores.
         for (key, partition) in target.partitions() {
             if let Some(standby) = P::standby_of(&key)
                 && revoking.contains(standby.clone(), partition)
@@ -168,7 +179,7 @@ impl<P: Protocol> ModernGroup<P> {
                 assigned.insert(standby, partition);
             }
         }
-        (assigned, revoking)
+        Split { assigned, revoking }
     }
 
     /// Whether no other member owns anything that this one needs for the partition.
@@ -176,6 +187,13 @@ impl<P: Protocol> ModernGroup<P> {
         P::claims(metadata, key.clone(), partition)
             .all(|claim| self.owners.get(&claim).is_none_or(|owner| &**owner == id))
     }
+}
+
+fn unknown_state(group_type: &str) -> GroupError {
+    let message = format!(
+        "The {group_type} group member is in a unknown state. The member must abandon all its partitions and rejoin."
+    );
+    GroupError::new(ResponseError::FencedMemberEpoch, message)
 }
 
 /// Whether a member may still have any of `partitions`: it has reported one of them, or sent no report.

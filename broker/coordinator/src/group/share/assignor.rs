@@ -1,8 +1,8 @@
-//! Kafka's `simple` assignor. With more members than partitions, each partition is shared by the same number of members.
-//! Members keep their partitions as far as the balance allows.
+//! Kafka's `simple` assignor. With more members than partitions, each partition is shared by the same number of
+//! members. Members keep their partitions as far as the balance allows.
 //!
-//! A *pool* is all partitions of the topics that have the same subscribers. Each pool is balanced by itself. A partition
-//! has one *seat* for each member that shares it, and there are just enough seats for every member to get one.
+//! A *pool* is all partitions of the topics that have the same subscribers. Each pool is balanced by itself. A
+//! partition has one *seat* for each member that shares it. There are just enough seats for every member to get one.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -16,6 +16,7 @@ pub(super) const NAME: &str = "simple";
 pub(super) struct MemberSpec<'a> {
     /// Ids of the subscribed topics that exist.
     pub(super) topics: Vec<Uuid>,
+    /// The member's assignment so far.
     pub(super) previous: &'a Assignment,
 }
 
@@ -41,10 +42,11 @@ pub(super) fn assign(members: &[MemberSpec], partitions: &BTreeMap<Uuid, i32>) -
             continue;
         }
 
-        // Extra seats go to the first members, so those with the fewest partitions from other pools come first.
+        // If seats do not divide evenly, the first members get one more. So put the least loaded members first.
         member_indexes.sort_by_cached_key(|index| assignments[*index].len());
-        let previous: Vec<_> = member_indexes.iter().map(|index| members[*index].previous).collect();
-        for (index, positions) in member_indexes.into_iter().zip(balance(&previous, &pool)) {
+        let previous_assignments: Vec<_> = member_indexes.iter().map(|index| members[*index].previous).collect();
+        let seats_by_member = balance(&previous_assignments, &pool);
+        for (index, positions) in member_indexes.into_iter().zip(seats_by_member) {
             assignments[index].extend(positions.into_iter().map(|position| pool[position]));
         }
     }
@@ -69,9 +71,9 @@ fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<usize>> {
 
     // While there are extra seats, members keep one partition more.
     for (member, assignment) in previous.iter().enumerate() {
-        if extra_seats > 0 && seating.taken[member].len() == quota {
+        if extra_seats > 0 && seating.seat_count(member) == quota {
             seating.keep_previous(member, assignment, quota + 1);
-            if seating.taken[member].len() > quota {
+            if seating.seat_count(member) > quota {
                 extra_seats -= 1;
             }
         }
@@ -102,15 +104,23 @@ impl Seating {
         }
     }
 
+    fn seat_count(&self, member: usize) -> usize {
+        self.taken[member].len()
+    }
+
     /// Gives a member free seats in its previous partitions, until it has `max_seats`.
     fn keep_previous(&mut self, member: usize, previous: &Assignment, max_seats: usize) {
         let member_seats = &mut self.taken[member];
         for partition in previous.partitions() {
-            let Some(&position) = self.positions.get(&partition) else { continue };
+            let Some(&position) = self.positions.get(&partition) else {
+                // The partition is not in this pool.
+                continue;
+            };
             if member_seats.len() >= max_seats || self.free_seats[position] == 0 {
                 continue;
             }
-            // A member gets at most one seat in a partition. The linear search is needed only if partitions have several.
+            // A member gets at most one seat in a partition. If a partition's only seat is free, the member cannot have
+            // it already, so the slow search is skipped.
             if self.seats_per_partition > 1 && member_seats.contains(&position) {
                 continue;
             }

@@ -1,7 +1,7 @@
 //! Heartbeats and timeouts of share groups, and how all their changes are stored.
 //!
-//! Changes go through [`GroupCoordinator::change_share_group`]. A *plan* reads the group and returns records, which are then
-//! checked against the limits, appended and applied. A *state* is the group's delivery state for one partition.
+//! Changes go through [`GroupCoordinator::change_share_group`]. A *plan* reads the group and returns records, which are
+//! then checked against the limits, appended and applied. A *state* is the group's delivery state for one partition.
 
 use std::sync::Arc;
 
@@ -24,6 +24,13 @@ use crate::runtime::Requester;
 /// time, so smaller changes are not worth it.
 const REBUILD_DIVISOR: usize = 4;
 
+/// The effect of a heartbeat on the partitions of its member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AssignmentChange {
+    SamePartitions,
+    NewPartitions,
+}
+
 impl Group {
     /// Whether no request has had any effect on the group, so that it can still become a share group.
     fn is_unused(&self) -> bool {
@@ -43,13 +50,26 @@ impl Group {
 }
 
 impl ShareGroup {
+    /// Compares the assignment in the planned records of a member's heartbeat with the one that the member has now.
+    fn assignment_change(&self, member: &str, records: &[ShareRecord]) -> AssignmentChange {
+        let old_partitions = self.members.get(member).map(|member| &member.current.partitions);
+        for record in records {
+            if let ShareRecord::Current(_, Some(current)) = record
+                && old_partitions != Some(&current.partitions)
+            {
+                return AssignmentChange::NewPartitions;
+            }
+        }
+        AssignmentChange::SamePartitions
+    }
+
     fn apply_planned_records(&mut self, records: Vec<ShareRecord>, new_state_count: usize) {
         for record in records {
             self.apply(record);
         }
 
         if new_state_count > self.states.len() / REBUILD_DIVISOR {
-            // Inserting keys in order leaves the B-tree's nodes half empty. Rebuilding it fills them, which saves memory.
+            // Inserting keys in order leaves the B-tree's nodes half empty. Rebuilding it fills them and saves memory.
             self.states = std::mem::take(&mut self.states).into_iter().collect();
         }
     }
@@ -71,7 +91,7 @@ impl GroupCoordinator {
         };
 
         let (response, durability) = self.with_group_for(Some(requester), &entry, |group, now| {
-            // The image is read under the lock, so that no heartbeat assigns by an older one than the heartbeat before it.
+            // Read the catalog under the lock, so that no heartbeat uses an older version than the one before it.
             let image = self.catalog.image();
             let response = match request.epoch {
                 LEAVE_EPOCH => self.leave_share_group(&entry, group, request, &image, now),
@@ -93,17 +113,7 @@ impl GroupCoordinator {
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
-        let mut has_new_partitions = false;
-        let may_create = request.is_joining();
-        self.change_share_group(Some(requester), entry, group, may_create, now, |share| {
-            let records = share.plan_heartbeat(request, image, self.settings.share.max_size)?;
-            let old_partitions = share.members.get(&request.member).map(|member| &member.current.partitions);
-            has_new_partitions = records.iter().any(|record| match record {
-                ShareRecord::Current(_, Some(current)) => old_partitions != Some(&current.partitions),
-                _ => false,
-            });
-            Ok(records)
-        })?;
+        let assignment_change = self.store_share_heartbeat(requester, entry, group, request, image, now)?;
 
         let config = self.settings.share.of(&entry.id, image);
         let share = group.as_share()?;
@@ -111,13 +121,39 @@ impl GroupCoordinator {
         share.set_deadline(&request.member, now.at + config.session_timeout);
 
         let current = &share.members.get(&request.member).ok_or(ResponseError::UnknownMemberId)?.current;
-        let sends_assignment = has_new_partitions || request.names.is_some();
+        // A member that sends its subscribed topics gets its assignment even if that has not changed.
+        let sends_assignment = assignment_change == AssignmentChange::NewPartitions || request.names.is_some();
         Ok(ConsumerHeartbeatResponse {
             member: Arc::clone(&request.member),
             epoch: current.epoch,
             heartbeat_interval: Some(config.heartbeat_interval),
             assignment: sends_assignment.then(|| named(&current.partitions)),
         })
+    }
+
+    /// Plans, appends and applies the records of a heartbeat. The first member that joins creates the share group.
+    fn store_share_heartbeat(
+        self: &Arc<Self>,
+        requester: &Requester,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        request: &ShareHeartbeatRequest,
+        image: &CatalogImage,
+        now: CurrentTime,
+    ) -> Result<AssignmentChange, GroupError> {
+        let max_size = self.settings.share.max_size;
+        if request.is_joining() && group.is_unused() {
+            self.create_share_group(Some(requester), entry, group, now, |share| {
+                share.plan_heartbeat(request, image, max_size)
+            })?;
+            return Ok(AssignmentChange::NewPartitions);
+        }
+
+        let share = group.as_share()?;
+        let records = share.plan_heartbeat(request, image, max_size)?;
+        let assignment_change = share.assignment_change(&request.member, &records);
+        self.change_existing_share_group(Some(requester), entry, group, now, |_| Ok(records))?;
+        Ok(assignment_change)
     }
 
     fn leave_share_group(
@@ -129,8 +165,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let member = Arc::clone(&request.member);
-        let may_create = false;
-        self.change_share_group(None, entry, group, may_create, now, |share| {
+        self.change_existing_share_group(None, entry, group, now, |share| {
             if share.members.contains_key(&member) {
                 Ok(share.plan_removal(std::slice::from_ref(&member), image))
             } else {
@@ -164,9 +199,8 @@ impl GroupCoordinator {
         }
 
         let image = self.catalog.image();
-        let may_create = false;
-        let result = self
-            .change_share_group(None, entry, group, may_create, now, |share| Ok(share.plan_removal(&expired, &image)));
+        let result =
+            self.change_existing_share_group(None, entry, group, now, |share| Ok(share.plan_removal(&expired, &image)));
         match result {
             Ok(()) => {
                 for member in &expired {
@@ -179,12 +213,16 @@ impl GroupCoordinator {
         }
     }
 
-    /// Whether the id is that of a share group, or is free for one.
+    /// Checks that the id is that of a share group, or is free for one.
     pub fn check_share_group_id(&self, id: &str) -> Result<(), GroupError> {
         check_group_id(id)?;
         let Some(entry) = self.runtime.partitions.find(id)? else { return Ok(()) };
         let mut group = entry.lock();
-        if group.is_unused() { Ok(()) } else { group.as_share().map(drop) }
+        if group.is_unused() {
+            return Ok(());
+        }
+        let _share = group.as_share()?;
+        Ok(())
     }
 
     pub(super) fn find_share_group(&self, group: &str) -> Result<Arc<GroupEntry>, GroupError> {
@@ -206,9 +244,21 @@ impl GroupCoordinator {
         plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
     ) -> Result<(), GroupError> {
         if may_create && group.is_unused() {
-            return self.create_share_group(requester, entry, group, now, plan);
+            self.create_share_group(requester, entry, group, now, plan)
+        } else {
+            self.change_existing_share_group(requester, entry, group, now, plan)
         }
+    }
 
+    /// Like [`Self::change_share_group`], but fails unless the group is a share group already.
+    fn change_existing_share_group(
+        self: &Arc<Self>,
+        requester: Option<&Requester>,
+        entry: &Arc<GroupEntry>,
+        group: &mut Group,
+        now: CurrentTime,
+        plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
+    ) -> Result<(), GroupError> {
         let share = group.as_share()?;
         let records = plan(share)?;
         if records.is_empty() {
@@ -274,8 +324,8 @@ impl GroupCoordinator {
 
     /// Changes delivery states with [`Self::change_share_group`], and waits until the change is durable.
     ///
-    /// The change has to be as safe as the records of `topics`. So if writes to one of them wait for the bucket, and not just for
-    /// a journal on other brokers, this waits for the bucket too.
+    /// The change has to be as safe as the records of `topics`. So if writes to one of them wait for the bucket, and
+    /// not just for a journal on other brokers, this waits for the bucket too.
     pub(super) async fn change_share_states(
         self: &Arc<Self>,
         requester: Option<&Requester>,

@@ -9,11 +9,14 @@ use std::ops::{Add, Neg};
 pub(super) const SOURCE: usize = 0;
 pub(super) const SINK: usize = 1;
 
-/// What an assignment should avoid. Costs are compared field by field, so an earlier field outweighs all later ones.
+/// The drawbacks of an assignment. Costs are compared field by field, so an earlier field outweighs all later ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cost {
+    /// Grows as partitions are spread less evenly among the members.
     pub(super) imbalance: i64,
+    /// The number of partitions outside the zone of their member.
     pub(super) remote_partitions: i64,
+    /// The number of changes of owner.
     pub(super) moves: i64,
 }
 
@@ -67,7 +70,7 @@ impl Network {
         self.outgoing.len() - 1
     }
 
-    /// Returns the number of the edge. `cost` is that of one unit.
+    /// Adds an edge and its reverse, and returns the number of the edge. `cost` is the cost of one unit of flow.
     pub(super) fn add_edge(&mut self, from: usize, to: usize, capacity: usize, cost: Cost) -> usize {
         let edge = self.edges.len();
         self.edges.extend([Edge { to, room: capacity, cost }, Edge { to: from, room: 0, cost: -cost }]);
@@ -120,17 +123,19 @@ impl Network {
         }
 
         let reaches_sink = costs[SINK].is_some();
-        if !reaches_sink {
-            return None;
-        }
+        if reaches_sink { Some(self.trace_back_from_sink(&last_edges)) } else { None }
+    }
 
+    /// Returns the path from the sink back to the source. `last_edges` has the edge over which each node is reached.
+    fn trace_back_from_sink(&self, last_edges: &[usize]) -> Vec<usize> {
         let mut path = Vec::new();
         let mut node = SINK;
         while node != SOURCE {
             let edge = last_edges[node];
             path.push(edge);
+            // An edge starts at the node where its reverse ends.
             node = self.edges[reverse(edge)].to;
         }
-        Some(path)
+        path
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn assign(assignor: Assignor, spec: &GroupSpec) -> BTreeMap<Arc<str>,
     zone_aware_assignment.unwrap_or(plain_assignment)
 }
 
-/// The number of a zone that has both members and shards.
+/// An index that identifies an availability zone. Only zones with both members and shards get one.
 pub(super) type Zone = usize;
 
 /// Members and topics of a group, as the input of an assignor.
@@ -69,6 +69,7 @@ impl GroupSpec {
         members.all(|member| member.topics == first.topics)
     }
 
+    /// Returns the number of partitions of a topic, or 0 if the group does not subscribe to it.
     fn partitions(&self, topic: Uuid) -> i32 {
         self.topics.get(&topic).copied().unwrap_or(0)
     }
@@ -80,16 +81,16 @@ impl GroupSpec {
     }
 
     /// The number of partitions that are in the zone of their member.
-    pub(super) fn local_partitions(&self, assigned: &BTreeMap<Arc<str>, Assignment>) -> usize {
-        let mut local = 0;
-        for (id, assignment) in assigned {
+    pub(super) fn local_partitions(&self, assignments: &BTreeMap<Arc<str>, Assignment>) -> usize {
+        let mut local_count = 0;
+        for (id, assignment) in assignments {
             if let Some(member) = self.members.get(id)
                 && member.zone.is_some()
             {
-                local +=
+                local_count +=
                     assignment.partitions().filter(|(topic, index)| self.zone(*topic, *index) == member.zone).count();
             }
         }
-        local
+        local_count
     }
 }

@@ -7,6 +7,7 @@
 //! - A *class* is all members with the same subscription and zone.
 //! - A *kind* is all units with the same audience and zones.
 //! - A *link* joins a kind to a class that subscribes to it.
+//! - The *amount* of a link is the number of units of its kind that its class gets.
 //!
 //! Members, units, subscriptions, audiences, classes and kinds are identified by indexes.
 //!
@@ -44,7 +45,8 @@ struct Link {
     class: usize,
 }
 
-/// Returns the member for each unit; `None` with more than [`MAX_ZONE_LINKS`] links.
+/// Returns the member for each unit, or `None` if there are more than [`MAX_ZONE_LINKS`] links. `audiences` lists the
+/// subscriptions in each audience.
 pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]) -> Option<Vec<usize>> {
     let classes = Grouping::by(members.iter().map(|member| (member.subscription, member.zone)));
     let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
@@ -87,6 +89,15 @@ struct OwnedUnit {
     link: Link,
 }
 
+/// The order in which units are offered to their owners. It is compared field by field, and the lowest comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KeepOrder {
+    /// Whether the owner's class has to give up some units of this kind anyway.
+    class_loses_units: bool,
+    /// An owner with many units has more others that it can keep instead.
+    units_of_owner: usize,
+}
+
 /// How the members of a class share its units.
 struct Quota {
     per_member: usize,
@@ -124,12 +135,16 @@ impl Distribution {
 
         let quota = &mut self.quotas[link.class];
         let kept_count = self.kept_counts[owner];
-        if kept_count == quota.per_member && quota.extras > 0 {
-            quota.extras -= 1;
-        } else if kept_count >= quota.per_member {
+        let is_below_quota = kept_count < quota.per_member;
+        let takes_extra_unit = kept_count == quota.per_member && quota.extras > 0;
+        let may_keep = is_below_quota || takes_extra_unit;
+        if !may_keep {
             return;
         }
 
+        if takes_extra_unit {
+            quota.extras -= 1;
+        }
         *amount -= 1;
         self.kept_counts[owner] += 1;
         self.member_of_unit[unit] = Some(owner);
@@ -141,7 +156,7 @@ struct Placement<'a> {
     units: &'a [Unit],
     classes: Grouping,
     kinds: Grouping,
-    /// For each link, how many units of the kind the members of the class own now.
+    /// Has an entry for every link: the number of units of the kind that the members of the class own now.
     owned: BTreeMap<Link, usize>,
 }
 
@@ -187,15 +202,16 @@ impl Placement<'_> {
         }
     }
 
-    /// The member that has a unit, if it still subscribes to it.
+    /// Returns a unit with its owner. Returns `None` if it has no owner, or the owner no longer subscribes to it.
     fn owner_of(&self, unit: usize) -> Option<OwnedUnit> {
         let owner = self.units[unit].owner?;
         let link = Link { kind: self.kinds.group_of[unit], class: self.classes.group_of[owner] };
-        self.owned.contains_key(&link).then_some(OwnedUnit { unit, owner, link })
+        let is_subscribed = self.owned.contains_key(&link);
+        is_subscribed.then_some(OwnedUnit { unit, owner, link })
     }
 
-    /// Decides how many units of each kind go to each class. Units flow from the source to the node of their kind, over a
-    /// link to the node of a class, and from there to the sink.
+    /// Decides how many units of each kind go to each class. Units flow from the source to the node of their kind, over
+    /// a link to the node of a class, and from there to the sink.
     fn amounts(&self) -> BTreeMap<Link, usize> {
         let mut network = Network::new();
         let mut kind_nodes = Vec::new();
@@ -230,8 +246,9 @@ impl Placement<'_> {
 
     /// Adds the node for the class of these members, with its edges to the sink.
     ///
-    /// A member's n-th unit costs n, so the cheapest flow is the most even one. In a balanced assignment a member has between
-    /// `share - 1` and `share + 1` units. So its first `share - 1` units are free, and it cannot get more than `share + 1`.
+    /// A member's n-th unit costs n, so the cheapest flow is the most even one. In a balanced assignment a member has
+    /// between `share - 1` and `share + 1` units. So its first `share - 1` units are free, and it cannot get more than
+    /// `share + 1`.
     fn add_class_node(&self, network: &mut Network, members: &[usize]) -> usize {
         let node = network.add_node();
         let class_share: usize = members.iter().map(|member| self.members[*member].share).sum();
@@ -239,6 +256,8 @@ impl Placement<'_> {
 
         let free_units = members.len() * share.saturating_sub(1);
         network.add_edge(node, SINK, free_units, Cost::default());
+
+        // Each of these edges carries the n-th unit of all members. Units count from 1.
         for nth in share.max(1)..=share + 1 {
             network.add_edge(node, SINK, members.len(), Cost { imbalance: nth as i64, ..Cost::default() });
         }
@@ -274,7 +293,7 @@ impl Placement<'_> {
             vacancies_by_class.push(list_vacancies(members, quota, &kept_counts).into_iter());
         }
 
-        // These iterators keep their positions, so each link continues where the previous one of its class or kind stopped.
+        // These iterators keep their positions, so a link continues where the last one of its class or kind stopped.
         let mut units_by_kind: Vec<_> = self.kinds.items.iter().map(|units| units.iter()).collect();
         for (Link { kind, class }, amount) in amounts {
             for member in vacancies_by_class[class].by_ref().take(amount) {
@@ -299,29 +318,29 @@ impl Placement<'_> {
             .collect()
     }
 
-    /// Returns the owned units, sorted by their right to stay with their owner. First come the units whose class keeps
-    /// all its units of that kind. Ties go to the owner with fewer units, which has fewer others to keep instead.
+    /// Returns the owned units, beginning with those that have the best claim to stay with their owner.
     fn owned_units(&self, amounts: &BTreeMap<Link, usize>) -> Vec<OwnedUnit> {
-        let mut owned: Vec<_> = (0..self.units.len()).filter_map(|unit| self.owner_of(unit)).collect();
-        let mut counts = vec![0; self.members.len()];
-        for unit in &owned {
-            counts[unit.owner] += 1;
+        let mut units: Vec<_> = (0..self.units.len()).filter_map(|unit| self.owner_of(unit)).collect();
+        let mut unit_counts = vec![0; self.members.len()];
+        for unit in &units {
+            unit_counts[unit.owner] += 1;
         }
 
-        owned.sort_by_cached_key(|unit| {
-            let class_loses_some = amounts[&unit.link] < self.owned[&unit.link];
-            (class_loses_some, counts[unit.owner])
+        units.sort_by_cached_key(|unit| KeepOrder {
+            class_loses_units: amounts[&unit.link] < self.owned[&unit.link],
+            units_of_owner: unit_counts[unit.owner],
         });
-        owned
+        units
     }
 }
 
-/// Lists each member of a class once for every unit that it lacks.
+/// Returns the *vacancies* of a class: each member appears once for every unit that it still has to get.
 fn list_vacancies(members: &[usize], mut quota: Quota, kept_counts: &[usize]) -> Vec<usize> {
     let mut vacancies = Vec::new();
     for &member in members {
         let mut target_count = quota.per_member;
-        if kept_counts[member] <= quota.per_member && quota.extras > 0 {
+        let has_extra_unit = kept_counts[member] > quota.per_member;
+        if !has_extra_unit && quota.extras > 0 {
             quota.extras -= 1;
             target_count += 1;
         }

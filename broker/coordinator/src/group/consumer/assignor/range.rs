@@ -10,6 +10,7 @@ use crate::group::modern::Assignment;
 
 /// The partitions of a topic that are not assigned yet.
 struct UnassignedRange {
+    /// The number of partitions in the whole topic.
     partitions: i32,
     /// The number of partitions that each subscriber gets at least.
     quota: i32,
@@ -35,34 +36,39 @@ impl UnassignedRange {
 }
 
 pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
-    let mut subscribers: BTreeMap<Uuid, i32> = BTreeMap::new();
+    let mut subscriber_counts: BTreeMap<Uuid, i32> = BTreeMap::new();
     for topic in spec.members.values().flat_map(|member| &member.topics) {
-        *subscribers.entry(*topic).or_default() += 1;
+        *subscriber_counts.entry(*topic).or_default() += 1;
     }
 
-    let mut topics = BTreeMap::new();
-    for (topic, members) in subscribers {
+    let mut unassigned_ranges = BTreeMap::new();
+    for (topic, subscriber_count) in subscriber_counts {
         let partitions = spec.partitions(topic);
-        let range = UnassignedRange { partitions, quota: partitions / members, extra: partitions % members, next: 0 };
-        topics.insert(topic, range);
+        let quota = partitions / subscriber_count;
+        let extra = partitions % subscriber_count;
+        unassigned_ranges.insert(topic, UnassignedRange { partitions, quota, extra, next: 0 });
     }
 
-    let mut assigned = BTreeMap::new();
+    let mut assignments = BTreeMap::new();
     for (id, member) in sorted_members(spec) {
         let mut assignment = Assignment::default();
         for topic in &member.topics {
-            let range = topics.get_mut(topic).map(UnassignedRange::take).unwrap_or_default();
-            assignment.extend(range.map(|partition| (*topic, partition)));
+            if let Some(unassigned_range) = unassigned_ranges.get_mut(topic) {
+                let partitions = unassigned_range.take();
+                assignment.extend(partitions.map(|partition| (*topic, partition)));
+            }
         }
-        assigned.insert(Arc::clone(id), assignment);
+        assignments.insert(Arc::clone(id), assignment);
     }
-    assigned
+    assignments
 }
 
 /// Sorts static members first, by instance id, and then the others by member id. So a restarted static member gets the
 /// same ranges.
 fn sorted_members(spec: &GroupSpec) -> Vec<(&Arc<str>, &MemberSpec)> {
-    let mut members: Vec<_> = spec.members.iter().collect();
-    members.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.as_ref().unwrap_or(id)));
-    members
+    let (mut static_members, dynamic_members): (Vec<_>, Vec<_>) =
+        spec.members.iter().partition(|(_, member)| member.instance.is_some());
+    static_members.sort_by_key(|(_, member)| &member.instance);
+    // The map has yielded the dynamic members in the order of their ids.
+    static_members.into_iter().chain(dynamic_members).collect()
 }

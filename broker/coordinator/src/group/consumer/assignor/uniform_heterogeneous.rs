@@ -1,6 +1,9 @@
-//! The uniform assignor for groups whose members subscribe to different topics. Members keep their partitions of
-//! subscribed topics, and the least loaded subscribers get the free ones. Then partitions move from the most to the
-//! least loaded subscribers of each topic until nothing changes. A member's *load* is its number of partitions in all topics.
+//! The uniform assignor for groups whose members subscribe to different topics. A member's *load* is its number of
+//! partitions in all topics. There are three steps:
+//!
+//! 1. Members keep their partitions of the topics that they still subscribe to.
+//! 2. Each partition without an owner goes to the least loaded subscriber of its topic.
+//! 3. Partitions move from the most to the least loaded subscribers of each topic, until nothing changes.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -79,15 +82,15 @@ impl<'a> UniformAssignmentBuilder<'a> {
 
     fn assign_free(&mut self) {
         for topic in self.sorted_topics() {
-            let mut loads = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
-            let free: Vec<i32> = self.owners[&topic]
+            let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
+            let free_partitions: Vec<i32> = self.owners[&topic]
                 .iter()
                 .enumerate()
                 .filter(|(_, owner)| owner.is_none())
                 .map(|(partition, _)| partition as i32)
                 .collect();
-            for partition in free {
-                let member = loads.next_least(&self.sizes);
+            for partition in free_partitions {
+                let member = subscribers.next_least(&self.sizes);
                 self.assign_partition(topic, partition, member);
             }
         }
@@ -116,7 +119,8 @@ impl<'a> UniformAssignmentBuilder<'a> {
         let mut topics = self.sorted_topics();
         topics.retain(|topic| self.subscribers[topic].len() >= 2);
 
-        // Balancing is done when it comes back to this topic, because a full round has then passed without a move.
+        // The topic of the latest move, or the first topic if nothing has moved. Balancing is done when it comes back
+        // to this topic, because a full round has then passed without a move.
         let mut stop_index = None;
         for _ in 0..MAX_ROUNDS {
             for (index, topic) in topics.iter().enumerate() {
@@ -134,8 +138,8 @@ impl<'a> UniformAssignmentBuilder<'a> {
 
     /// Moves partitions from the most to the least loaded subscribers of a topic. Returns whether any moved.
     fn balance_topic(&mut self, topic: Uuid) -> bool {
-        let mut loads = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
-        if loads.imbalance(&self.sizes) <= 1 {
+        let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
+        if subscribers.imbalance(&self.sizes) <= 1 {
             return false;
         }
 
@@ -147,11 +151,11 @@ impl<'a> UniformAssignmentBuilder<'a> {
         }
 
         let mut has_moved_partitions = false;
-        while !loads.is_balanced() {
-            let Some(partition) = loads.take_from_most(&self.sizes, &mut partitions_by_owner) else { break };
-            let receiver = loads.next_least(&self.sizes);
-            // Choosing the donor and the receiver may have begun new passes, whose loads are too close for a move to help.
-            if loads.is_balanced() {
+        while !subscribers.is_balanced() {
+            let Some(partition) = subscribers.take_from_most(&self.sizes, &mut partitions_by_owner) else { break };
+            let receiver = subscribers.next_least(&self.sizes);
+            // Both calls update the highest and the lowest load, which may now be too close for a move to help.
+            if subscribers.is_balanced() {
                 break;
             }
             self.assign_partition(topic, partition, receiver);
@@ -163,16 +167,19 @@ impl<'a> UniformAssignmentBuilder<'a> {
 
 /// Finds the least and the most loaded subscribers of a topic, without sorting them again after each move.
 ///
-/// `members` is sorted once, by ascending load. The least loaded members are the *receivers*, and the most loaded ones are
-/// the *donors*. A donor that has no partition of this topic left is *exhausted*.
+/// `members` is sorted once, by ascending load. The least loaded members are the *receivers*, and the most loaded ones
+/// are the *donors*. A donor that has no partition of this topic left is *exhausted*.
 ///
 /// ```text
 /// | receivers | other members | donors     | exhausted donors |
 /// 0           least_end       most_start   most_end
 /// ```
 ///
-/// In one *pass*, each receiver gets one partition. That raises the receivers' load by one, so the members that already have
-/// this load become receivers for the next pass. The donors give partitions away in the same manner, from right to left.
+/// In one *pass*, each receiver gets one partition. That raises the receivers' load by one, so the members that already
+/// have this load become receivers for the next pass. The donors give partitions away in the same manner, from right to
+/// left.
+///
+/// The `loads` argument of each method has the current load of every member of the group, by member number.
 struct SubscriberLoads {
     members: Vec<usize>,
     /// The receivers are the members before this index.
@@ -192,15 +199,17 @@ struct SubscriberLoads {
 
 impl SubscriberLoads {
     /// `members` must not be empty. Each topic of a group has a subscriber.
-    fn new(members: &[usize], sizes: &[usize]) -> Self {
+    fn new(members: &[usize], loads: &[usize]) -> Self {
         let mut members = members.to_vec();
-        members.sort_by_key(|member| (sizes[*member], *member));
+        members.sort_by_key(|member| (loads[*member], *member));
         let count = members.len();
-        let load = |at: usize| sizes[members[at]] as i64;
+        let lowest_load = loads[members[0]] as i64;
+        let highest_load = loads[members[count - 1]] as i64;
 
-        // There are no receivers or donors yet. Starting a pass changes these loads by one, which makes them the real ones.
-        let least_count = load(0) - 1;
-        let most_count = load(count - 1) + 1;
+        // There are no receivers or donors yet. Both counts begin one step outside the range of loads, so that the
+        // first passes move them to the lowest and the highest load.
+        let least_count = lowest_load - 1;
+        let most_count = highest_load + 1;
 
         Self {
             members,
@@ -215,24 +224,28 @@ impl SubscriberLoads {
     }
 
     /// Returns the load of the member at an index of `members`.
-    fn load_at(&self, index: usize, sizes: &[usize]) -> i64 {
-        sizes[self.members[index]] as i64
+    fn load_at(&self, index: usize, loads: &[usize]) -> i64 {
+        loads[self.members[index]] as i64
     }
 
     /// Returns the difference between the highest and the lowest load.
-    fn imbalance(&self, sizes: &[usize]) -> usize {
-        let loads = self.members.iter().map(|member| sizes[*member]);
-        loads.clone().max().unwrap_or(0) - loads.min().unwrap_or(0)
+    fn imbalance(&self, loads: &[usize]) -> usize {
+        let subscriber_loads = self.members.iter().map(|member| loads[*member]);
+        let highest_load = subscriber_loads.clone().max().unwrap_or(0);
+        let lowest_load = subscriber_loads.min().unwrap_or(0);
+        highest_load - lowest_load
     }
 
+    /// Whether the donors have at most one partition more than the receivers, so that a move cannot help.
     fn is_balanced(&self) -> bool {
         self.most_count - self.least_count <= 1
     }
 
-    /// Returns the next member that should receive a partition.
-    fn next_least(&mut self, sizes: &[usize]) -> usize {
-        if self.next_least >= self.least_end {
-            self.start_receiver_pass(sizes);
+    /// Advances to the next receiver, and returns its member number.
+    fn next_least(&mut self, loads: &[usize]) -> usize {
+        let is_pass_over = self.next_least >= self.least_end;
+        if is_pass_over {
+            self.start_receiver_pass(loads);
         }
 
         let member = self.members[self.next_least];
@@ -241,18 +254,19 @@ impl SubscriberLoads {
     }
 
     /// Raises the receivers' load by one, and adds the members with that load to the receivers.
-    fn start_receiver_pass(&mut self, sizes: &[usize]) {
+    fn start_receiver_pass(&mut self, loads: &[usize]) {
         self.least_count += 1;
-        while self.least_end < self.members.len() && self.load_at(self.least_end, sizes) == self.least_count {
+        while self.least_end < self.members.len() && self.load_at(self.least_end, loads) == self.least_count {
             self.least_end += 1;
         }
         self.next_least = 0;
     }
 
-    /// Returns the next member that should give a partition away.
-    fn next_most(&mut self, sizes: &[usize]) -> Option<usize> {
-        if self.next_most <= self.most_start {
-            self.start_donor_pass(sizes);
+    /// Advances to the next donor, and returns its member number. Returns `None` if all members are exhausted.
+    fn next_most(&mut self, loads: &[usize]) -> Option<usize> {
+        let is_pass_over = self.next_most <= self.most_start;
+        if is_pass_over {
+            self.start_donor_pass(loads);
         }
 
         self.next_most = self.next_most.checked_sub(1)?;
@@ -260,25 +274,25 @@ impl SubscriberLoads {
     }
 
     /// Lowers the donors' load, and adds the members with that load to the donors.
-    fn start_donor_pass(&mut self, sizes: &[usize]) {
+    fn start_donor_pass(&mut self, loads: &[usize]) {
         let has_no_donors = self.most_end <= self.most_start;
         if has_no_donors && self.most_start > 0 {
             // Skip to the highest load among the other members.
-            self.most_count = self.load_at(self.most_start - 1, sizes);
+            self.most_count = self.load_at(self.most_start - 1, loads);
         } else {
             self.most_count -= 1;
         }
 
-        while self.most_start > 0 && self.load_at(self.most_start - 1, sizes) == self.most_count {
+        while self.most_start > 0 && self.load_at(self.most_start - 1, loads) == self.most_count {
             self.most_start -= 1;
         }
         self.next_most = self.most_end;
     }
 
     /// Takes a partition of the next donor out of `partitions_by_owner`. Returns `None` if no donor is left.
-    fn take_from_most(&mut self, sizes: &[usize], partitions_by_owner: &mut BTreeMap<usize, Vec<i32>>) -> Option<i32> {
+    fn take_from_most(&mut self, loads: &[usize], partitions_by_owner: &mut BTreeMap<usize, Vec<i32>>) -> Option<i32> {
         loop {
-            let donor = self.next_most(sizes)?;
+            let donor = self.next_most(loads)?;
             if let Some(partition) = partitions_by_owner.get_mut(&donor).and_then(Vec::pop) {
                 return Some(partition);
             }

@@ -60,9 +60,9 @@ fn members_with_extra_partition<'a>(
     quota: usize,
     count: usize,
 ) -> HashSet<&'a Arc<str>> {
-    let (first, others): (Vec<_>, Vec<_>) = spec.members.iter().partition(|(_, member)| {
-        let owned = member.owned.partitions().filter(|(topic, _)| topics.contains(topic)).count();
-        owned > quota
+    let (members_above_quota, other_members): (Vec<_>, Vec<_>) = spec.members.iter().partition(|(_, member)| {
+        let owned_count = member.owned.partitions().filter(|(topic, _)| topics.contains(topic)).count();
+        owned_count > quota
     });
-    first.into_iter().chain(others).take(count).map(|(id, _)| id).collect()
+    members_above_quota.into_iter().chain(other_members).take(count).map(|(id, _)| id).collect()
 }

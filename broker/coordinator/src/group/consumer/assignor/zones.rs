@@ -1,5 +1,5 @@
-//! The assignors for groups with members in the zones of brokers (KIP-881). They are as balanced as the plain ones, and
-//! within that give members as many partitions of their own zone as possible.
+//! The zone-aware assignors (KIP-881). They balance as well as the *plain* assignors, which ignore zones. Among the
+//! balanced assignments, they choose one that gives members as many partitions of their own zone as possible.
 //!
 //! This file translates a group into the input of [`place`], and the result back into assignments. In that input:
 //!
@@ -18,20 +18,23 @@ use super::placement::{Grouping, Member, Unit, place};
 use super::{GroupSpec, MemberSpec};
 use crate::group::modern::Assignment;
 
-// The range assignor places each set of topics by itself. The other topics of the set's subscribers do not matter
-// then, so all have the same subscription, which is the only audience.
+// The range assignor calls `place` once for each set of topics, with only the subscribers of that set. Within such a
+// call all members subscribe to all units, so there is one subscription and one audience.
 const ONLY_SUBSCRIPTION: usize = 0;
 const ONLY_AUDIENCE: usize = 0;
 
-/// Each partition is a unit. `balanced` is the result of the plain uniform assignor. Returns `None` if the group has too
-/// many different subscriptions and zones.
+/// The zone-aware uniform assignor, in which each partition is a unit. `plain_assignments` says how many partitions
+/// each member should get. Returns `None` if the group has too many different subscriptions and zones.
 pub(super) fn uniform(
     spec: &GroupSpec,
-    balanced: &BTreeMap<Arc<str>, Assignment>,
+    plain_assignments: &BTreeMap<Arc<str>, Assignment>,
 ) -> Option<BTreeMap<Arc<str>, Assignment>> {
     let group = NumberedGroup::new(spec);
-    let members: Vec<_> =
-        balanced.values().enumerate().map(|(number, assignment)| group.member(number, assignment.len())).collect();
+    let members: Vec<_> = plain_assignments
+        .values()
+        .enumerate()
+        .map(|(number, assignment)| group.member(number, assignment.len()))
+        .collect();
 
     let mut partitions = Vec::new();
     let mut units = Vec::new();
@@ -50,13 +53,15 @@ pub(super) fn uniform(
     Some(spec.members.keys().cloned().zip(assignments).collect())
 }
 
-/// What co-partitioned topics have in common.
+/// Topics with equal keys are co-partitioned.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct TopicSetKey {
     audience: usize,
     partition_count: i32,
 }
 
+/// The zone-aware range assignor. Returns `None` if the group has too many different zones.
+///
 /// Topics with the same subscribers and partition count are co-partitioned: their partitions with one index are a unit.
 /// Each such set of topics is balanced by itself.
 pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> {
@@ -69,7 +74,7 @@ pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> 
 
     let mut assignments = vec![Assignment::default(); group.members.len()];
     for (TopicSetKey { audience, partition_count }, topics) in topic_sets {
-        // `place` gets only the subscribers of this set, so member numbers are converted to positions in `subscribers`.
+        // `place` gets only the subscribers of this set, so a member number becomes a position in `subscribers`.
         let subscribers = group.subscribers(audience);
         let mut units = Vec::new();
         for index in 0..partition_count {
@@ -113,8 +118,9 @@ impl<'a> NumberedGroup<'a> {
         let subscriptions = Grouping::by(members.iter().map(|member| &member.topics));
 
         let mut by_topic: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
-        for (subscription, numbers) in subscriptions.items.iter().enumerate() {
-            let first_member = members[numbers[0]];
+        for (subscription, member_numbers) in subscriptions.items.iter().enumerate() {
+            // All members of a subscription have the same topics.
+            let first_member = members[member_numbers[0]];
             for topic in &first_member.topics {
                 by_topic.entry(*topic).or_default().push(subscription);
             }
@@ -123,7 +129,11 @@ impl<'a> NumberedGroup<'a> {
         // Topics that are in the same subscriptions share an audience.
         let (topic_ids, subscriptions_of_topic): (Vec<_>, Vec<_>) = by_topic.into_iter().unzip();
         let by_audience = Grouping::by(subscriptions_of_topic.iter());
-        let audiences = by_audience.items.iter().map(|topics| subscriptions_of_topic[topics[0]].clone()).collect();
+        let mut audiences = Vec::new();
+        for topic_indexes in &by_audience.items {
+            let first_topic = topic_indexes[0];
+            audiences.push(subscriptions_of_topic[first_topic].clone());
+        }
         let topics = topic_ids.into_iter().zip(by_audience.group_of).collect();
 
         let mut owners = HashMap::new();
@@ -143,6 +153,7 @@ impl<'a> NumberedGroup<'a> {
         subscribers
     }
 
+    /// Describes a member for [`place`]. `share` is the number of units that it would get if zones were ignored.
     fn member(&self, number: usize, share: usize) -> Member {
         Member { subscription: self.subscriptions.group_of[number], zone: self.members[number].zone, share }
     }
@@ -151,6 +162,8 @@ impl<'a> NumberedGroup<'a> {
     fn unit(&self, audience: usize, topics: &[Uuid], index: i32) -> Unit {
         let mut zones: Vec<_> = topics.iter().filter_map(|topic| self.spec.zone(*topic, index)).collect();
         zones.sort_unstable();
-        Unit { audience, zones, owner: topics.iter().find_map(|topic| self.owners.get(&(*topic, index))).copied() }
+        // If the partitions have different owners, the first owner counts.
+        let owner = topics.iter().find_map(|topic| self.owners.get(&(*topic, index))).copied();
+        Unit { audience, zones, owner }
     }
 }
