@@ -1,10 +1,11 @@
 //! The task of a shard that learns which writes are durable.
 //!
-//! Only this task acknowledges writes. In the order of the writes, it advances the partitions' durable end offsets, notifies
-//! callers, and releases memory.
+//! Only this task acknowledges writes. In the order of the writes, it advances the partitions' durable end offsets,
+//! notifies callers, and releases memory.
 //!
-//! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is *released* only
-//! when the bucket has. A *group* is a series of writes that [`super::writer`] sends to the bucket together.
+//! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is
+//! *released* only when the bucket has. A *group* is a series of writes that [`super::writer`] sends to the bucket
+//! together.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub(super) struct PendingWrite {
     group: Option<GroupEnd>,
 }
 
-/// What the acknowledger needs when the bucket has a group.
+/// Describes a group. The acknowledger uses it once the group is stored in the bucket.
 pub(super) struct GroupEnd {
     /// When the group's flush began. `None` if the group is flushed together with a later one.
     pub(super) flushed: Option<Instant>,
@@ -46,6 +47,7 @@ pub(super) struct GroupEnd {
 }
 
 impl PendingWrite {
+    /// A write that journal members can acknowledge before the bucket has stored it.
     pub(super) fn journaled(sequence: u64, batches: Vec<AppendedBatch>) -> Self {
         Self { sequence, since: Instant::now(), batches, group: None }
     }
@@ -56,22 +58,23 @@ impl PendingWrite {
     }
 }
 
-/// Runs until the database is closed, fenced or failed. Callers of pending writes then get an error: the outcome is unknown.
+/// Runs until the database is closed, fenced or failed. Callers of pending writes then get an error: the outcome is
+/// unknown.
 pub(super) async fn run_acknowledger(
     shard: Arc<ShardContext>,
     mut status: watch::Receiver<DbStatus>,
     mut new_writes: mpsc::UnboundedReceiver<PendingWrite>,
 ) {
     let mut queue = PendingWrites::default();
-    let mut seen_manifest = None;
+    let mut last_manifest_version = None;
     loop {
         let (durable_sequence, close_reason) = {
             let status = status.borrow_and_update();
             let manifest = &status.current_manifest;
-            let current_manifest = Some((manifest.id(), manifest.last_l0_seq()));
+            let manifest_version = Some((manifest.id(), manifest.last_l0_seq()));
             // A new manifest may have new L0 files, which free the memory of their memtables.
-            if seen_manifest != current_manifest {
-                seen_manifest = current_manifest;
+            if last_manifest_version != manifest_version {
+                last_manifest_version = manifest_version;
                 shard.memory.release_memtable(manifest.last_l0_seq());
                 shard.count_l0_files(manifest);
             }
@@ -85,17 +88,7 @@ pub(super) async fn run_acknowledger(
             queue.writes.push_back(write);
         }
 
-        let mut ends = NewEnds::default();
-        // Memory is released first: a notified producer may send its next batch at once.
-        let callers = queue.release(&shard, durable_sequence, &mut ends);
-        // The journal may acknowledge writes only while the oldest undurable write is recent. So this comes after `release`, which
-        // updates the age of that write.
-        let acknowledged_sequence = shard.acknowledged(durable_sequence);
-        queue.acknowledge(acknowledged_sequence, &mut ends);
-        ends.publish();
-        for caller in callers {
-            let _ = caller.send(());
-        }
+        queue.complete_stored_writes(&shard, durable_sequence);
 
         if let Some(reason) = close_reason {
             match reason {
@@ -128,6 +121,7 @@ struct NewEnd {
 }
 
 impl NewEnds {
+    /// Raises the end offset of each batch's partition to the end of that batch.
     fn add(&mut self, batches: &[AppendedBatch]) {
         for batch in batches {
             let end = self
@@ -154,25 +148,45 @@ struct PendingWrites {
 }
 
 impl PendingWrites {
-    /// Acknowledges the writes up to `sequence`, which journal members have. Batches that only the bucket acknowledges
-    /// keep waiting.
+    /// Acknowledges the writes that the bucket or the journal has stored, and releases those that the bucket has.
+    /// `durable_sequence` is the sequence number of the last write in the bucket.
+    fn complete_stored_writes(&mut self, shard: &ShardContext, durable_sequence: u64) {
+        let mut ends = NewEnds::default();
+        // Memory is released first: a notified producer may send its next batch at once.
+        let callers = self.release(shard, durable_sequence, &mut ends);
+
+        // The journal may acknowledge writes only while the oldest undurable write is recent. So this comes after
+        // `release`, which updates the age of that write.
+        let acknowledged_sequence = shard.acknowledged(durable_sequence);
+        self.acknowledge(acknowledged_sequence, &mut ends);
+
+        ends.publish();
+        for caller in callers {
+            let _ = caller.send(());
+        }
+    }
+
+    /// Adds the batches of the journaled writes up to `sequence` to `ends`. The writes stay in the queue. The last
+    /// write of a group is skipped, because only the bucket acknowledges its batches.
     fn acknowledge(&mut self, sequence: u64, ends: &mut NewEnds) {
         while let Some(write) = self.writes.get(self.held)
             && write.sequence <= sequence
         {
-            if write.group.is_none() {
+            let is_journaled = write.group.is_none();
+            if is_journaled {
                 ends.add(&write.batches);
             }
             self.held += 1;
         }
     }
 
-    /// Removes the writes up to `durable_sequence`, releases their memory, and adds their batches to `ends`. Returns the callers
-    /// that wait for these writes.
+    /// Removes the writes up to `durable_sequence`, releases their memory, and adds their batches to `ends`. Returns
+    /// the callers that wait for these writes.
     fn release(&mut self, shard: &ShardContext, durable_sequence: u64, ends: &mut NewEnds) -> Vec<oneshot::Sender<()>> {
         let mut callers = Vec::new();
         let mut batches = Vec::new();
         while let Some(write) = self.writes.pop_front_if(|write| write.sequence <= durable_sequence) {
+            // `held` counts from the front of the queue, which has just lost a write.
             self.held = self.held.saturating_sub(1);
             match write.group {
                 Some(group) => {

@@ -1,7 +1,7 @@
-//! Checkpoints: storing the whole state of a partition, such as its producers' sequence numbers. Each entry of the state is one *row*,
-//! a key of SlateDB with its value. An entry with an empty value counts as removed.
+//! Checkpoints: storing the whole state of a partition, such as its producers' sequence numbers. Each entry of the
+//! state is one *row*, a key of SlateDB with its value. An entry with an empty value counts as removed.
 //!
-//! Appends already store each change of state with their batch. A checkpoint writes only what appends do not know of: entries
+//! Appends already store each change of state with their batch. A checkpoint writes only the other changes: entries
 //! that no longer exist, and entries that the caller changed without an append.
 //!
 //! Invariant: a checkpoint never replaces an entry that a later append has written.
@@ -31,7 +31,7 @@ impl BucketPartitionHandle {
     }
 }
 
-/// What was written of an open partition's state, so that a checkpoint reads nothing from the bucket.
+/// Remembers the stored rows of an open partition's state, so that a checkpoint need not read them from the bucket.
 #[derive(Default)]
 pub(super) struct StoredState {
     rows: HashMap<Box<[u8]>, StoredRow>,
@@ -56,11 +56,12 @@ impl StoredState {
     }
 
     fn remember(&mut self, key: &[u8], row: &StateRow) {
-        let stored = StoredRow { end: row.end, value_hash: self.rows.hasher().hash_one(&row.value) };
-        if let Some(earlier) = self.rows.get_mut(key) {
-            *earlier = stored;
+        let stored_row = StoredRow { end: row.end, value_hash: self.rows.hasher().hash_one(&row.value) };
+        // The lookup avoids allocating a key that the map already has.
+        if let Some(existing_row) = self.rows.get_mut(key) {
+            *existing_row = stored_row;
         } else {
-            self.rows.insert(key.into(), stored);
+            self.rows.insert(key.into(), stored_row);
         }
     }
 
@@ -70,7 +71,7 @@ impl StoredState {
         WriteOp::Put(keys::state(number, key), row.encode())
     }
 
-    /// Adds the writes for the changes of an append that ends at `end`.
+    /// Adds to `ops` the writes for `delta`: the entries that an append has changed. `end` is the append's end offset.
     pub(super) fn append(
         &mut self,
         number: PartitionNumber,
@@ -80,15 +81,16 @@ impl StoredState {
     ) {
         for entry in &delta {
             if !self.last_delta.contains(entry) {
-                // A removed entry is written as an empty row, so that a checkpoint of an earlier offset cannot bring it back.
+                // A removed entry is written as an empty row, so that a checkpoint of an earlier offset cannot bring it
+                // back.
                 ops.push(self.put(number, &entry.key, StateRow { end, value: entry.value.clone() }));
             }
         }
         self.last_delta = delta;
     }
 
-    /// Returns the writes that turn the stored state into the state at `end`, and updates `self` to match. Entries that later appends
-    /// have changed are left alone.
+    /// Returns the writes that turn the stored state into the state at `end`, and updates `self` to match. Entries that
+    /// later appends have changed are left alone.
     fn checkpoint(&mut self, number: PartitionNumber, end: Offset, state: Vec<StateEntry>) -> Vec<WriteOp> {
         // The next append writes all its entries: the checkpoint may delete rows that equal those of the last append.
         self.last_delta.clear();

@@ -1,10 +1,11 @@
 //! The clock of the cluster: the latest time that any broker has seen.
 //!
-//! SlateDB refuses writes with an earlier timestamp than the last one. A new owner whose own clock is 3 s behind the last write
-//! would wait for 6 s. SlateDB waits for at most 10 s, so with a larger difference its writes would fail.
+//! SlateDB accepts no write with an earlier timestamp than the last one: it waits for twice the difference, but for at
+//! most 10 s, and then fails the write. If each broker used its *own* clock, the machine's wall clock, a new owner
+//! whose clock is behind would therefore stall or fail.
 //!
-//! A shared maximum has a risk: one machine with a clock a year ahead would let retention delete everything. So times far ahead
-//! of the own clock are refused, and jumps of the own clock are ignored.
+//! A shared maximum has a risk: one machine with a clock a year ahead would let retention delete everything. So times
+//! far ahead of the own clock are refused, and jumps of the own clock are ignored.
 //!
 //! Invariant: no decision about who may write depends on this clock. Fencing decides that.
 
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 
 /// Allowed difference between the clocks of brokers (ms).
 pub const MAX_SKEW_MS: i64 = 60_000;
-/// Longer sleeps are those between SlateDB's periodic checks, which need not end on time.
+/// Sleeps up to this length end on time. SlateDB uses longer ones only between periodic checks, so they may be inexact.
 const MAX_EXACT_SLEEP: Duration = TICK.saturating_mul(4);
 
 /// The time of the cluster as this broker knows it. Shared by all its shards.
@@ -53,11 +54,12 @@ impl ClusterClock {
         self.own.now_ms().min(self.now_ms())
     }
 
-    /// Accepts the present time of the own clock, also after a jump, for example of a suspended machine. Times far ahead of it are
-    /// forgotten: a write with such a time would keep later owners out of the shard.
+    /// Accepts the present time of the own clock, also after a jump, for example of a suspended machine. Times far
+    /// ahead of it are forgotten: a write with such a time would keep later owners out of the shard.
     ///
-    /// The caller must have compared the own clock with the bucket's, and the broker must have no open shards, because this call
-    /// can set the cluster's time back. A shard that is opened later advances the time to that of its last write.
+    /// The caller must have compared the own clock with the bucket's, and the broker must have no open shards, because
+    /// this call can set the cluster's time back. A shard that is opened later advances the time to that of its last
+    /// write.
     pub fn trust_own_clock(&self) {
         self.state.lock().trust_own_clock(self.own.now_ms(), Instant::now());
     }
@@ -97,9 +99,11 @@ impl ClockState {
         Self { own: ClockReading { wall_ms: own_ms, at: now }, remote: None, last_now_ms: own_ms }
     }
 
+    /// Advances the cluster's time, and returns it.
     fn now_ms(&mut self, own_ms: i64, now: Instant) -> i64 {
         let has_jumped = self.jump_ms(own_ms, now).unsigned_abs() > MAX_SKEW_MS as u64;
         let trusted_own_ms = if has_jumped {
+            // Ignore the wall clock, and continue from its last trusted reading with the monotonic clock.
             self.own.ms_at(now)
         } else {
             // Small corrections are accepted, so that they do not add up to a jump.
@@ -125,9 +129,11 @@ impl ClockState {
 
     fn trust_own_clock(&mut self, own_ms: i64, now: Instant) {
         self.own = ClockReading { wall_ms: own_ms, at: now };
-        let is_near = |ms: i64| ms.saturating_sub(own_ms) <= MAX_SKEW_MS;
-        self.remote = self.remote.filter(|remote| is_near(remote.ms_at(now)));
-        if !is_near(self.last_now_ms) {
+        let is_too_far_ahead = |time_ms: i64| time_ms.saturating_sub(own_ms) > MAX_SKEW_MS;
+        if self.remote.is_some_and(|remote| is_too_far_ahead(remote.ms_at(now))) {
+            self.remote = None;
+        }
+        if is_too_far_ahead(self.last_now_ms) {
             self.last_now_ms = own_ms;
         }
     }

@@ -1,8 +1,8 @@
-//! The task of a shard that writes groups to SlateDB, in their order. A *group* is a series of writes that [`super::writer`] has
-//! collected, with the uploads of their data objects.
+//! The task of a shard that writes groups to SlateDB, in their order. A *group* is a series of writes that
+//! [`super::writer`] has collected, with the uploads of their data objects.
 //!
-//! Invariant: SlateDB gets the rows of a group after all its uploads have succeeded. Holding back the flush would not be enough,
-//! because SlateDB also flushes by itself.
+//! Invariant: SlateDB gets the rows of a group after all its uploads have succeeded. Holding back the flush would not
+//! be enough, because SlateDB also flushes by itself.
 
 use std::sync::Arc;
 
@@ -22,13 +22,13 @@ const ROW_OVERHEAD_BYTES: usize = 128;
 /// A group that gets no more writes.
 #[derive(Default)]
 pub(super) struct EndedGroup {
-    /// Number of its last write.
+    /// The sequence number of the group's last write.
     pub(super) sequence: u64,
     pub(super) ops: Vec<WriteOp>,
     pub(super) uploads: Vec<Upload>,
-    /// Callers that wait until it is readable.
+    /// Notifies the callers that wait until scans of SlateDB see the group.
     pub(super) readable: Vec<oneshot::Sender<()>>,
-    /// The write-ahead log is flushed after it.
+    /// Whether the write-ahead log is to be flushed after the group.
     pub(super) flush: bool,
     /// The checkpoint of a restore point, which begins after this group and before the next.
     pub(super) checkpoint: Option<PendingCheckpoint>,
@@ -40,15 +40,16 @@ pub(super) async fn run_committer(
     mut groups: mpsc::UnboundedReceiver<EndedGroup>,
     stop: CancellationToken,
 ) {
-    let committing = async {
-        while let Some(group) = groups.recv().await {
-            commit(&shard, group).await?;
-        }
-        Ok::<_, String>(())
-    };
-    if let Some(Err(reason)) = stop.run_until_cancelled(committing).await {
+    if let Some(Err(reason)) = stop.run_until_cancelled(commit_all(&shard, &mut groups)).await {
         shard.fail(&reason);
     }
+}
+
+async fn commit_all(shard: &ShardContext, groups: &mut mpsc::UnboundedReceiver<EndedGroup>) -> Result<(), String> {
+    while let Some(group) = groups.recv().await {
+        commit(shard, group).await?;
+    }
+    Ok(())
 }
 
 async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
@@ -59,8 +60,8 @@ async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
 
     if !ops.is_empty() {
         shard.memory.add_to_memtable(sequence, ops.iter().map(|op| op.len() + ROW_OVERHEAD_BYTES).sum());
-        let written = shard.db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await;
-        written.map_err(|error| format!("writing failed: {:#}", anyhow::Error::new(error)))?;
+        let result = shard.db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await;
+        result.map_err(|error| format!("writing failed: {:#}", anyhow::Error::new(error)))?;
         shard.memory.broker.check_memtables(&shard.settings);
     }
 

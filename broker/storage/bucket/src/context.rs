@@ -1,8 +1,8 @@
-//! What the tasks and partition handles of an open shard share: the database, the queue of writes, and its memory.
+//! The state that the tasks and partition handles of an open shard share: its database, queue of writes, and memory.
 //!
-//! A write passes four tasks. The *writer* collects writes into *groups*, the *committer* gives each group to SlateDB, the *flusher*
-//! has SlateDB store it in the bucket, and the *acknowledger* notifies the callers. A write is *durable* when the bucket has it. It is
-//! *acknowledged* then, or earlier if all members of the journal have it.
+//! A write passes four tasks. The *writer* collects writes into *groups*, the *committer* gives each group to SlateDB,
+//! the *flusher* has SlateDB store it in the bucket, and the *acknowledger* notifies the callers. A write is *durable*
+//! when the bucket has it. It is *acknowledged* then, or earlier if all members of the journal have it.
 //!
 //! Invariant: after [`ShardContext::fail`], nothing more is written or acknowledged through this shard.
 
@@ -44,15 +44,16 @@ pub(super) struct ShardContext {
     pub(super) stats: Arc<WriteStats>,
     /// Wakes the writer: the next flush may be due earlier.
     pub(super) flush_requested: Notify,
-    /// Wakes the acknowledger: members have answered, or a group has ended, which may be durable already.
+    /// Wakes the acknowledger: journal members have confirmed writes, or a group has ended that may be durable already.
     pub(super) acknowledger_due: Notify,
     /// Wakes the flusher: SlateDB has a group that is to be flushed.
     pub(super) group_written: Notify,
-    /// Whether a caller has begun to wait for the bucket since the last flush, although a journal acknowledges.
+    /// Whether [`Self::request_flush`] was called since the last flush began.
     bucket_awaited: AtomicBool,
     journal: OnceLock<Arc<dyn ShardJournal>>,
     /// The sequence number of the last write that all journal members have.
     journaled: AtomicU64,
+    /// The writer's queue.
     commands: mpsc::UnboundedSender<WriteCommand>,
     /// No more commands are accepted.
     writes_stopped: AtomicBool,
@@ -121,6 +122,7 @@ impl ShardContext {
         }
     }
 
+    /// Returns a receiver that gets the reason when the shard fails.
     pub(super) fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.failed.subscribe()
     }
@@ -152,6 +154,7 @@ impl ShardContext {
         self.are_writes_stopped() || self.failed.borrow().is_some()
     }
 
+    /// Queues a write for the writer, without waiting.
     pub(super) fn send(&self, ops: Vec<WriteOp>, route: WriteRoute, callback: WriteCallback) -> Result<(), StoreError> {
         if self.are_writes_stopped() {
             return Err(unknown("the shard is released"));
@@ -159,7 +162,8 @@ impl ShardContext {
         self.commands.send(WriteCommand { ops, route, callback }).map_err(|_| self.dropped_write_error())
     }
 
-    /// Waits until SlateDB has all earlier writes, so that scans see them. An acknowledged write may be only in the journal.
+    /// Waits until SlateDB has all earlier writes, so that scans see them. An acknowledged write may be only in the
+    /// journal.
     pub(super) async fn wait_readable(&self) -> Result<(), StoreError> {
         let (sender, readable) = oneshot::channel();
         self.send(Vec::new(), WriteRoute::Bucket, WriteCallback::Readable(sender))?;
@@ -199,7 +203,8 @@ impl ShardContext {
         }
     }
 
-    /// The sequence number of the last acknowledged write. The journal does not count while the bucket is too far behind.
+    /// The sequence number of the last acknowledged write. The journal does not count while the bucket is too far
+    /// behind.
     pub(super) fn acknowledged(&self, durable_sequence: u64) -> u64 {
         if self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
             durable_sequence
@@ -214,7 +219,7 @@ impl ShardContext {
         self.flush_requested.notify_one();
     }
 
-    /// Whether the next flush can wait, because journal members acknowledge.
+    /// Whether the next flush can be delayed: the journal acknowledges the writes, and no caller waits for the bucket.
     pub(super) fn may_flush_late(&self) -> bool {
         !self.bucket_awaited.load(Ordering::Acquire) && self.journal().is_some_and(|journal| journal.acknowledges())
     }
@@ -224,7 +229,7 @@ impl ShardContext {
         self.bucket_awaited.store(false, Ordering::Release);
     }
 
-    /// Counts the batches of a group by where they are stored.
+    /// Counts the bytes of a group's batches: those stored in SlateDB itself (*inline*), and those in data objects.
     pub(super) fn count_written(&self, inline_bytes: usize, object_bytes: usize) {
         self.stats.count_written(inline_bytes, object_bytes);
         self.throttle.count_group(inline_bytes, object_bytes);

@@ -1,20 +1,21 @@
 //! Creates an object only if it is absent, on stores that may refuse this although there is no such object.
 //!
-//! S3 answers `409 ConditionalRequestConflict` while another request for the same object is running, and object_store reports
-//! every 409 as [`Error::AlreadyExists`]. Without this module, an owner would wrongly conclude that it is fenced, and a new
-//! owner would skip a number of the write-ahead log.
+//! S3 answers `409 ConditionalRequestConflict` while another request for the same object is running, and object_store
+//! reports every 409 as [`Error::AlreadyExists`]. Without this module, an owner would wrongly conclude that it is
+//! fenced, and a new owner would skip a number of the write-ahead log.
 
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, Result};
 
+/// Pauses that grow from 25 ms to 400 ms.
 type Backoff = lockgate_common::Backoff<25, 400>;
 /// After this many retries the error is returned, and the layers above retry.
 const MAX_RETRIES: u32 = 5;
 
 /// Repeats `put`, which creates an object only if it is absent, while the store refuses it without having the object.
 ///
-/// `AlreadyExists` then means that the object exists. An earlier attempt whose response was lost may have created it, so callers
-/// compare the content with their own; SlateDB does so by an id in the object's metadata.
+/// `AlreadyExists` then means that the object exists. An earlier attempt whose response was lost may have created it,
+/// so callers compare the content with their own; SlateDB does so by an id in the object's metadata.
 pub(super) async fn create_if_absent<T, F>(store: &dyn ObjectStore, location: &Path, put: impl Fn() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,

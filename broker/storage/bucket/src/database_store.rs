@@ -29,7 +29,7 @@ use super::validation::{get_validated, with_checksum};
 
 pub(super) struct DatabaseStore {
     store: Arc<dyn ObjectStore>,
-    /// Whether listings start at an offset. That helps only on S3, which has delete markers.
+    /// Whether listings start after the deleted objects. That helps only on S3, whose delete markers slow listings.
     lists_from_offset: bool,
     wal: Arc<NumberedFolder>,
     manifests: Arc<NumberedFolder>,
@@ -39,7 +39,7 @@ pub(super) struct DatabaseStore {
     progress: Progress,
     /// Writes wait while this is locked.
     pub(super) write_lock: RwLock<()>,
-    /// The last object of the write-ahead log that was written through this store.
+    /// The highest id of a write-ahead log object that was written through this store.
     pub(super) wal_ids: watch::Sender<u64>,
 }
 
@@ -76,7 +76,7 @@ impl DatabaseStore {
         Self { progress, ..self }
     }
 
-    /// Counts a response as progress, unless it leaves the outcome of the request open.
+    /// Returns the response unchanged. Counts it as progress, unless it leaves the outcome of the request unknown.
     fn answered<T>(&self, response: Result<T>) -> Result<T> {
         let is_answer = match &response {
             Ok(_) => true,
@@ -88,11 +88,12 @@ impl DatabaseStore {
         response
     }
 
-    /// Passes a successful write on to those who follow its folder.
+    /// Handles a successful write: records a new write-ahead log id, or tells the compactor about new state.
     fn written(&self, location: &Path) {
         if location.prefix_matches(&self.wal.path) {
             self.wal.wal_written(location);
-            self.wal_ids.send_modify(|id| *id = number(location).unwrap_or(0).max(*id));
+            let written_id = number(location).unwrap_or(0);
+            self.wal_ids.send_modify(|highest_id| *highest_id = written_id.max(*highest_id));
         } else if let Some(MergeHooks { polls, .. }) = &self.merges {
             if location.prefix_matches(&self.manifests.path) {
                 polls.manifest_written();
@@ -154,12 +155,13 @@ impl ObjectStore for DatabaseStore {
         }
 
         let folders = [&self.wal, &self.manifests, &self.compactions];
-        match folders.into_iter().find(|folder| Some(&folder.path) == prefix) {
-            Some(folder) => {
-                folder.clone().list().map_ok(|found| stream::iter(found).map(Ok)).try_flatten_stream().boxed()
-            }
-            None => self.store.list(prefix),
-        }
+        let Some(folder) = folders.into_iter().find(|folder| Some(&folder.path) == prefix) else {
+            return self.store.list(prefix);
+        };
+
+        // The folder returns its whole listing at once, but the trait needs a stream.
+        let listing = folder.clone().list();
+        listing.map_ok(|objects| stream::iter(objects).map(Ok)).try_flatten_stream().boxed()
     }
 
     fn list_with_offset(&self, prefix: Option<&Path>, offset: &Path) -> BoxStream<'static, Result<ObjectMeta>> {

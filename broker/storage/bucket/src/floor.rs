@@ -1,7 +1,9 @@
-//! A shard's floor, the object `floors/<shard>`: how far the shard has got at least. SlateDB cannot tell a missing database
-//! from a new one, or a write-ahead log without its last objects from a complete one.
+//! A shard's floor, the object `floors/<shard>`: a writer epoch and a write-ahead log id that the shard has reached.
+//! A shard below its floor has lost objects. SlateDB alone cannot tell a missing database from a new one, or a
+//! write-ahead log without its last objects from a complete one.
 //!
-//! Invariant: a floor names only what the bucket already has, so it is read before the manifest and the write-ahead log.
+//! Invariant: a floor is written after the objects that it names. So if it is read before the manifest and the
+//! write-ahead log, an intact shard is never below it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +34,8 @@ pub(super) fn floor_path(bucket: &Bucket, shard: u32) -> Path {
     bucket.path(&format!("floors/{shard}"))
 }
 
-/// Reads a shard's floor. Returns `None` also if it is invalid or may not be read: it holds no data, so the shard opens
-/// as it would without one.
+/// Reads a shard's floor. Returns `None` if it is missing or invalid, or if access to it is denied. A floor holds no
+/// records, so the shard can open without it.
 pub(super) async fn read_floor(bucket: &Bucket, shard: u32) -> Result<Option<Floor>, StoreError> {
     let path = floor_path(bucket, shard);
     let content = match bucket.store.get(&path).await {
@@ -56,46 +58,77 @@ pub(super) async fn read_floor(bucket: &Bucket, shard: u32) -> Result<Option<Flo
 pub(super) async fn write_floor(bucket: &Bucket, shard: u32, floor: Floor) -> Result<(), StoreError> {
     let path = floor_path(bucket, shard);
     let json = serde_json::to_vec(&floor).map_err(unknown)?;
-    let written = bucket.store.put(&path, json.into()).await;
-    written.map(drop).map_err(|error| unknown(format_args!("writing {path} to the bucket failed: {error}")))
+    match bucket.store.put(&path, json.into()).await {
+        Ok(_) => Ok(()),
+        Err(error) => Err(unknown(format_args!("writing {path} to the bucket failed: {error}"))),
+    }
 }
 
-/// Raises the floor after the opening, while the shard gets writes, and when it is released. `wal_ids` has this owner's
-/// last object of the write-ahead log.
-pub(super) async fn run_floor(shard: Arc<ShardContext>, mut wal_ids: watch::Receiver<u64>, stop: CancellationToken) {
-    let bucket = &shard.moves.bucket;
-    let number = shard.moves.number;
-    let write = |wal_id| write_floor(bucket, number, Floor { epoch: shard.epoch as u64, wal_id });
-    let warn = |error: StoreError| {
-        tracing::warn!(shard = number, %error, "shard floor not written: missing objects may go unnoticed");
-    };
+/// Raises the floor when the shard has opened, while it gets writes, and when it is released. `wal_ids` has the id of
+/// the last write-ahead log object that this owner has written.
+pub(super) async fn run_floor(shard: Arc<ShardContext>, wal_ids: watch::Receiver<u64>, stop: CancellationToken) {
+    let mut writer = FloorWriter { shard, wal_ids, stored_wal_id: None };
+    stop.run_until_cancelled(writer.raise_continually()).await;
+    writer.raise_after_release().await;
+}
 
-    let mut stored_wal_id = None;
-    let mut has_warned = false;
-    let raising = async {
-        while let Ok(wal_id) = wal_ids.wait_for(|id| Some(*id) != stored_wal_id).await.map(|id| *id) {
-            match write(wal_id).await {
+struct FloorWriter {
+    shard: Arc<ShardContext>,
+    wal_ids: watch::Receiver<u64>,
+    /// The id in the last floor that this owner has written. `None` before the first one.
+    stored_wal_id: Option<u64>,
+}
+
+impl FloorWriter {
+    /// Writes the floor whenever it is outdated, but at most once per [`FLOOR_INTERVAL`].
+    async fn raise_continually(&mut self) {
+        // Only the first of several failures in a row is logged.
+        let mut has_warned = false;
+        while let Some(wal_id) = self.wait_for_new_wal_id().await {
+            match self.write(wal_id).await {
                 Ok(()) => {
-                    stored_wal_id = Some(wal_id);
+                    self.stored_wal_id = Some(wal_id);
                     has_warned = false;
                 }
                 Err(_) if has_warned => {}
                 Err(error) => {
-                    warn(error);
+                    self.warn(&error);
                     has_warned = true;
                 }
             }
             tokio::time::sleep(FLOOR_INTERVAL).await;
         }
-    };
-    stop.run_until_cancelled(raising).await;
+    }
 
-    let wal_id = *wal_ids.borrow();
-    // The last write happens only after an orderly release. An owner that was fenced would lower the floor of its successor.
-    if shard.are_writes_stopped()
-        && stored_wal_id != Some(wal_id)
-        && let Ok(Err(error)) = tokio::time::timeout(shard.settings.close_timeout, write(wal_id)).await
-    {
-        warn(error);
+    /// Waits until the current id differs from the stored one, and returns it. Returns `None` if the sender is gone.
+    async fn wait_for_new_wal_id(&mut self) -> Option<u64> {
+        let wal_id = self.wal_ids.wait_for(|id| Some(*id) != self.stored_wal_id).await.ok()?;
+        Some(*wal_id)
+    }
+
+    /// Writes the floor a last time, but only after an orderly release. An owner that was fenced would lower the floor
+    /// of its successor.
+    async fn raise_after_release(&self) {
+        let wal_id = *self.wal_ids.borrow();
+        let is_released = self.shard.are_writes_stopped();
+        let is_outdated = self.stored_wal_id != Some(wal_id);
+        if is_released && is_outdated {
+            let Ok(result) = tokio::time::timeout(self.shard.settings.close_timeout, self.write(wal_id)).await else {
+                return;
+            };
+            if let Err(error) = result {
+                self.warn(&error);
+            }
+        }
+    }
+
+    async fn write(&self, wal_id: u64) -> Result<(), StoreError> {
+        let floor = Floor { epoch: self.shard.epoch as u64, wal_id };
+        write_floor(&self.shard.moves.bucket, self.shard.moves.number, floor).await
+    }
+
+    fn warn(&self, error: &StoreError) {
+        let shard = self.shard.moves.number;
+        tracing::warn!(shard, %error, "shard floor not written: missing objects may go unnoticed");
     }
 }

@@ -1,4 +1,4 @@
-//! The tasks of a shard that flush SlateDB: its write-ahead log after a group, and its memtable.
+//! The tasks of a shard that flush SlateDB: its write-ahead log after each *group* of writes, and its memtable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::ShardContext;
 
-/// Flushes the memtable when those of the broker use too much memory, and at intervals if anything was written. Without the
-/// latter, a shard with few writes would keep its write-ahead log forever, and SlateDB would not delete unused files that are
-/// newer than the last flushed one.
+/// Flushes the shard's memtable when the broker's memtables together use too much memory, and periodically if it is
+/// not empty. Without the periodic flush, a shard with few writes would keep its write-ahead log forever, and SlateDB
+/// would not delete unused files that are newer than the last flushed one.
 pub(super) async fn run_memtable_flusher(shard: Arc<ShardContext>, interval: Duration, stop: CancellationToken) {
-    let mut next = Instant::now() + interval;
+    let mut next_periodic_flush = Instant::now() + interval;
     loop {
         let is_due = tokio::select! {
             () = stop.cancelled() => return,
-            () = sleep_until(next) => {
-                next = Instant::now() + interval;
+            () = sleep_until(next_periodic_flush) => {
+                next_periodic_flush = Instant::now() + interval;
                 shard.memory.has_memtable()
             }
             () = shard.memory.broker.memtables_full.notified() => shard.memory.should_flush_memtable(&shard.settings),

@@ -1,10 +1,13 @@
 //! Tells missing batches from those that Kafka's compaction has removed, so that consumers never skip lost records.
 //!
-//! A *gap* is a range of offsets that no batch covers. What it means depends on the segment's *row*, its description in SlateDB:
+//! A *gap* is a range of offsets that no batch covers. What it means depends on the segment's *row*, its description in
+//! SlateDB:
 //!
-//! - The segment was never compacted: records are lost. Even a mirrored topic has no gaps, because empty batches fill them.
-//! - The row does not say, and the topic is not compacted: the reader adds up the sizes of the segment's batches, once.
-//!   Compaction keeps the size in the row exact, so a smaller sum means that records are lost.
+//! - The segment was never compacted: records are lost. Even a mirrored topic has no gaps, because empty batches fill
+//!   them.
+//! - It is unknown whether the segment was compacted, and the topic is not a compacted one: the segment is *counted*,
+//!   which means that the sizes of its batches are added up. Compaction keeps the size in the row exact, so a smaller
+//!   sum means that records are lost.
 //! - Otherwise the gap is taken to be the work of compaction.
 
 use std::ops::Range;
@@ -22,6 +25,8 @@ use super::rows::Compacted;
 
 /// Bytes of one scan while a segment is counted.
 const COUNTED_BYTES: usize = 4 << 20;
+/// The number of offsets in a batch that a scan assumes until it has seen batches.
+const INITIAL_OFFSETS_PER_BATCH: Offset = 1;
 
 /// The batches of a scan, up to the first one that is missing or damaged.
 pub(super) struct LoadedBatches {
@@ -37,10 +42,11 @@ struct Gap {
 }
 
 impl BucketPartitionHandle {
-    /// Loads the batches of the rows, up to the first one that is missing or damaged. Fails if that is the very first one.
+    /// Loads the batches of the rows, up to the first one that is missing or damaged. Fails if that is the very first
+    /// one.
     ///
-    /// `rows` come from a scan that began at `from`. `end` is a batch boundary that the scan has reached, if one is known: offsets
-    /// between the last batch and `end` are a gap too.
+    /// `rows` come from a scan that began at `from`. `end` is a batch boundary that the scan has reached, if one is
+    /// known: offsets between the last batch and `end` are a gap too.
     pub(super) async fn load_without_gaps(
         &self,
         from: Offset,
@@ -53,7 +59,11 @@ impl BucketPartitionHandle {
         // Batches that could not be loaded must not count as a gap before `end`.
         let end = if has_all { end } else { None };
         for Gap { offsets: gap, batches_before } in find_gaps(from, &batches, end) {
-            let Some(segment) = self.find_incomplete_segment(&gap).await? else { continue };
+            let Some(segment) = self.find_incomplete_segment(&gap).await? else {
+                // Compaction or a trim explains this gap.
+                continue;
+            };
+
             if batches_before == 0 {
                 let shard = segment.row.home.map_or(self.shard.moves.number, |home| home.shard);
                 return Err(corrupt(format_args!(
@@ -68,8 +78,8 @@ impl BucketPartitionHandle {
         Ok(LoadedBatches { batches, has_all })
     }
 
-    /// Finds a segment that has lost batches in a gap. It runs after the scan, because trims and replacements change the
-    /// segments before they change any batch.
+    /// Finds a segment that has lost batches in a gap. Call it after the scan: trims and compaction update the segments
+    /// before they remove any batch, so the segments then account for every batch that was removed on purpose.
     async fn find_incomplete_segment(&self, gap: &Range<Offset>) -> Result<Option<BucketSegment>, StoreError> {
         let suspects: Vec<_> = {
             let log = self.partition.log.lock();
@@ -96,8 +106,7 @@ impl BucketPartitionHandle {
 
         let offsets = segment.start..segment.row.end;
         let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes: usize::MAX, at_least_one: true };
-        let offsets_per_batch = 1;
-        let mut scan = RowScan::new(self, read, offsets_per_batch);
+        let mut scan = RowScan::new(self, read, INITIAL_OFFSETS_PER_BATCH);
         while !scan.is_done() {
             scan.advance(COUNTED_BYTES, Offset::MAX).await?;
             // Only the sum in `scan.bytes` is needed.
@@ -113,7 +122,8 @@ impl BucketPartitionHandle {
     }
 }
 
-/// Whether a segment's bytes may be counted. Compacted topics are left out, because nearly all their segments would be read twice.
+/// Whether a segment's bytes may be counted. Compacted topics are left out, because nearly all their segments would be
+/// read twice.
 fn is_countable(log: &PartitionLog, segment: &BucketSegment) -> bool {
     let expects_gaps = log.may_be_compacted() || segment.row.prefix.class == RetentionClass::COMPACTED;
     segment.row.compacted == Compacted::Unknown && !expects_gaps && segment.start >= log.log_start

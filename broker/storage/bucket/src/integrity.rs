@@ -1,8 +1,8 @@
-//! Finds the missing objects that SlateDB would not notice. If all manifests are missing, SlateDB silently creates a new
-//! database. If an object of the write-ahead log is missing, it takes that hole for the end of the log.
+//! Finds the missing objects that SlateDB would not notice. If all manifests are missing, SlateDB silently creates a
+//! new database. If an object of the write-ahead log is missing, it takes that hole for the end of the log.
 //!
-//! A *fence* is the empty object that each new owner writes to the write-ahead log. The shard's *floor* is a writer epoch and a
-//! log object that the shard is known to have reached.
+//! A *fence* is the empty object that each new owner writes to the write-ahead log. The shard's *floor* is a writer
+//! epoch and a log object that the shard is known to have reached.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -22,10 +22,11 @@ use super::reading::catch_damage;
 use super::shard::shard_path;
 use super::{corrupt, unknown};
 
-/// Searches after which a shard that looks different each time is given up.
+/// The most searches for missing objects. If no two in a row agree, the check fails.
 const MAX_SEARCHES: usize = 5;
 const MAX_NAMED_OBJECTS: usize = 8;
-/// SlateDB takes an object of the write-ahead log for a fence unless it is longer than this.
+/// The size of the footer of a write-ahead log object. SlateDB treats an object up to this size as a fence, so it would
+/// not notice that such an object is truncated.
 const FOOTER_BYTES: u64 = 10;
 const REMEDY: &str = "restore the objects, or the cluster with `lockgate backup restore`, or accept the loss with `lockgate cluster repair`";
 
@@ -36,7 +37,8 @@ pub(super) enum MissingObjects {
     Manifests,
     /// The manifests after the epoch `found` are missing, up to the floor's.
     NewestManifest { found: u64, floor: u64 },
-    /// All objects of the write-ahead log are missing, fences included. The replay would begin at `first`; its end is unknown.
+    /// All objects of the write-ahead log are missing, fences included. The replay would begin at `first`; its end is
+    /// unknown.
     WholeWal { first: u64 },
     /// These ids of the write-ahead log are missing. They are in ascending order.
     Wal(Vec<RangeInclusive<u64>>),
@@ -70,12 +72,14 @@ fn wal_names(ids: &RangeInclusive<u64>) -> String {
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
     let (search_result, boundary_result) =
         tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
-    let Some(missing) = search_result? else { return boundary_result };
-    Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard))))
+    match search_result? {
+        Some(missing) => Err(corrupt(format_args!("{} is missing {missing}; {REMEDY}", shard_path(bucket, shard)))),
+        None => boundary_result,
+    }
 }
 
-/// Checks that a folder has an object above its *boundary*, the id up to which garbage collection has deleted. Without one,
-/// SlateDB would repeat its requests for ever.
+/// Checks that a folder has an object above its *boundary*, the id up to which garbage collection has deleted. Without
+/// one, SlateDB would repeat its requests for ever.
 async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), StoreError> {
     let folder = shard_path(bucket, shard).join(name);
     let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
@@ -83,9 +87,9 @@ async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), S
     // No object is above `u64::MAX`, so a corrupt boundary fails the check.
     let boundary = String::from_utf8_lossy(&text).trim().parse().unwrap_or(u64::MAX);
 
-    let mut newer =
-        bucket.store.list_with_offset(Some(&folder), &folder.clone().join(format!("{boundary:020}.{name}")));
-    match newer.try_next().await.map_err(|error| listing_error(&folder, &error))? {
+    let boundary_object = folder.clone().join(format!("{boundary:020}.{name}"));
+    let mut newer_objects = bucket.store.list_with_offset(Some(&folder), &boundary_object);
+    match newer_objects.try_next().await.map_err(|error| listing_error(&folder, &error))? {
         Some(_) => Ok(()),
         None => {
             Err(corrupt(format_args!("the newest objects of {folder}/ are missing, or {path} is corrupt; {REMEDY}")))
@@ -93,10 +97,12 @@ async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), S
     }
 }
 
-/// Names the objects because of which SlateDB could not open a shard. Its own errors mostly do not.
+/// Builds an error that names the corrupt objects of a shard that SlateDB could not open, because SlateDB's own errors
+/// rarely name them. Returns `None` if no corrupt object is found.
 pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreError> {
-    let damaged = Box::pin(Snapshot::read(bucket, shard)).await.ok()?.damaged.into_inner();
-    let corrupt_paths = damaged.into_iter().filter(|(_, damage)| damage.fault == Fault::Corrupt);
+    let snapshot = Box::pin(Snapshot::read(bucket, shard)).await.ok()?;
+    let damaged_objects = snapshot.damaged.into_inner();
+    let corrupt_paths = damaged_objects.into_iter().filter(|(_, damage)| damage.fault == Fault::Corrupt);
     let names: Vec<_> = corrupt_paths.take(MAX_NAMED_OBJECTS).map(|(path, _)| path.to_string()).collect();
     if names.is_empty() {
         return None;
@@ -107,8 +113,8 @@ pub(super) async fn name_damage(bucket: &Bucket, shard: u32) -> Option<StoreErro
 /// Searches for missing objects, and only reads. An owner may write and delete objects meanwhile, so a finding counts
 /// when the next search has it too.
 pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<MissingObjects>, StoreError> {
-    // The floor and the manifest are read concurrently, because a failover waits for this. The manifest may thus be older than
-    // the floor, and cause a false finding. The loop below reads the manifest again, which corrects that.
+    // The floor and the manifest are read concurrently, because a failover waits for this. The manifest may thus be
+    // older than the floor, and cause a false finding. The loop below reads the manifest again, which corrects that.
     let (floor, manifest) = tokio::try_join!(read_floor(bucket, shard), read_manifest(bucket, shard))?;
     let Some(mut previous) = search(bucket, shard, floor, manifest).await? else { return Ok(None) };
 
@@ -123,14 +129,15 @@ pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<M
     Err(unknown(format_args!("the bucket's listings of shard {shard} are inconsistent")))
 }
 
+/// Reads the shard's newest manifest. Returns `None` if it has no manifest.
 pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<VersionedManifest>, StoreError> {
     let path = shard_path(bucket, shard);
     let admin = DatabaseStore::admin(bucket, &path);
     // The read's error is wrapped in `Ok`, so that an error of the boundary check takes precedence.
-    let newest_id = None;
-    let reading = catch_damage(admin.read_manifest(newest_id)).map(Ok);
-    let ((), read) = tokio::try_join!(check_boundary(bucket, shard, "manifest"), reading)?;
-    read.map_err(|error| match error.kind() {
+    let reading = catch_damage(admin.read_manifest(None)).map(Ok);
+    let ((), manifest_result) = tokio::try_join!(check_boundary(bucket, shard, "manifest"), reading)?;
+
+    manifest_result.map_err(|error| match error.kind() {
         // SlateDB reports a manifest that it cannot decode as an internal error.
         slatedb::ErrorKind::Data | slatedb::ErrorKind::Internal => {
             corrupt(format_args!("the newest object of {path}/manifest/ is damaged: {error}"))
@@ -139,6 +146,7 @@ pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<
     })
 }
 
+/// Searches once. Returns `None` if no object is missing.
 async fn search(
     bucket: &Bucket,
     shard: u32,
@@ -171,24 +179,28 @@ async fn search_wal(
 ) -> Result<Option<MissingObjects>, StoreError> {
     let last_flushed_id = manifest.replay_after_wal_id();
     let listing = bucket.store.list_with_offset(Some(&wal), &wal.clone().join(format!("{last_flushed_id:020}")));
-    let listed: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
-    for object in &listed {
+    let objects: Vec<_> = listing.try_collect().await.map_err(|error| listing_error(&wal, &error))?;
+    for object in &objects {
         let is_needed = number(&object.location).is_some_and(|id| id > last_flushed_id);
-        if is_needed && (1..=FOOTER_BYTES).contains(&object.size) {
+        let is_truncated = (1..=FOOTER_BYTES).contains(&object.size);
+        if is_needed && is_truncated {
             return Err(corrupt(format_args!("{} is truncated; {REMEDY}", object.location)));
         }
     }
 
-    let ids: Vec<_> = listed.iter().filter_map(|object| number(&object.location)).collect();
-    // A compactor starts only after the first fence, and fences are never deleted. So once one has run, an empty folder is a loss.
-    let is_gone = ids.is_empty() && manifest.compactor_epoch() > 0 && !has_objects(bucket, &wal).await?;
-    let first = last_flushed_id.saturating_add(1);
-    let last = floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1));
-    let holes = holes(ids, first, last);
+    let ids: Vec<_> = objects.iter().filter_map(|object| number(&object.location)).collect();
+    // A compactor starts only after the first fence, and fences are never deleted. So once a compactor has run, an
+    // empty folder means that objects are lost.
+    let has_compactor_run = manifest.compactor_epoch() > 0;
+    let is_whole_wal_lost = ids.is_empty() && has_compactor_run && !has_objects(bucket, &wal).await?;
+
+    let first_needed_id = last_flushed_id.saturating_add(1);
+    let last_known_id = floor.wal_id.max(manifest.next_wal_sst_id().saturating_sub(1));
+    let holes = holes(ids, first_needed_id, last_known_id);
     if !holes.is_empty() {
         return Ok(Some(MissingObjects::Wal(holes)));
     }
-    Ok(is_gone.then_some(MissingObjects::WholeWal { first }))
+    Ok(is_whole_wal_lost.then_some(MissingObjects::WholeWal { first: first_needed_id }))
 }
 
 /// The ranges of ids that are missing from `ids`, from `first` up to the highest id, or up to `last` if that is higher.
@@ -207,8 +219,9 @@ fn holes(mut ids: Vec<u64>, first: u64, last: u64) -> Vec<RangeInclusive<u64>> {
 }
 
 pub(super) async fn has_objects(bucket: &Bucket, folder: &Path) -> Result<bool, StoreError> {
-    let first = bucket.store.list(Some(folder)).try_next().await;
-    first.map(|first| first.is_some()).map_err(|error| listing_error(folder, &error))
+    let first_object =
+        bucket.store.list(Some(folder)).try_next().await.map_err(|error| listing_error(folder, &error))?;
+    Ok(first_object.is_some())
 }
 
 fn listing_error(folder: &Path, error: &object_store::Error) -> StoreError {

@@ -1,7 +1,7 @@
 //! Tells whether the bytes of a data object, or of one of SlateDB's files, are intact.
 //!
-//! A data object consists of *runs*: consecutive batches of one partition. SlateDB has a *row* (a key and its value) that lists
-//! the object's runs, and a *pointer* to each of its batches.
+//! A data object consists of *runs*: consecutive batches of one partition. SlateDB has a *row* (a key and its value)
+//! that lists the object's runs, and a *pointer* to each of its batches.
 
 use std::collections::VecDeque;
 
@@ -45,7 +45,8 @@ fn batches(mut bytes: &[u8]) -> Option<Vec<Batch<'_>>> {
     Some(batches)
 }
 
-/// Whether a data object is exactly what its row describes. No checksum covers the offsets, so they are compared.
+/// Whether a data object has the runs that its row lists, with intact batches. The CRC of a batch does not cover its
+/// base offset, so the offsets are compared with those in the row.
 pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
     for run in &row.runs {
         let Some((run_bytes, rest)) = bytes.split_at_checked(run.bytes as usize) else { return false };
@@ -53,10 +54,11 @@ pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
 
         let headers = Vec::from_iter(batches.iter().map(|batch| &batch.header));
         // A run names both its first and its last batch by the batch's last offset.
-        let matches = headers.first().is_some_and(|first| first.last_offset == run.first_offset)
+        let starts_as_listed = headers.first().is_some_and(|first| first.last_offset == run.first_offset);
+        let matches_run = starts_as_listed
             && headers.last().is_some_and(|last| last.last_offset == run.last_offset)
             && headers.is_sorted_by(|one, next| one.last_offset + 1 == next.base_offset);
-        if !matches {
+        if !matches_run {
             return false;
         }
         bytes = rest;
@@ -64,8 +66,8 @@ pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
     true
 }
 
-/// Whether a data object has each batch that the shard still points to. After a repair or a compaction, that can be true of an
-/// object that no longer matches its row. Unlike [`matches_row`], this reads from the bucket.
+/// Whether a data object has each batch that the shard still points to. After a repair or a compaction, that can be
+/// true of an object that no longer matches its row. Unlike [`matches_row`], this reads from the bucket.
 pub(super) async fn matches_pointers(
     bytes: &[u8],
     shard: &Snapshot,
@@ -77,8 +79,9 @@ pub(super) async fn matches_pointers(
         let mut rows = Cursor::new(shard, name.prefix, keys.start.clone());
         let mut last_damaged_offset = None;
         while let Some((key, value)) = rows.next(&keys).await? {
-            let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&key) else { continue };
+            let Some(ShardKey::Batch(_prefix, _partition, last_offset)) = ShardKey::parse(&key) else { continue };
             let Some(pointer) = BatchPointer::decode(&value).filter(|pointer| pointer.object == name.id) else {
+                // The batch is stored in SlateDB itself, or in another data object.
                 continue;
             };
 
@@ -101,13 +104,21 @@ pub(super) async fn matches_pointers(
     Ok(true)
 }
 
-/// Whether the source's data object may overwrite the target's copy: only if the copy is damaged, or is a prefix of the source.
+/// Whether the source's data object may overwrite the target's copy: only if the copy is damaged, or is a prefix of the
+/// source.
 ///
-/// A bucket that was rolled back by hand reuses object names. So a copy with different, intact batches is another object, which
-/// earlier restore points may need.
+/// A bucket that was rolled back by hand reuses object names. So a copy with different, intact batches is another
+/// object, which earlier restore points may need.
 pub(super) fn may_replace(source: &[u8], copy: &[u8]) -> bool {
-    let Some(source_batches) = batches(source) else { return false };
-    let Some(copied_batches) = batches(copy) else { return true };
+    let Some(source_batches) = batches(source) else {
+        // The source is damaged.
+        return false;
+    };
+    let Some(copied_batches) = batches(copy) else {
+        // The copy is damaged.
+        return true;
+    };
+
     copied_batches.len() <= source_batches.len()
         && copied_batches.iter().zip(&source_batches).all(|(copy, original)| copy.has_same_content(original))
 }
@@ -132,8 +143,8 @@ impl FileCheck {
             block_bounds.push(sst.info().filter_offset as usize);
         }
 
-        let blocks = block_bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
-        Ok(Self { blocks, begun: Vec::new(), is_damaged: opened_file.is_damaged })
+        let block_lengths = block_bounds.windows(2).map(|bounds| bounds[1].saturating_sub(bounds[0])).collect();
+        Ok(Self { blocks: block_lengths, begun: Vec::new(), is_damaged: opened_file.is_damaged })
     }
 
     /// Takes the next bytes of the file, and checks each block that they complete.
@@ -146,13 +157,16 @@ impl FileCheck {
             };
 
             self.begun.extend_from_slice(block_suffix);
-            self.is_damaged |= !ends_with_crc(&self.begun);
+            if !ends_with_crc(&self.begun) {
+                self.is_damaged = true;
+            }
             self.begun.clear();
             self.blocks.pop_front();
             bytes = rest;
         }
     }
 
+    /// Whether all blocks have arrived, and no damage was found.
     pub(super) fn is_intact(&self) -> bool {
         !self.is_damaged && self.blocks.is_empty()
     }

@@ -1,14 +1,15 @@
 //! Backups: copies of restore points in another bucket.
 //!
-//! A restore point (*point* for short) consists of a *record* that describes it, and for each shard of a manifest, SlateDB's
-//! *files*, and data objects. Its *origin* is the cluster that it was taken of. Points with the same origin share their objects in
-//! the backup.
+//! A restore point (*point* for short) has a *record*, a JSON object that describes it. In each shard, it has a
+//! manifest, *files* (SlateDB's SSTs), and data objects. Its *origin* is the cluster in which it was created. Points
+//! with the same origin share their objects in the backup.
 //!
 //! [`PointStore::copy_from`] has these steps:
 //!
 //! 1. It lists both buckets, copies the manifests, and plans which other objects the backup lacks.
 //! 2. It copies and verifies those objects, and then writes the record.
-//! 3. If only some points are to be kept, it deletes the records of older ones, and then the objects that no point needs.
+//! 3. If only some points are to be kept, it deletes the records of older ones, and then the objects that no point
+//!    needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use object_store::path::Path;
 use tokio::sync::watch;
 
 use super::inventory::{Inventory, file_ids, needed_objects};
-use super::lock::Locks;
+use super::lock::{LockKind, Locks};
 use super::plan::{Listings, ShardPlan};
 use super::transfer::{CorruptObjects, Transfers, differs};
 use super::{BACKUP, PARALLEL_SHARDS, PointStore, RestorePoint, delete_all, failed, put, store_checksums};
@@ -54,7 +55,8 @@ impl PointStore {
         super::lock::check_writable(&self.bucket).await
     }
 
-    /// Copies a point, and then deletes the earlier ones of its origin that are not to be kept. Returns the ids of the deleted points.
+    /// Copies a point, and then deletes the earlier ones of its origin that are not to be kept. Returns the ids of the
+    /// deleted points.
     pub async fn copy_from(
         &self,
         from: &Self,
@@ -64,11 +66,11 @@ impl PointStore {
     ) -> Result<Vec<String>, StoreError> {
         let locks = Locks::new(&self.bucket, &transfers.progress);
         let copying = Box::pin(self.copy_point(from, point, options.checksums, transfers));
-        let unused = locks.hold("copy", "delete", copying).await?;
+        let unused = locks.hold(LockKind::Copy, copying).await?;
 
         let Some(keep) = options.keep else { return Ok(Vec::new()) };
         let deleting = Box::pin(self.delete_surplus(point, keep, unused));
-        locks.hold("delete", "copy", deleting).await
+        locks.hold(LockKind::Delete, deleting).await
     }
 
     /// Deletes the oldest points of `point`'s origin until `keep` are left, but only those before `point`. Then deletes
@@ -97,7 +99,8 @@ impl PointStore {
         Ok(deleted_ids)
     }
 
-    /// Copies the objects that this backup lacks, and then the point's record. Returns the candidates for deletion, by shard.
+    /// Copies the objects that this backup lacks, and then the point's record. Returns the candidates for deletion, by
+    /// shard.
     async fn copy_point(
         &self,
         from: &Self,
@@ -111,14 +114,7 @@ impl PointStore {
             return Err(rejected(format_args!("another cluster has a point {} here; create a new one", point.id)));
         }
 
-        // The objects of one verified point are trusted, and not read again: those of an earlier copy of this point, or else those of
-        // the origin's newest verified point.
-        let is_trusted = |other: &&RestorePoint| other.origin == point.origin && other.is_verified;
-        let trusted_point = if verify_again {
-            None
-        } else {
-            existing_copy.filter(is_trusted).or_else(|| backup_points.iter().rfind(is_trusted))
-        };
+        let trusted_point = if verify_again { None } else { find_trusted_point(&backup_points, point) };
 
         let source = &from.data(point);
         let target = &self.data(point);
@@ -127,7 +123,8 @@ impl PointStore {
                 let mut listings = Listings::read(source, target, number).await?;
                 let shard = listings.source.snapshot(source, number, manifest).await?;
                 from.check_manifest(point, &shard)?;
-                plan_shard(shard, target, trusted_point, &mut listings).await.map(|plan| (plan, listings.target))
+                let plan = plan_shard(shard, target, trusted_point, &mut listings).await?;
+                Ok::<_, StoreError>((plan, listings.target))
             })
             .buffered(PARALLEL_SHARDS);
 
@@ -141,13 +138,13 @@ impl PointStore {
         }
 
         transfers.run(&plans, CorruptObjects::Skip).await?;
-        if let Some(first) = from.status_after(point, &plans).await?.damaged_objects.first() {
+        if let Some(damaged_object) = from.status_after(point, &plans).await?.damaged_objects.first() {
             return Err(corrupt(format_args!(
                 "the restore point {0} was not copied: {1} is {2} in the source. Restore an earlier version of it, or use \
                  another point; `lockgate backup verify {0} --from {3} --checksums` names all damage",
                 point.id,
-                first.name,
-                first.state,
+                damaged_object.name,
+                damaged_object.state,
                 from.quoted_url()
             )));
         }
@@ -167,11 +164,12 @@ impl PointStore {
     /// Deletes a point of a backup, and then all objects that none of the others needs.
     pub async fn delete_copy(&self, id: &str) -> Result<(), StoreError> {
         let deleting = Box::pin(self.delete_with_unused_objects(id));
-        Locks::new(&self.bucket, &watch::Sender::default()).hold("delete", "copy", deleting).await
+        Locks::new(&self.bucket, &watch::Sender::default()).hold(LockKind::Delete, deleting).await
     }
 
     async fn delete_with_unused_objects(&self, id: &str) -> Result<(), StoreError> {
-        // An error is returned only at the end: even if the point does not exist, a killed command may have left its objects.
+        // An error is returned only at the end: even if the point does not exist, a killed command may have left its
+        // objects.
         let record_result = self.delete(id).await;
 
         let points = self.read_all().await?;
@@ -180,6 +178,7 @@ impl PointStore {
             origin_points.retain(|point| self.data(point).prefix == origin_folder);
             let data = Bucket { prefix: origin_folder, ..self.bucket.clone() };
             for folder in self.folders(data.path("shards")).await? {
+                // The name of a shard's folder is its number.
                 let Some(shard) = stem(&folder) else { continue };
                 let unused = Unused { listed: Inventory::list(&data, shard).await?, scanned: BTreeSet::new() };
                 unused.delete(&data, shard, &origin_points).await?;
@@ -188,14 +187,16 @@ impl PointStore {
         record_result
     }
 
+    /// Lists the folders directly below `parent`.
     async fn folders(&self, parent: Path) -> Result<Vec<Path>, StoreError> {
-        let listed = self.bucket.store.list_with_delimiter(Some(&parent)).await;
-        Ok(listed.map_err(|error| failed("listing", &parent, &error))?.common_prefixes)
+        let listing = self.bucket.store.list_with_delimiter(Some(&parent)).await;
+        Ok(listing.map_err(|error| failed("listing", &parent, &error))?.common_prefixes)
     }
 }
 
 impl Unused {
-    /// Deletes what none of the points needs. If a point is damaged, its needs are unknown, so nothing is deleted.
+    /// Deletes the objects of shard `number` that none of `kept_points` needs. Deletes nothing if one of these points
+    /// is damaged, because it is then unknown which objects that point needs.
     async fn delete(mut self, data: &Bucket, number: u32, kept_points: &[RestorePoint]) -> Result<(), StoreError> {
         // This snapshot only supplies the paths of the shard's folders.
         let folders = Snapshot::empty(data, number);
@@ -211,7 +212,8 @@ impl Unused {
             }
             self.exclude_data_objects_of(&shard).await?;
 
-            if !shard.damaged.lock().is_empty() {
+            let is_point_damaged = !shard.damaged.lock().is_empty();
+            if is_point_damaged {
                 return Ok(());
             }
         }
@@ -240,6 +242,16 @@ impl Unused {
             }
         }
         Ok(())
+    }
+}
+
+/// Chooses the point in the backup whose objects are trusted to be intact, and so are not read again. That is a
+/// verified earlier copy of `point`, or else the newest verified point of the same origin.
+fn find_trusted_point<'a>(backup_points: &'a [RestorePoint], point: &RestorePoint) -> Option<&'a RestorePoint> {
+    let is_trusted = |other: &RestorePoint| other.origin == point.origin && other.is_verified;
+    match backup_points.iter().find(|other| other.id == point.id) {
+        Some(earlier_copy) if is_trusted(earlier_copy) => Some(earlier_copy),
+        _ => backup_points.iter().rfind(|other| is_trusted(other)),
     }
 }
 

@@ -1,12 +1,15 @@
-//! An owner's part in a restore point: it *holds*, or pauses, the shard's writer, and stores a checkpoint of all earlier writes.
+//! An owner's part in a restore point: it *holds*, or pauses, the shard's writer, and stores a checkpoint of all
+//! earlier writes.
 //!
-//! The hold only fixes which writes come before the checkpoint. The checkpoint is queued behind them on their way to SlateDB, so
-//! the writer can continue without waiting for the bucket.
+//! The hold only fixes which writes come before the checkpoint. The checkpoint is queued behind them on their way to
+//! SlateDB, so the writer can continue without waiting for the bucket.
 //!
 //! 1. [`Shard::hold_writes`] sends a [`HoldRequest`] to the writer.
 //! 2. The writer queues the [`PendingCheckpoint`], and waits in [`Pause::wait`].
-//! 3. When all shards are held, the caller calls [`ShardHold::release`]. The writer confirms that it was still held, and continues.
-//! 4. The caller waits until the checkpoint is stored, and then writes the restore point's *record* to the [`PointStore`].
+//! 3. When all shards are held, the caller calls [`ShardHold::release`]. The writer confirms that it was still held,
+//!    and continues.
+//! 4. The caller waits until the checkpoint is stored, and then writes the restore point's *record* to the
+//!    [`PointStore`].
 //!
 //! [`run_checkpoint_cleanup`] removes checkpoints that have no record.
 
@@ -48,14 +51,15 @@ pub(crate) struct Pause {
     released: oneshot::Receiver<Release>,
 }
 
-/// A checkpoint that is not stored yet. While one exists, the shard drops no data. Otherwise records that are deleted after the hold
-/// could vanish from the files before the checkpoint pins those files.
+/// A checkpoint that is not stored yet. While one exists, the shard drops no data. Otherwise records that are deleted
+/// after the hold could vanish from the files before the checkpoint pins those files.
 pub(crate) struct PendingCheckpoint {
     /// The id of the restore point.
     point: String,
     /// Counts this checkpoint as pending until it is dropped.
     registry: Arc<PartitionRegistry>,
-    /// Sends the result to the [`ShardHold`]. It is an `Option` so that it can be moved out of a type that implements `Drop`.
+    /// Sends the result to the [`ShardHold`]. It is an `Option` so that it can be moved out of a type that implements
+    /// `Drop`.
     stored: Option<oneshot::Sender<CheckpointResult>>,
     /// The id of the shard's last data object before the hold.
     pub(crate) last_object: ObjectId,
@@ -98,8 +102,8 @@ impl Shard {
 }
 
 impl ShardHold {
-    /// Releases the writer at once. The future returns the shard's number and the id of the checkpoint's manifest. It fails if
-    /// the hold had already timed out.
+    /// Releases the writer at once. The future returns the shard's number and the id of the checkpoint's manifest. It
+    /// fails if the hold had already timed out.
     pub fn release(self) -> impl Future<Output = Result<(u32, u64), StoreError>> + Send {
         let Self { number, release, stored: result_receiver } = self;
         let (confirmation_sender, confirmation) = oneshot::channel();
@@ -120,7 +124,11 @@ impl Pause {
     /// Reports that the writer is held, and waits for the release. A release after [`HOLD_TIME`] is not confirmed.
     pub(crate) async fn wait(self) {
         _ = self.began.send(());
-        let Ok(release) = timeout(HOLD_TIME, self.released).await else { return };
+        let Ok(release) = timeout(HOLD_TIME, self.released).await else {
+            // The hold has timed out.
+            return;
+        };
+        // An error means that the `ShardHold` was dropped, so no caller waits for a confirmation.
         if let Ok(confirmation_sender) = release {
             _ = confirmation_sender.send(());
         }
@@ -128,11 +136,13 @@ impl Pause {
 }
 
 impl PendingCheckpoint {
-    /// Begins the checkpoint, and returns when later writes can no longer become part of it. A task waits until it is stored.
+    /// Begins the checkpoint, and returns when later writes can no longer become part of it. A task waits until it is
+    /// stored.
     pub(crate) async fn begin(mut self, shard: &ShardContext) {
         let name = PointCheckpoint::name(&self.point, self.last_object);
         let options = CheckpointOptions { name: Some(name), ..CheckpointOptions::default() };
-        // Without this flush, the checkpoint would pin the write-ahead log, whose listings begin at the oldest object.
+        // Without this flush, the checkpoint would pin objects of the write-ahead log. Listings of that log begin at
+        // its oldest object, so they would get longer.
         let begin_result = match shard.db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await {
             Ok(()) => shard.db.begin_checkpoint(CheckpointScope::All, &options).await,
             Err(error) => Err(error),
@@ -172,11 +182,12 @@ pub(crate) async fn run_checkpoint_cleanup(shard: Arc<ShardContext>, stop: Cance
     stop.run_until_cancelled(cleaning).await;
 }
 
+/// Deletes the shard's checkpoints whose restore points have no record.
 pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreError> {
-    let before_ms = shard.clock.expiry_now_ms() - UNRECORDED_CHECKPOINT_AGE.as_millis() as i64;
+    let cutoff_ms = shard.clock.expiry_now_ms() - UNRECORDED_CHECKPOINT_AGE.as_millis() as i64;
     let mut checkpoints = PointCheckpoint::all(&shard.db.manifest());
     // Younger checkpoints are spared, because their records may not be written yet.
-    checkpoints.retain(|checkpoint| checkpoint.created_ms < before_ms);
+    checkpoints.retain(|checkpoint| checkpoint.created_ms < cutoff_ms);
     if checkpoints.is_empty() {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! Compact lists of a shard's objects: those that exist in a bucket, and those that a restore point needs.
 //!
-//! *Files* are SlateDB's SSTs. Each belongs to one key *prefix*, and has *rows* (keys with their values) that describe the data
-//! objects of that prefix. A restore point needs the data objects that have a row in its files.
+//! *Files* are SlateDB's SSTs. Each belongs to one key *prefix*, and has *rows* (keys with their values) that describe
+//! the data objects of that prefix. A restore point needs the data objects that have a row in its files.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +22,13 @@ use crate::shard::shard_path;
 
 /// The number of consecutive ids in a chunk of [`ObjectSizes`].
 const CHUNK_LEN: u64 = 64;
-/// Stands in a chunk for an id that has no object.
+/// The value in a chunk for an id that has no object. An `Option<u32>` would take twice the memory.
 const ABSENT: u32 = u32::MAX;
 /// Prefixes of a shard whose rows are read at the same time. Each scan holds up to 1 MiB of each of its files.
 const PARALLEL_PREFIXES: usize = 2;
 
-/// A map from data objects to their sizes. Ids are nearly consecutive, so the sizes are kept in arrays, called chunks. That needs
-/// about five bytes for each object.
+/// A map from data objects to their sizes. Ids are nearly consecutive, so the sizes are kept in arrays, called chunks.
+/// That needs about five bytes for each object.
 #[derive(Clone, Default)]
 pub(super) struct ObjectSizes {
     chunks: BTreeMap<ChunkKey, Box<[u32; CHUNK_LEN as usize]>>,
@@ -59,6 +59,7 @@ impl ObjectSizes {
         }
     }
 
+    /// The slot with the object's size. Creates the slot's chunk if it does not exist.
     fn entry(&mut self, name: ObjectName) -> &mut u32 {
         let (key, index) = locate(name);
         let chunk = self.chunks.entry(key).or_insert_with(|| Box::new([ABSENT; _]));
@@ -71,11 +72,13 @@ impl ObjectSizes {
         (size != ABSENT).then_some(size.into())
     }
 
+    /// Whether an object with this prefix was ever inserted.
     pub(super) fn has_prefix(&self, prefix: SegmentPrefix) -> bool {
         let keys = ChunkKey { prefix, first_id: 0 }..=ChunkKey { prefix, first_id: u64::MAX };
         self.chunks.range(keys).next().is_some()
     }
 
+    /// The name and size of each object, ordered by prefix and id.
     pub(super) fn into_entries(self) -> Box<dyn Iterator<Item = (ObjectName, u64)> + Send> {
         Box::new(self.chunks.into_iter().flat_map(|(ChunkKey { prefix, first_id }, sizes)| {
             let entries = (first_id..=u64::MAX).zip(*sizes).filter(|(_, size)| *size != ABSENT);
@@ -113,7 +116,7 @@ impl Inventory {
         }
     }
 
-    /// Reads the shard as it was at a point.
+    /// Reads the shard as the manifest with this id describes it. The files are not listed again.
     pub(super) async fn snapshot(&self, bucket: &Bucket, shard: u32, manifest: u64) -> Result<Snapshot, StoreError> {
         retry(|| Snapshot::of_listing(bucket, shard, manifest, self.files.clone())).await
     }
@@ -130,8 +133,8 @@ async fn list_data_objects(bucket: &Bucket, folder: &Path) -> Result<ObjectSizes
     Ok(objects)
 }
 
-/// The ids of a prefix's files. Restore points with the same files need the same data objects under that prefix, so comparing
-/// the ids saves most scans.
+/// The ids of a prefix's files. Restore points with the same files need the same data objects under that prefix, so
+/// comparing the ids saves most scans.
 pub(super) fn file_ids(shard: &Snapshot, prefix: SegmentPrefix) -> Vec<u128> {
     match shard.files.get(&prefix) {
         Some(files) => files.iter().map(|file| file.id.value().0).collect(),

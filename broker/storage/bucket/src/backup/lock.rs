@@ -1,8 +1,9 @@
-//! Locks that keep copies to a backup and deletions in it from running at the same time. A copy relies on the objects that the
-//! backup already has.
+//! Locks that keep copies to a backup and deletions in it from running at the same time. A copy relies on the objects
+//! that the backup already has.
 //!
-//! A lock is an object whose name starts with its kind, `copy` or `delete`. Each command writes its own lock before it looks for
-//! locks of the other kind. Each renewal writes a new object, since an immutable bucket refuses to replace one.
+//! A lock is an object whose name starts with its kind, `copy` or `delete`. Each command writes its own lock before it
+//! looks for locks of the other kind. Each renewal writes a new object, since an immutable bucket refuses to replace
+//! one.
 
 use std::time::Duration;
 
@@ -26,11 +27,35 @@ const LIFETIME: Duration = Duration::from_secs(90);
 const EMPTY_LOCK_LIFETIME: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+#[derive(Clone, Copy)]
+pub(super) enum LockKind {
+    Copy,
+    Delete,
+}
+
+impl LockKind {
+    /// The start of the lock object's name, which is also the name of the command.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Copy => "copy",
+            Self::Delete => "delete",
+        }
+    }
+
+    /// The kind that must not be held at the same time as this one.
+    fn conflicting(self) -> Self {
+        match self {
+            Self::Copy => Self::Delete,
+            Self::Delete => Self::Copy,
+        }
+    }
+}
+
 /// Fails unless a command could write its lock. No command waits for the lock that this writes.
 pub(super) async fn check_writable(bucket: &Bucket) -> Result<(), StoreError> {
     let path = bucket.path(BACKUP).join("locks").join(format!("check-{}", Uuid::new_v4()));
     put(bucket, &path, "check".to_owned()).await?;
-    // An immutable bucket keeps it.
+    // The error is ignored, because an immutable bucket refuses deletions but can still hold a backup.
     _ = delete(bucket, &path).await;
     Ok(())
 }
@@ -49,49 +74,55 @@ impl<'a> Locks<'a> {
         Self { bucket, folder: bucket.path(BACKUP).join("locks"), holder: Uuid::new_v4().to_string(), progress }
     }
 
-    /// Runs `work` under a lock of `own_kind`. Fails if a running command holds a lock of `other_kind`.
+    /// Runs `work` under a lock of this kind. Fails if a running command holds a lock of the conflicting kind.
     pub(super) async fn hold<T>(
         &self,
-        own_kind: &str,
-        other_kind: &str,
+        kind: LockKind,
         work: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let mut renewals = 0;
-        put(self.bucket, &self.path(own_kind, renewals), own_kind.to_owned()).await?;
+        put(self.bucket, &self.path(kind, renewals), kind.name().to_owned()).await?;
 
-        let renewing = async {
-            loop {
-                sleep(RENEWAL_INTERVAL).await;
-                renewals += 1;
-                self.renew(own_kind, renewals).await?;
-            }
-        };
         let working = async {
-            self.wait_for(other_kind).await?;
+            self.wait_for(kind.conflicting()).await?;
             work.await
         };
-        // The renewal ends only with an error, which cancels the work.
         let result = tokio::select! {
             result = working => result,
-            result = renewing => result,
+            error = self.keep_renewing(kind, &mut renewals) => Err(error),
         };
 
         // If the deletion fails, the lock expires.
-        _ = delete(self.bucket, &self.path(own_kind, renewals)).await;
+        _ = delete(self.bucket, &self.path(kind, renewals)).await;
         result
     }
 
-    /// The path of this command's lock after that many renewals.
-    fn path(&self, kind: &str, renewals: u32) -> Path {
-        self.folder.clone().join(format!("{kind}-{}-{renewals:08}", self.holder))
+    /// Renews the lock at intervals, and counts the renewals. Returns only when a renewal fails.
+    async fn keep_renewing(&self, kind: LockKind, renewals: &mut u32) -> StoreError {
+        loop {
+            sleep(RENEWAL_INTERVAL).await;
+            *renewals += 1;
+            if let Err(error) = self.renew(kind, *renewals).await {
+                return error;
+            }
+        }
     }
 
-    /// Writes the next lock object, and tries to delete the previous one. Gives up after half of [`LIFETIME`], so that the work stops
-    /// before others take the lock for expired.
-    async fn renew(&self, kind: &str, renewals: u32) -> Result<(), StoreError> {
+    fn is_own(&self, lock_path: &Path) -> bool {
+        lock_path.as_ref().contains(&self.holder)
+    }
+
+    /// The path of this command's lock after that many renewals.
+    fn path(&self, kind: LockKind, renewals: u32) -> Path {
+        self.folder.clone().join(format!("{}-{}-{renewals:08}", kind.name(), self.holder))
+    }
+
+    /// Writes the next lock object, and tries to delete the previous one. Gives up after half of [`LIFETIME`], so that
+    /// the work stops before other commands consider the lock expired.
+    async fn renew(&self, kind: LockKind, renewals: u32) -> Result<(), StoreError> {
         let next = self.path(kind, renewals);
         let renewal = async {
-            retry(|| put(self.bucket, &next, kind.to_owned())).await?;
+            retry(|| put(self.bucket, &next, kind.name().to_owned())).await?;
             let previous = self.path(kind, renewals - 1);
             _ = timeout(RENEWAL_INTERVAL, delete(self.bucket, &previous)).await;
             Ok(())
@@ -99,14 +130,16 @@ impl<'a> Locks<'a> {
         timeout(LIFETIME / 2, renewal).await.map_err(|_| unknown(format_args!("writing {next} timed out")))?
     }
 
-    /// Waits until all locks of the kind `other` have expired, as those of killed commands do. Fails if one is added or renewed,
-    /// which shows that its command is running.
-    async fn wait_for(&self, other: &str) -> Result<(), StoreError> {
-        let is_own = |path: &Path| path.as_ref().contains(&self.holder);
+    /// Waits until all locks of `conflicting_kind` have expired, as those of killed commands do, and then deletes the
+    /// expired locks of all kinds. Fails if a conflicting lock is added or renewed, because its command is running.
+    async fn wait_for(&self, conflicting_kind: LockKind) -> Result<(), StoreError> {
+        let other_command = conflicting_kind.name();
         let initial_locks = list(&*self.bucket.store, &self.folder).await?;
         let start = Instant::now();
-        // Ages are measured by the bucket's clock. This command's lock was written just now, so its timestamp is the bucket's time.
-        let own_times = initial_locks.values().filter(|lock| is_own(&lock.location)).map(|lock| lock.last_modified);
+        // Ages are measured by the bucket's clock. This command's lock was written just now, so its timestamp is the
+        // bucket's time.
+        let own_times =
+            initial_locks.values().filter(|lock| self.is_own(&lock.location)).map(|lock| lock.last_modified);
         let bucket_time_at_start =
             own_times.max().ok_or_else(|| unknown(format_args!("{} lacks the new lock", self.folder)))?;
 
@@ -114,12 +147,12 @@ impl<'a> Locks<'a> {
         loop {
             let mut expired_locks = Vec::new();
             let mut must_wait = false;
-            for (path, lock) in locks.into_iter().filter(|(path, _)| !is_own(path)) {
-                let is_conflicting = path.filename().is_some_and(|name| name.starts_with(other));
+            for (path, lock) in locks.into_iter().filter(|(path, _)| !self.is_own(path)) {
+                let is_conflicting = path.filename().is_some_and(|name| name.starts_with(other_command));
                 let is_new = initial_locks.get(&path) != Some(&lock);
                 if is_conflicting && is_new {
                     return Err(rejected(format_args!(
-                        "`lockgate backup {other}` is using this backup; try again when it has ended"
+                        "`lockgate backup {other_command}` is using this backup; try again when it has ended"
                     )));
                 }
 

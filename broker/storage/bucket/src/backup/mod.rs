@@ -1,21 +1,22 @@
 //! Restore points and backups.
 //!
-//! A restore point (*point* for short) is a checkpoint of SlateDB in each shard, all of one instant, and a *record*: a JSON object
-//! that names those checkpoints. A *backup* is another bucket with copies of points.
+//! A restore point (*point* for short) is a checkpoint of SlateDB in each shard, all of one instant, and a *record*: a
+//! JSON object that names those checkpoints. A *backup* is another bucket with copies of points.
 //!
 //! | step | where |
 //! | --- | --- |
-//! | the writers of all shards are held at the same time, and each shard stores what it had until then | [`hold`] |
+//! | the writers of all shards are paused at the same time, and each shard stores a checkpoint | [`hold`] |
 //! | the point's record is written last; checkpoints without one are removed | [`PointStore`], [`hold`] |
 //! | a checkpoint keeps SlateDB's files, and the sweep keeps the data objects that those files refer to | [`pinned`] |
 //! | listings show which of these objects a bucket has | [`inventory`], [`verify`] |
-//! | those that a target lacks are copied, read back and verified | [`plan`], [`transfer`], [`window`], [`checksums`] |
+//! | objects that a target lacks are copied and verified | [`plan`], [`transfer`], [`window`], [`checksums`] |
 //! | a copy to a backup ends by writing the point's record there | [`copy`], [`lock`] |
 //! | a restore to a new cluster ends by writing new manifests | [`restore`], [`target`] |
 //! | a restore need not read objects for which the store reports a known checksum | [`store_checksums`] |
 //! | single partitions can be read from a point without a restore | [`reader`] |
 //!
-//! Invariant: there is an instant at which all writers are paused, so a point is a state that a crash of all brokers could have left.
+//! Invariant: there is an instant at which all writers are paused, so a point is a state that a crash of all brokers
+//! could have left.
 
 mod checksums;
 mod copy;
@@ -62,16 +63,16 @@ use super::check::snapshot::{Snapshot, get, list};
 use super::integrity::{has_objects, read_manifest};
 use super::{corrupt, rejected, unknown};
 
-/// The folder of the points' records. It is below `private/`, because they have the CA's key.
+/// The folder of the points' records. It is below `private/`, because a record contains the CA's key.
 const POINTS: &str = "private/points";
 /// The folder with everything that belongs to a backup.
 const BACKUP: &str = "private/backup";
 const PARALLEL_READS: usize = 16;
 /// Shards that are listed at the same time.
 const PARALLEL_SHARDS: usize = 4;
-/// The file without which no broker starts.
+/// The private key of the cluster's CA. No broker starts without it.
 pub const CA_KEY: &str = "private/ca.pem";
-/// The object of a cluster with the status of the point that was copied last.
+/// The object in a cluster's bucket that describes the last point that was copied to a backup.
 const LAST_COPY: &str = "admin/last-copy.json";
 /// The *trust files*: a cluster's CA and credentials. A point's record has copies of them.
 const TRUST_FILES: [&str; 5] =
@@ -85,7 +86,8 @@ pub struct RestorePoint {
     pub expires_ms: i64,
     pub reason: String,
     pub cluster_id: String,
-    /// Identifies the cluster among others whose objects can have the same names.
+    /// Identifies the cluster in which the point was created. Objects of different clusters can have the same names,
+    /// so a backup has a folder for each origin.
     pub origin: u32,
     /// The id of the manifest with the point's checkpoint, by shard number.
     pub manifests: BTreeMap<u32, u64>,
@@ -96,24 +98,25 @@ pub struct RestorePoint {
     pub is_verified: bool,
 }
 
-/// One more field of a stored record. Release 0.3 does not write it.
+/// The checksum that a stored record has beside the fields of [`RestorePoint`]. Release 0.3 does not write it.
 #[derive(Deserialize)]
 struct RecordChecksum {
     checksum: Option<u32>,
 }
 
 impl RestorePoint {
-    /// The CRC-32C of all that a restore depends on.
+    /// The CRC-32C of the fields that a restore depends on.
     fn checksum(&self) -> u32 {
         let fields = (&self.id, &self.cluster_id, self.origin, &self.manifests, &self.trust_files);
         crc32c::crc32c(&serde_json::to_vec(&fields).expect("strings and numbers can be serialized"))
     }
 
-    /// Parses a record. The parser's message is dropped, because it could quote a secret.
+    /// Parses a record. Returns `None` if it is corrupt. The parser's message is dropped: it could quote a secret.
     fn parse(json: &[u8]) -> Option<Self> {
         let point: Self = serde_json::from_slice(json).ok()?;
         let RecordChecksum { checksum } = serde_json::from_slice(json).ok()?;
-        checksum.is_none_or(|stored| stored == point.checksum()).then_some(point)
+        let is_intact = checksum.is_none_or(|stored_checksum| stored_checksum == point.checksum());
+        is_intact.then_some(point)
     }
 
     /// The id of a point that is created at this time. Ids sort by time.
@@ -124,8 +127,8 @@ impl RestorePoint {
         format!("{}{month_and_day}-{time_of_day}-{:03}", time.year(), time.timestamp_subsec_millis())
     }
 
-    /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0. `catalog_id` is empty
-    /// if release 0.4 or an earlier one created the catalog, so that such a cluster keeps its origin.
+    /// Computes a cluster's `origin`. `restored_ms` is the time when the cluster was restored, or 0. `catalog_id` is
+    /// empty if release 0.4 or an earlier one created the catalog, so that such a cluster keeps its origin.
     pub fn origin_of(bucket: &Bucket, cluster_id: &str, restored_ms: i64, catalog_id: &str) -> u32 {
         crc32c::crc32c(format!("{} {cluster_id} {restored_ms}{catalog_id}", bucket.object_url("")).as_bytes())
     }
@@ -181,8 +184,8 @@ impl PointStore {
         format!("lockgate backup delete {} {flag} {}", shell_quoted(id), self.quoted_url())
     }
 
-    /// Fails if the shard's manifest is not the point's. A shard that was lost and created again reuses manifest ids, so the id in
-    /// an old record can name an unrelated manifest.
+    /// Fails if the shard's manifest is not the point's. A shard that was lost and created again reuses manifest ids,
+    /// so the id in an old record can name an unrelated manifest.
     fn check_manifest(&self, point: &RestorePoint, shard: &Snapshot) -> Result<(), StoreError> {
         let Some(manifest) = &shard.manifest else { return Ok(()) };
         if self.is_backup || PointCheckpoint::all(manifest).iter().any(|checkpoint| checkpoint.point == point.id) {
@@ -202,16 +205,20 @@ impl PointStore {
         if self.is_backup { self.bucket.path(BACKUP).join("points") } else { self.bucket.path(POINTS) }
     }
 
-    /// The folder that has the point's `shards/`.
+    /// This bucket, with its prefix set to the folder that contains the point's `shards/`.
     fn data(&self, point: &RestorePoint) -> Bucket {
-        let copies = self.bucket.path(&format!("{BACKUP}/clusters/{:08x}", point.origin));
-        Bucket { prefix: if self.is_backup { copies } else { self.bucket.prefix.clone() }, ..self.bucket.clone() }
+        let prefix = if self.is_backup {
+            self.bucket.path(&format!("{BACKUP}/clusters/{:08x}", point.origin))
+        } else {
+            self.bucket.prefix.clone()
+        };
+        Bucket { prefix, ..self.bucket.clone() }
     }
 
     /// The ids of all points, oldest first.
     pub async fn ids(&self) -> Result<Vec<String>, StoreError> {
-        let listed = list(&*self.bucket.store, &self.folder()).await?;
-        Ok(listed.keys().filter_map(|path| Some(path.filename()?.to_owned())).collect())
+        let records = list(&*self.bucket.store, &self.folder()).await?;
+        Ok(records.keys().filter_map(Path::filename).map(str::to_owned).collect())
     }
 
     async fn get(&self, id: &str) -> Result<Option<RestorePoint>, StoreError> {
@@ -251,12 +258,19 @@ impl PointStore {
     /// Reads the point with this id, or else the newest. If a backup has several origins, the newest may be that of an
     /// empty cluster that took the place of the lost one, so the user has to choose.
     pub async fn choose(&self, id: Option<&str>) -> Result<RestorePoint, StoreError> {
-        let mut newest_by_origin = BTreeMap::new();
         if id.is_none() && self.is_backup {
-            for point in self.read_valid().await? {
-                let line = format!("\n  {} (origin {:08x}, cluster {})", point.id, point.origin, point.cluster_id);
-                newest_by_origin.insert(point.origin, line);
-            }
+            self.check_single_origin().await?;
+        }
+        self.read(id).await
+    }
+
+    /// Fails if the points are of several origins. The error names the newest point of each.
+    async fn check_single_origin(&self) -> Result<(), StoreError> {
+        let mut newest_by_origin = BTreeMap::new();
+        // The points come oldest first, so a newer one replaces an older one.
+        for point in self.read_valid().await? {
+            let line = format!("\n  {} (origin {:08x}, cluster {})", point.id, point.origin, point.cluster_id);
+            newest_by_origin.insert(point.origin, line);
         }
 
         if newest_by_origin.len() > 1 {
@@ -265,15 +279,15 @@ impl PointStore {
                 String::from_iter(newest_by_origin.into_values())
             )));
         }
-        self.read(id).await
+        Ok(())
     }
 
     /// Returns the result of reading each point, oldest first. Fails as a whole only if the listing fails.
     async fn read_each(&self) -> Result<Vec<Result<RestorePoint, StoreError>>, StoreError> {
-        let reads = stream::iter(self.ids().await?).map(|id| async move { self.get(&id).await.transpose() });
-        let points: Vec<_> = reads.buffered(PARALLEL_READS).collect().await;
-        // A point that was deleted since the listing is left out.
-        Ok(points.into_iter().flatten().collect())
+        let reads = stream::iter(self.ids().await?).map(|id| async move { self.get(&id).await });
+        let results: Vec<_> = reads.buffered(PARALLEL_READS).collect().await;
+        // A point that was deleted since the listing is `Ok(None)`, and is left out.
+        Ok(results.into_iter().filter_map(Result::transpose).collect())
     }
 
     /// Reads all points, oldest first.
@@ -291,8 +305,8 @@ impl PointStore {
         RestorePointStatus { expires_ms: (!self.is_backup).then_some(point.expires_ms), ..point.status() }
     }
 
-    /// The status of all points, oldest first. In a cluster, it names the shards that have lost the point's checkpoint
-    /// together with their manifests.
+    /// The status of all points, oldest first. In a cluster, a status lists a shard as missing if the shard's current
+    /// manifest no longer has the point's checkpoint.
     pub async fn statuses(&self) -> Result<Vec<RestorePointStatus>, StoreError> {
         self.statuses_of(&self.read_all().await?).await
     }
@@ -393,7 +407,8 @@ async fn delete_all(bucket: &Bucket, paths: impl Iterator<Item = Path> + Send + 
     Ok(())
 }
 
-/// Converts an error of the bucket. Errors that may be temporary become `Unknown`, which is the only kind that is retried.
+/// Converts an error of the bucket. Errors that may be temporary become `Unknown`, which is the only kind that is
+/// retried.
 fn failed(action: &str, path: &Path, error: &Error) -> StoreError {
     let text = format!("{action} {path} failed: {}", store_error_reason(error));
     match error {

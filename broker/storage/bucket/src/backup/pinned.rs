@@ -1,8 +1,9 @@
-//! The objects that a restore point *pins*, or keeps from deletion, in a shard: the point's manifest, the files that it names,
-//! and the data objects that have a *row* (a key of SlateDB that describes the object) in those files.
+//! The objects that a restore point *pins*, or keeps from deletion, in a shard: the point's manifest, the files that it
+//! names, and the data objects that have a *row* (a key of SlateDB that describes the object) in those files.
 //!
-//! SlateDB's checkpoint protects the manifest and the files. Data objects are deleted by the sweep once they are *dead*, that is,
-//! no longer used by the running shard. So the sweep asks [`PinnedObjects`] first which of them no restore point needs.
+//! SlateDB's checkpoint protects the manifest and the files. Data objects are deleted by the sweep once they are
+//! *dead*, that is, no longer used by the running shard. So the sweep asks [`PinnedObjects`] first which of them no
+//! restore point needs.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,19 +31,21 @@ pub(crate) struct PointCheckpoint {
     /// The id of the restore point.
     pub(super) point: String,
     pub(super) created_ms: i64,
+    /// The id of the manifest that the checkpoint refers to.
     manifest: u64,
     /// The last data object before the checkpoint. Those with later ids were written after it.
     last_object: ObjectId,
 }
 
 impl PointCheckpoint {
+    /// The checkpoint's name in SlateDB, which [`Self::all`] parses again.
     pub(super) fn name(point: &str, last_object: ObjectId) -> String {
         format!("{NAME_PREFIX}{point} {}", last_object.to_bits())
     }
 
     /// The checkpoints of restore points in a manifest, oldest first. Those of SlateDB's compactor are left out.
     pub(super) fn all(manifest: &VersionedManifest) -> Vec<Self> {
-        let named = manifest.checkpoints().iter().filter_map(|checkpoint| {
+        let point_checkpoints = manifest.checkpoints().iter().filter_map(|checkpoint| {
             let (point, last_object) = checkpoint.name.as_deref()?.strip_prefix(NAME_PREFIX)?.split_once(' ')?;
             Some(Self {
                 id: checkpoint.id,
@@ -52,7 +55,7 @@ impl PointCheckpoint {
                 last_object: ObjectId::from_bits(last_object.parse().ok()?),
             })
         });
-        let mut all: Vec<_> = named.collect();
+        let mut all: Vec<_> = point_checkpoints.collect();
         all.sort_by_key(|checkpoint| checkpoint.manifest);
         all
     }
@@ -92,6 +95,7 @@ impl<'a> ObjectRows<'a> {
     }
 }
 
+/// The error for a damaged object of a restore point.
 fn damage(path: &Path) -> StoreError {
     corrupt(format_args!(
         "{path} is missing or corrupt; restore an earlier version of it, or use another restore point"
@@ -101,10 +105,10 @@ fn damage(path: &Path) -> StoreError {
 /// The data objects in a range that have a row. All of `names` have to be under one prefix.
 async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Result<BTreeSet<ObjectName>, StoreError> {
     let prefix = names.start().prefix;
-    let mut found = BTreeSet::new();
+    let mut names_with_row = BTreeSet::new();
     let mut rows = ObjectRows::new(shard, names);
     while let Some((name, _)) = rows.next().await? {
-        found.insert(name);
+        names_with_row.insert(name);
     }
 
     // The cursor skips damaged blocks, which may have had more rows.
@@ -112,7 +116,7 @@ async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Res
     if let Some((path, _)) = damaged_objects.iter().find(|(_, damage)| damage.prefix == Some(prefix)) {
         return Err(damage(path));
     }
-    Ok(found)
+    Ok(names_with_row)
 }
 
 /// The dead data objects that restore points still need.
@@ -129,7 +133,7 @@ struct Search {
 }
 
 impl PinnedObjects {
-    /// Returns the objects among the sorted `dead` ones that no restore point needs.
+    /// Returns the objects of `dead` that no restore point needs, and remembers the others. `dead` must be sorted.
     pub(crate) async fn unpinned(
         &mut self,
         shard: &ShardContext,
@@ -138,8 +142,8 @@ impl PinnedObjects {
         if dead.is_empty() || !shard.registry.read().formats.contains(&Feature::Backups) {
             return Ok(dead);
         }
-        // A pending checkpoint may have rows of these objects, so all have to stay. A checkpoint that begins after this check cannot
-        // have them, because the objects are already dead.
+        // A pending checkpoint may have rows of these objects, so all have to stay. A checkpoint that begins after this
+        // check cannot have them, because the objects are already dead.
         if shard.registry.read().pending_checkpoints > 0 {
             return Ok(Vec::new());
         }
@@ -159,8 +163,9 @@ impl PinnedObjects {
         Ok(dead)
     }
 
-    /// Finds the newest point that has each object's row, and adds it to `pinned_by`. A row is in all points between the object's
-    /// upload and the row's removal, which allows a binary search. `snapshots` caches the points that were read, by manifest id.
+    /// Finds the newest point that has each object's row, and adds it to `pinned_by`. A row is in all points between
+    /// the object's upload and the row's removal, which allows a binary search. `snapshots` caches the points that were
+    /// read, by manifest id.
     async fn find_points(
         &mut self,
         shard: &ShardContext,
@@ -174,22 +179,20 @@ impl PinnedObjects {
                 continue;
             }
 
-            // The first step examines the newest point instead of the middle one, because most objects have died after it.
+            // The first step examines the newest point instead of the middle one, because most objects have died after
+            // it.
             let is_first_step = candidates.len() == points.len();
             let pivot = if is_first_step { candidates.end - 1 } else { candidates.start + candidates.len() / 2 };
             let PointCheckpoint { manifest, last_object, .. } = points[pivot];
 
             // The pivot is read only if one of the objects was uploaded before it.
-            let mut pivot_objects = BTreeSet::new();
-            if let Some(last) = names.iter().rfind(|name| name.id <= last_object) {
-                let snapshot = match snapshots.entry(manifest) {
-                    Entry::Occupied(entry) => entry.into_mut(),
-                    Entry::Vacant(entry) => {
-                        entry.insert(Snapshot::of_manifest(&shard.moves.bucket, shard.moves.number, manifest).await?)
-                    }
-                };
-                pivot_objects = object_rows(snapshot, names[0]..=*last).await?;
-            }
+            let pivot_objects = match names.iter().rfind(|name| name.id <= last_object) {
+                Some(&last_before_pivot) => {
+                    let snapshot = cached_snapshot(shard, manifest, snapshots).await?;
+                    object_rows(snapshot, names[0]..=last_before_pivot).await?
+                }
+                None => BTreeSet::new(),
+            };
 
             let mut before_pivot = Search { names: Vec::new(), candidates: candidates.start..pivot };
             let mut after_pivot = Search { names: Vec::new(), candidates: pivot + 1..candidates.end };
@@ -210,5 +213,20 @@ impl PinnedObjects {
             searches.push(after_pivot);
         }
         Ok(())
+    }
+}
+
+/// Returns the shard's snapshot at this manifest id. Reads it and adds it to `cache` if it is not there yet.
+async fn cached_snapshot<'a>(
+    shard: &ShardContext,
+    manifest: u64,
+    cache: &'a mut BTreeMap<u64, Snapshot>,
+) -> Result<&'a Snapshot, StoreError> {
+    match cache.entry(manifest) {
+        Entry::Occupied(entry) => Ok(entry.into_mut()),
+        Entry::Vacant(entry) => {
+            let snapshot = Snapshot::of_manifest(&shard.moves.bucket, shard.moves.number, manifest).await?;
+            Ok(entry.insert(snapshot))
+        }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A restore point needs *files*, which are SlateDB's SSTs, and the *data objects* that rows in those files point to.
 //!
-//! Invariant: a file or data object in the target is *trusted* to be intact only if a restore point that was verified there
-//! needs it. Others are read before they are used, so it does not matter what a killed command has left behind.
+//! Invariant: a file or data object in the target is *trusted* to be intact only if a restore point that was verified
+//! there needs it. Other objects are verified before they are used, so the leftovers of a killed command do no harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::objects::layout::ObjectName;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
-    /// Reads the source's object.
+    /// Reads the source's object to verify its checksums, and copies nothing.
     Verify,
     /// Copies an object that the target lacks.
     Copy,
@@ -34,6 +34,7 @@ pub(super) struct ShardPlan {
     pub(super) source: Arc<Snapshot>,
     pub(super) target: Bucket,
     pub(super) files: Vec<(StoredFile, Action)>,
+    /// The data objects, grouped by the action that they need.
     pub(super) objects: BTreeMap<Action, ObjectSizes>,
     /// The total size of `files` and `objects`.
     pub(super) bytes: u64,
@@ -68,10 +69,11 @@ impl ShardPlan {
         }
     }
 
-    /// Plans a copy. `verified` is the target's shard at a verified restore point, or an empty snapshot if there is none.
+    /// Plans a copy. `verified` is the target's shard at a verified restore point, or an empty snapshot if there is
+    /// none.
     ///
-    /// This also changes `listings.target`: it adds the files that the target is going to get, and removes the data objects
-    /// that the restore point needs, so that only the unneeded ones remain listed.
+    /// This also changes `listings.target`: it adds the files that the target is going to get, and removes the data
+    /// objects that the restore point needs, so that only the unneeded ones remain listed.
     pub(super) async fn copy(
         source: Snapshot,
         verified: &Snapshot,

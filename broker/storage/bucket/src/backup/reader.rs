@@ -1,8 +1,11 @@
 //! Reads the batches of single partitions from a restore point's objects, without opening a shard. It writes nothing.
 //!
-//! [`PointReader`] loads the *headers* of all shards: the *rows* (keys of SlateDB with their values) that describe partitions,
-//! their segments and their state. A [`PartitionReader`] then reads one segment after the other. Each batch has a row too, whose
-//! value is either the batch or a pointer into a data object.
+//! [`PointReader`] loads the *headers* of all shards: the *rows* (keys of SlateDB with their values) that describe
+//! partitions, their segments and their state. A [`PartitionReader`] then reads one segment after the other. Each batch
+//! has a row too, whose value is either the batch or a pointer into a data object.
+//!
+//! A partition can move between shards, and leave batches behind. A *home* is a shard together with the number under
+//! which the partition is stored there.
 //!
 //! Invariant: a reader never skips a batch. It fails at the first offset that may have been lost to damage.
 
@@ -12,6 +15,7 @@ use std::slice;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use lockgate_bucket::Bucket;
 use lockgate_log::store::{Offset, PartitionId, StateEntry, StoreError};
 
 use super::transfer::read_range;
@@ -46,14 +50,14 @@ struct LocatedPartition {
 
 struct PointShard {
     snapshot: Snapshot,
-    /// The rows with the state of its partitions, among others.
+    /// The headers that describe neither a partition nor a segment. They include the state of the partitions.
     state: BTreeMap<Bytes, Bytes>,
 }
 
 /// A partition at a point.
 pub struct PointPartition {
     pub log_start: Offset,
-    /// The state at the log end, because appends store it with their batches.
+    /// The partition's state entries. They match the log end, because an append stores them with its batches.
     pub state: Vec<StateEntry>,
     /// Where the batches are, unless a segment names another home.
     home: SegmentHome,
@@ -75,15 +79,8 @@ impl PointReader {
     pub fn open<'a>(from: &'a PointStore, point: &'a RestorePoint) -> BoxFuture<'a, Result<Self, StoreError>> {
         Box::pin(async move {
             let data = &from.data(point);
-            let reads = stream::iter(point.manifests.clone()).map(|(number, manifest)| {
-                retry(move || async move {
-                    let files = list(&*data.store, &shard_path(data, number).join("compacted")).await?;
-                    let snapshot = Snapshot::of_listing(data, number, manifest, files).await?;
-                    from.check_manifest(point, &snapshot)?;
-                    let headers = Headers::read(&snapshot).await?;
-                    Ok((snapshot, headers))
-                })
-            });
+            let reads = stream::iter(point.manifests.clone())
+                .map(|(number, manifest)| retry(move || read_shard(from, point, data, number, manifest)));
             let mut reads = reads.buffered(PARALLEL_SHARDS);
 
             let mut reader = Self { shards: BTreeMap::new(), rows: BTreeMap::new() };
@@ -100,6 +97,7 @@ impl PointReader {
             // `made_by` is the number of the move that created the row, so the newest row has the highest one.
             let is_newest =
                 self.rows.get(&row.id).is_none_or(|other| other.partition.row.moves.made_by <= row.moves.made_by);
+            // A partition that is set aside keeps its data, but its id no longer refers to that data.
             if !row.aside && is_newest {
                 let home = SegmentHome { shard: snapshot.number, number };
                 self.rows.insert(row.id, LocatedPartition { home, partition });
@@ -109,6 +107,7 @@ impl PointReader {
     }
 
     fn check_headers_intact(&self, shard: u32) -> Result<(), StoreError> {
+        // Looking up a shard checks its headers.
         self.shard(shard)?;
         Ok(())
     }
@@ -120,17 +119,18 @@ impl PointReader {
         Ok(shard)
     }
 
-    /// Finds a partition that the catalog has in `shard`. It is empty if that shard had not created it yet.
+    /// Finds a partition that the catalog assigns to `shard`. It is empty if that shard had not created it yet.
     pub fn partition(&self, id: PartitionId, shard: u32) -> Result<PointPartition, StoreError> {
         // In a damaged shard, a missing row would not prove that the partition is empty.
         self.check_headers_intact(shard)?;
         let Some(LocatedPartition { home, partition: StoredPartition { row, segments } }) = self.rows.get(&id) else {
+            // Without segments, the home is never used.
             let home = SegmentHome { shard, number: 0 };
             return Ok(PointPartition { log_start: 0, state: Vec::new(), home, segments: Vec::new() });
         };
 
-        // A seal means that the partition is moving to another shard. Once that shard has imported the partition, it has a newer row
-        // and may have more batches. So the sealed row may be used only if no such row was lost.
+        // A seal means that the partition is moving to another shard. Once that shard has imported the partition, it
+        // has a newer row and may have more batches. So the sealed row may be used only if no such row was lost.
         if let Some(seal) = row.moves.seal {
             self.check_headers_intact(seal.target)?;
             if seal.is_imported {
@@ -155,6 +155,21 @@ impl PointReader {
     }
 }
 
+/// Reads the snapshot and the headers of shard `number` at a point. `data` is the folder with the point's shards.
+async fn read_shard(
+    from: &PointStore,
+    point: &RestorePoint,
+    data: &Bucket,
+    number: u32,
+    manifest: u64,
+) -> Result<(Snapshot, Headers), StoreError> {
+    let files = list(&*data.store, &shard_path(data, number).join("compacted")).await?;
+    let snapshot = Snapshot::of_listing(data, number, manifest, files).await?;
+    from.check_manifest(point, &snapshot)?;
+    let headers = Headers::read(&snapshot).await?;
+    Ok((snapshot, headers))
+}
+
 /// Fails with the name of a damaged object that may have had rows of this prefix.
 fn check_prefix(shard: &Snapshot, prefix: SegmentPrefix) -> Result<(), StoreError> {
     match shard.damaged.lock().iter().find(|(_, damage)| damage.prefix == Some(prefix)) {
@@ -166,31 +181,37 @@ fn check_prefix(shard: &Snapshot, prefix: SegmentPrefix) -> Result<(), StoreErro
 pub struct PartitionReader<'a> {
     point: &'a PointReader,
     partition: &'a PointPartition,
+    /// The segments after the current one.
     segments: slice::Iter<'a, BucketSegment>,
     current: Option<SegmentReader<'a>>,
 }
 
-impl PartitionReader<'_> {
-    /// Returns the next batches, whose checksums are verified, or `None` at the log end. The first batch may begin below the log start.
+impl<'a> PartitionReader<'a> {
+    /// Returns the next batches, whose checksums are verified, or `None` at the log end. The first batch may begin
+    /// below the log start.
     pub fn next_batches(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>> {
         Box::pin(async move {
             loop {
                 if let Some(current) = &mut self.current {
-                    let batches = current.next_batches().await?;
-                    if !batches.is_empty() {
+                    if let Some(batches) = current.next_batches().await? {
                         return Ok(Some(batches));
                     }
                     current.check_complete(self.partition.log_start)?;
                 }
 
                 let Some(&segment) = self.segments.next() else { return Ok(None) };
-                let SegmentHome { shard: shard_number, number } = segment.row.home.unwrap_or(self.partition.home);
-                let shard = &self.point.shard(shard_number)?.snapshot;
-                let next = segment.start.max(self.partition.log_start);
-                let cursor = Cursor::new(shard, segment.row.prefix, keys::batch(segment.row.prefix, number, next));
-                self.current = Some(SegmentReader { shard, number, segment, cursor, next, bytes: 0 });
+                self.current = Some(self.open_segment(segment)?);
             }
         })
+    }
+
+    fn open_segment(&self, segment: BucketSegment) -> Result<SegmentReader<'a>, StoreError> {
+        let SegmentHome { shard: shard_number, number } = segment.row.home.unwrap_or(self.partition.home);
+        let shard = &self.point.shard(shard_number)?.snapshot;
+        let start_offset = segment.start.max(self.partition.log_start);
+        let start_key = keys::batch(segment.row.prefix, number, start_offset);
+        let cursor = Cursor::new(shard, segment.row.prefix, start_key);
+        Ok(SegmentReader { shard, number, segment, cursor, next: start_offset, bytes: 0 })
     }
 }
 
@@ -210,6 +231,7 @@ struct BatchRow {
     /// The batch's last offset.
     last: Offset,
     value: Bytes,
+    /// The decoded `value` if it is a pointer. `None` if `value` is the batch itself.
     pointer: Option<BatchPointer>,
 }
 
@@ -224,8 +246,8 @@ impl BatchRow {
 }
 
 impl SegmentReader<'_> {
-    /// Returns the next batches, or an empty list at the end of the segment.
-    async fn next_batches(&mut self) -> Result<Vec<Bytes>, StoreError> {
+    /// Returns the next batches, or `None` at the end of the segment.
+    async fn next_batches(&mut self) -> Result<Option<Vec<Bytes>>, StoreError> {
         let prefix = self.segment.row.prefix;
         let keys = keys::batch_range(prefix, self.number, self.next..self.segment.row.end);
         let limit = self.bytes + CHUNK_BYTES;
@@ -236,6 +258,9 @@ impl SegmentReader<'_> {
             let Some(ShardKey::Batch(_, _, last)) = ShardKey::parse(&key) else { continue };
             self.bytes += batch_len(&value);
             rows.push(BatchRow { last, pointer: BatchPointer::decode(&value), value });
+        }
+        if rows.is_empty() {
+            return Ok(None);
         }
 
         let mut reads = Vec::new();
@@ -248,13 +273,13 @@ impl SegmentReader<'_> {
             self.check_next_batch(row, batch)?;
             self.next = row.last + 1;
         }
-        Ok(batches)
+        Ok(Some(batches))
     }
 
     /// Fails if the batch is corrupt, or if damage may have changed which batch comes next.
     fn check_next_batch(&self, row: &BatchRow, batch: &[u8]) -> Result<(), StoreError> {
         let prefix = self.segment.row.prefix;
-        let Some(first) = first_offset(batch, row.last) else {
+        let Some(base_offset) = first_offset(batch, row.last) else {
             let place = match row.pointer {
                 Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),
                 None => self.shard.folder("compacted"),
@@ -262,9 +287,9 @@ impl SegmentReader<'_> {
             return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last)));
         };
 
-        // Files are shared with other topics, so a damaged file concerns this partition only if offsets are missing. For a
-        // compacted topic it always does, because lost tombstones can bring removed batches back.
-        let follows_hole = first > self.next;
+        // Files are shared with other topics, so a damaged file concerns this partition only if offsets are missing.
+        // For a compacted topic it always does, because lost tombstones can bring removed batches back.
+        let follows_hole = base_offset > self.next;
         if follows_hole || prefix.class == RetentionClass::COMPACTED {
             check_prefix(self.shard, prefix)?;
         }
@@ -287,11 +312,14 @@ impl SegmentReader<'_> {
     }
 }
 
-/// Returns a batch for each row of `run`. A run is either one row whose value is the batch, or pointers to adjacent batches.
+/// Returns a batch for each row of `run`. A run is either one row whose value is the batch, or pointers to adjacent
+/// batches.
 async fn read_run(shard: &Snapshot, prefix: SegmentPrefix, run: &[BatchRow]) -> Result<Vec<Bytes>, StoreError> {
-    let Some(first) = run[0].pointer else { return Ok(vec![run[0].value.clone()]) };
-    let path = ObjectName { prefix, id: first.object }.path(&shard.folder("records"));
-    let start = first.range().start;
+    let first_row = &run[0];
+    let Some(first_pointer) = first_row.pointer else { return Ok(vec![first_row.value.clone()]) };
+
+    let path = ObjectName { prefix, id: first_pointer.object }.path(&shard.folder("records"));
+    let start = first_pointer.range().start;
     let len: u64 = run.iter().map(|row| batch_len(&row.value)).sum();
 
     let mut bytes = read_range(&shard.bucket, &path, start..start + len).await?;

@@ -1,8 +1,10 @@
 //! Builds the objects of a new cluster from a restore point.
 //!
-//! 1. [`Restore::open`] plans the copy of each shard. It copies shard 0, which has the catalog, to a bucket in memory and opens it.
+//! 1. [`Restore::open`] plans the copy of each shard. It copies shard 0, which has the catalog, to a bucket in memory
+//!    and opens it.
 //! 2. The caller changes the catalog there, through [`Restore::store`].
-//! 3. [`Restore::write`] copies the other shards to the target, then the CA and the credentials, and last the changed shard 0.
+//! 3. [`Restore::write`] copies the other shards to the target, then the CA and the credentials, and last the changed
+//!    shard 0.
 //!
 //! A damaged point becomes a cluster with the same damage, which the caller repairs before it lets brokers start.
 
@@ -38,6 +40,11 @@ use crate::validation::with_checksum;
 use crate::writer::WriteOp;
 use crate::{BucketSettings, BucketStore, Shard, ShardEnvironment, ShardReport, check, corrupt, repair};
 
+/// The shard that has the catalog.
+const CATALOG_SHARD: u32 = 0;
+/// The epoch step that leaves the writer epoch as it is.
+const NO_EPOCH_STEP: u64 = 0;
+/// The cache size of the catalog's shard while it is open in memory.
 const CACHE_BYTES: u64 = 16 << 20;
 /// The memory for copies of the catalog's files (MiB).
 const CATALOG_TRANSFER_MIB: usize = 32;
@@ -47,8 +54,9 @@ pub struct Restore {
     point: RestorePoint,
     /// The plans of all shards. The first is that of the catalog, whose target is in memory.
     plans: Vec<ShardPlan>,
+    /// The catalog's shard, open in memory.
     catalog: Arc<Shard>,
-    /// What the repair of the catalog has found, if it needed one. Its paths have no prefix.
+    /// The damage that was repaired in the catalog, if any. Its paths are relative to the cluster's URL.
     pub catalog_damage: Option<ShardReport>,
     /// A store with the catalog's partition.
     pub store: Arc<BucketStore>,
@@ -70,44 +78,40 @@ impl Restore {
         let point = target.point.clone();
         let source = &from.data(&point);
         let memory = &memory_bucket();
-        let planned = stream::iter(point.manifests.clone())
+        let plans: Vec<_> = stream::iter(point.manifests.clone())
             .map(|(number, manifest)| {
-                let bucket = if number == 0 { memory } else { target.bucket };
+                let bucket = if number == CATALOG_SHARD { memory } else { target.bucket };
                 plan(source, bucket, number, manifest)
             })
-            .buffered(PARALLEL_SHARDS);
-        let plans: Vec<_> = planned.try_collect().await?;
+            .buffered(PARALLEL_SHARDS)
+            .try_collect()
+            .await?;
         for plan in &plans {
             from.check_manifest(&point, &plan.source)?;
         }
 
-        let Some(catalog_plan) = plans.first().filter(|plan| plan.source.number == 0 && !plan.files.is_empty()) else {
+        let Some(catalog_plan) =
+            plans.first().filter(|plan| plan.source.number == CATALOG_SHARD && !plan.files.is_empty())
+        else {
             return Err(corrupt("the restore point has lost its catalog, shard 0; use another one"));
         };
         // Epochs are raised only later, when the catalog is written to the target.
-        let epoch_step = 0;
-        let time_ms = write_catalog(catalog_plan, epoch_step).await?;
+        let time_ms = write_catalog(catalog_plan, NO_EPOCH_STEP).await?;
 
-        let mut catalog_damage = None;
-        if !catalog_plan.source.damaged.lock().is_empty() {
-            let checksums = true;
-            for report in check(memory, checksums).await? {
-                catalog_damage = repair(memory, &report, checksums).await?.map(|repaired| repaired.report);
-            }
-        }
+        let is_catalog_intact = catalog_plan.source.damaged.lock().is_empty();
+        let catalog_damage = if is_catalog_intact { None } else { repair_catalog(memory).await? };
 
         let clock = Arc::new(FixedClock(time_ms));
         let environment =
             ShardEnvironment::new(BucketSettings::default(), ClusterClock::new(clock.clone()), CACHE_BYTES);
-        let expected_epoch = None;
-        let catalog = Shard::open(memory, 0, expected_epoch, environment).await?;
-        let always_shard_0 = |_partition| Some(0);
-        let store = BucketStore::new(Arc::new(always_shard_0));
+        let catalog = Shard::open(memory, CATALOG_SHARD, None, environment).await?;
+        let store = BucketStore::new(Arc::new(|_partition| Some(CATALOG_SHARD)));
         store.insert(catalog.clone());
         Ok(Self { from: from.clone(), point, plans, catalog, catalog_damage, store, clock })
     }
 
-    /// Loads the store's checksums that the backup has recorded. Returns the size of the objects that still have to be read.
+    /// Loads the checksums that the backup has recorded. A server-side copy with such a checksum need not be read back.
+    /// Returns the total size of the other objects, which still have to be read.
     pub async fn load_checksums(&mut self, transfers: &Transfers) -> Result<u64, StoreError> {
         let mut bytes: u64 = self.plans.iter().map(|plan| plan.bytes).sum();
         if self.from.is_backup && self.point.is_verified && transfers.has_copier() {
@@ -127,6 +131,7 @@ impl Restore {
             // A partition that has moved is stored in several shards, so the maximum over all of them counts.
             for partition in retry(|| Headers::read(&plan.source)).await?.partitions.values() {
                 let end = ends.entry(partition.row.id).or_default();
+                // A partition that is set aside keeps its data, but its id no longer refers to that data.
                 if partition.row.aside {
                     continue;
                 }
@@ -146,7 +151,7 @@ impl Restore {
         self.from.status_after(&self.point, &self.plans).await
     }
 
-    /// The prefixes in which damage was found so far.
+    /// The key prefixes in which damage was found so far.
     pub fn damaged_scope(&self) -> Scope {
         let mut prefixes = Vec::new();
         for plan in &self.plans {
@@ -182,7 +187,7 @@ impl Restore {
 
         // The catalog comes last, because brokers of release 0.3 wait only for its manifest.
         let memory = &self.plans[0].target;
-        let catalog_plan = plan(memory, bucket, 0, catalog_manifest).await?;
+        let catalog_plan = plan(memory, bucket, CATALOG_SHARD, catalog_manifest).await?;
         write_catalog(&catalog_plan, epoch_step).await?;
         Ok(())
     }
@@ -208,17 +213,29 @@ impl Drop for Restore {
     }
 }
 
+/// Checks the catalog's shard in `memory`, checksums included, and repairs it. Returns the damage that was repaired.
+async fn repair_catalog(memory: &Bucket) -> Result<Option<ShardReport>, StoreError> {
+    const VERIFY_CHECKSUMS: bool = true;
+
+    let mut damage = None;
+    // The bucket has only this shard, so there is at most one report.
+    for report in check(memory, VERIFY_CHECKSUMS).await? {
+        damage = repair(memory, &report, VERIFY_CHECKSUMS).await?.map(|repaired| repaired.report);
+    }
+    Ok(damage)
+}
+
+/// Plans the copy of shard `number` at this manifest id. Objects that the target already has are verified.
 async fn plan(source: &Bucket, target: &Bucket, number: u32, manifest: u64) -> Result<ShardPlan, StoreError> {
     let mut listings = Listings::read(source, target, number).await?;
     let shard = listings.source.snapshot(source, number, manifest).await?;
     ShardPlan::copy(shard, &Snapshot::empty(target, number), &mut listings).await
 }
 
-/// Copies shard 0 to or from memory, and writes its manifest. Returns the time that [`write_manifest`] returns.
+/// Copies shard 0 to or from memory, and writes its manifest. Returns a time after all of the shard's writes (ms).
 async fn write_catalog(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreError> {
-    // One side is in memory, so a server-side copy is impossible.
-    let copier = None;
-    let transfers = Transfers::new(CATALOG_TRANSFER_MIB, copier, watch::Sender::default());
+    // There is no copier: one side is in memory, so a server-side copy is impossible.
+    let transfers = Transfers::new(CATALOG_TRANSFER_MIB, None, watch::Sender::default());
     transfers.run(slice::from_ref(plan), CorruptObjects::Copy).await?;
     write_manifest(plan, epoch_step).await
 }
@@ -234,7 +251,8 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreE
         Some(manifest) => Manifest::of(manifest),
         None => Manifest { last_write: Headers::read(shard).await?.last_write, ..Manifest::default() },
     };
-    // Like a new database, the shard has no write-ahead log and has had no compactor. The files have all writes of a checkpoint.
+    // Like a new database, the shard has no write-ahead log and has had no compactor. It needs no log, because a
+    // checkpoint flushes all writes to files.
     let mut manifest = Manifest {
         writer_epoch: source_manifest.writer_epoch + epoch_step,
         last_write: source_manifest.last_write + 1,
@@ -243,10 +261,10 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<i64, StoreE
     };
 
     let new_shard = Snapshot::empty(&plan.target, shard.number);
-    // One more file has the keys that differ from the original shard's.
+    // The keys that differ from the original shard's are written to an additional file.
     let mut files = FileWriter::new(&new_shard, manifest.writer_epoch, manifest.last_write, time_ms);
-    // The list of journal members is deleted, because they are brokers of the original cluster. If the new cluster asked them for
-    // the journal, they would refuse the original owner from then on.
+    // The list of journal members is deleted, because they are brokers of the original cluster. If the new cluster
+    // asked them for the journal, they would refuse the original owner from then on.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Feature::Backups), FORMAT_ROW)).await?;
     let new_files = files.finish().await?;

@@ -1,7 +1,8 @@
 //! The checksums that a backup's store reported for its objects when they were verified. A copy for which the store
 //! reports the same checksum does not have to be read.
 //!
-//! Each run of `backup copy` adds a *list* to a shard's `checksums/`: an object with the [`Fingerprint`]s that it has verified.
+//! Each run of `backup copy` adds a *list* to a shard's `checksums/`: an object with the [`Fingerprint`]s that it has
+//! verified.
 //!
 //! Invariant: these lists are only a shortcut. An entry that is lost or corrupt matches no object, which is then read.
 
@@ -23,7 +24,8 @@ use crate::objects::layout::ObjectName;
 use crate::shard::shard_path;
 
 const FOLDER: &str = "checksums";
-/// A shard's lists are merged when there are more than this. That needs a listing, so not every copy does it.
+/// A shard's lists are merged when there are more than this. A merge has to list all of the shard's objects, so it is
+/// not done after every copy.
 const MAX_LISTS: usize = 32;
 /// The most entries of a list, so that it has at most 8 MiB, like the other requests of a copy.
 const MAX_ENTRIES: usize = 1 << 19;
@@ -34,8 +36,8 @@ const MD5_HEX_DIGITS: usize = 32;
 pub(super) struct Fingerprint(u128);
 
 impl Fingerprint {
-    /// Returns `None` unless the ETag has the form of an MD5, as on S3 and Google Cloud. An ETag that only looks like an MD5 does
-    /// no harm: it differs between an object and its copy, so the copy is read.
+    /// Returns `None` unless the ETag has the form of an MD5, as on S3 and Google Cloud. An ETag that only looks like
+    /// an MD5 does no harm: it differs between an object and its copy, so the copy is read.
     pub(super) fn of(object: &ObjectMeta) -> Option<Self> {
         let digits = object.e_tag.as_deref()?.trim_matches('"');
         if digits.len() != MD5_HEX_DIGITS {
@@ -43,8 +45,9 @@ impl Fingerprint {
         }
 
         let checksum = u128::from_str_radix(digits, 16).ok()?;
-        let name = format!("{} {}", object.location.filename()?, object.size);
-        Some(Self(checksum ^ u128::from(crc32c::crc32c(name.as_bytes()))))
+        let name_and_size = format!("{} {}", object.location.filename()?, object.size);
+        let name_hash = crc32c::crc32c(name_and_size.as_bytes());
+        Some(Self(checksum ^ u128::from(name_hash)))
     }
 }
 
@@ -58,14 +61,15 @@ pub(super) struct StoreChecksums {
 }
 
 impl StoreChecksums {
-    /// Reads the checksums for a restore. Also returns the size of the planned objects that have one.
+    /// Reads the recorded fingerprints of the objects in a restore's plan. Also returns the total size of the objects
+    /// that have such a fingerprint.
     pub(super) async fn load(plan: &ShardPlan) -> Result<(Self, u64), StoreError> {
         let shard = &plan.source;
         let records = shard.folder("records");
         let files = BTreeMap::from_iter(plan.files.iter().map(|(file, _)| (&file.meta.location, file.meta.size)));
 
         let mut recorded = Vec::new();
-        let mut bytes = 0;
+        let mut covered_bytes = 0;
         let lists = list_names(&shard.bucket, shard.number).await?;
         visit_unchanged(&shard.bucket, shard.number, lists, &mut |object, fingerprint| {
             let planned_size = match ObjectName::parse(&records, &object.location) {
@@ -74,13 +78,13 @@ impl StoreChecksums {
             };
             if planned_size == Some(object.size) {
                 recorded.push(fingerprint);
-                bytes += object.size;
+                covered_bytes += object.size;
             }
         })
         .await?;
 
         recorded.sort_unstable();
-        Ok((Self { recorded, ..Self::default() }, bytes))
+        Ok((Self { recorded, ..Self::default() }, covered_bytes))
     }
 
     pub(super) fn has_recorded(&self) -> bool {
@@ -101,8 +105,8 @@ impl StoreChecksums {
     }
 }
 
-/// Replaces the shard's lists by new ones without the entries of deleted objects. Does so only if there are many lists, or if no
-/// restore point is left.
+/// Replaces the shard's lists by new ones without the entries of deleted objects. Does so only if there are many lists,
+/// or if no restore point is left.
 pub(super) async fn prune(backup: &Bucket, shard: u32, has_no_points: bool) -> Result<(), StoreError> {
     let lists = list_names(backup, shard).await?;
     let is_due = lists.len() > MAX_LISTS || has_no_points;
@@ -116,6 +120,7 @@ pub(super) async fn prune(backup: &Bucket, shard: u32, has_no_points: bool) -> R
     delete_all(backup, lists.into_iter()).await
 }
 
+/// The paths of the shard's lists.
 async fn list_names(backup: &Bucket, shard: u32) -> Result<Vec<Path>, StoreError> {
     let folder = shard_path(backup, shard).join(FOLDER);
     Ok(retry(|| list(&*backup.store, &folder)).await?.into_keys().collect())
@@ -124,10 +129,28 @@ async fn list_names(backup: &Bucket, shard: u32) -> Result<Vec<Path>, StoreError
 async fn write(backup: &Bucket, shard: u32, fingerprints: &[Fingerprint]) -> Result<(), StoreError> {
     for entries in fingerprints.chunks(MAX_ENTRIES) {
         let path = shard_path(backup, shard).join(FOLDER).join(Uuid::new_v4().to_string());
-        let bytes = Vec::from_iter(entries.iter().flat_map(|entry| entry.0.to_be_bytes()));
+        let bytes = Vec::from_iter(entries.iter().flat_map(|Fingerprint(bits)| bits.to_be_bytes()));
         retry(|| put(backup, &path, bytes.clone())).await?;
     }
     Ok(())
+}
+
+/// Reads the fingerprints in these lists, and returns them sorted.
+async fn read_lists(backup: &Bucket, lists: Vec<Path>) -> Result<Vec<Fingerprint>, StoreError> {
+    let reads = stream::iter(lists).map(|path| async move { retry(|| get(backup, &path)).await });
+    let mut reads = reads.buffer_unordered(PARALLEL_READS);
+
+    let mut fingerprints = Vec::new();
+    while let Some(content) = reads.try_next().await? {
+        // A list that was deleted meanwhile counts as empty.
+        let bytes = content.unwrap_or_default();
+        let (entries, _incomplete) = bytes.as_chunks();
+        for entry in entries {
+            fingerprints.push(Fingerprint(u128::from_be_bytes(*entry)));
+        }
+    }
+    fingerprints.sort_unstable();
+    Ok(fingerprints)
 }
 
 /// Visits the shard's objects whose fingerprints are in one of the lists.
@@ -137,20 +160,10 @@ async fn visit_unchanged(
     lists: Vec<Path>,
     visit: &mut (dyn FnMut(&ObjectMeta, Fingerprint) + Send),
 ) -> Result<(), StoreError> {
-    let reads = stream::iter(lists).map(|path| async move { retry(|| get(backup, &path)).await });
-    let mut reads = reads.buffer_unordered(PARALLEL_READS);
-    let mut recorded = Vec::new();
-    while let Some(bytes) = reads.try_next().await? {
-        let bytes = bytes.unwrap_or_default();
-        let (entries, _incomplete) = bytes.as_chunks();
-        for entry in entries {
-            recorded.push(Fingerprint(u128::from_be_bytes(*entry)));
-        }
-    }
+    let recorded = read_lists(backup, lists).await?;
     if recorded.is_empty() {
         return Ok(());
     }
-    recorded.sort_unstable();
 
     let folder = shard_path(backup, shard);
     let mut listing = backup.store.list(Some(&folder));

@@ -1,9 +1,11 @@
 //! Keeps a restore and brokers from writing at the same URL at the same time.
 //!
-//! A restore writes an object, its *marker*, and deletes it when it has finished. Brokers do not start while the marker exists.
-//! After writing the marker, the restore looks for the CA's key: if that exists, a broker has started first, and the restore gives up.
+//! A restore writes an object, its *marker*, and deletes it when it has finished. Brokers do not start while the marker
+//! exists. After writing the marker, the restore looks for the CA's key: if that exists, a broker has started first,
+//! and the restore gives up.
 //!
-//! The functions of this file are the brokers' checks. [`RestoreTarget`] is the restore's side: `check`, `begin`, and `finish`.
+//! The functions of this file are the brokers' checks. [`RestoreTarget`] is the restore's side: `check`, `begin`, and
+//! `finish`.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -28,10 +30,11 @@ const OUTCOME: &str = "private/restored.json";
 /// The folder that has objects once brokers have served the cluster.
 const CONTROLLERS: &str = "controller";
 const ADMIN_CREDENTIAL: &str = "admin/admin.json";
-/// The first write-ahead log object of shard 0, with which the first controller fenced it. Garbage collection never deletes it.
+/// The first write-ahead log object of shard 0, with which the first controller fenced it. Garbage collection never
+/// deletes it.
 const FIRST_FENCE: &str = "shards/0/wal/00000000000000000001.sst";
 
-/// How a restore has ended. A repeated command reports the same.
+/// The result of a finished restore. It is stored, so that repeating the command reports the same result.
 #[derive(Serialize, Deserialize)]
 pub struct RestoreOutcome {
     pub point: RestorePointStatus,
@@ -47,8 +50,8 @@ async fn has_folder(bucket: &Bucket, name: &str) -> Result<bool, StoreError> {
     has_objects(bucket, &bucket.path(name)).await
 }
 
-/// The content of the marker, if a restore is unfinished. The marker is ignored once brokers have served the cluster, because
-/// release 0.3 could leave it behind.
+/// The content of the marker, if a restore is unfinished. The marker is ignored once brokers have served the cluster,
+/// because release 0.3 could leave it behind.
 async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
     let Some(marker) = get(bucket, &bucket.path(MARKER)).await? else { return Ok(None) };
     if has_folder(bucket, CONTROLLERS).await? {
@@ -57,7 +60,7 @@ async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
     Ok(Some(String::from_utf8_lossy(&marker).into()))
 }
 
-/// Fails if a broker must not start at this URL.
+/// Fails if a broker must not start at this URL. `may_create` is the setting `cluster.create`.
 pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreError> {
     check_no_restore(bucket).await?;
     let url = bucket.object_url("");
@@ -86,8 +89,8 @@ pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreE
     Ok(())
 }
 
-/// Whether the CA's key or the admin's credential exists. Shards alone do not prove that a cluster exists: brokers that keep running
-/// after their bucket was emptied can write shards again, but neither of these files.
+/// Whether the CA's key or the admin's credential exists. Shards alone do not prove that a cluster exists: brokers that
+/// keep running after their bucket was emptied can write shards again, but neither of these files.
 async fn has_secrets(bucket: &Bucket) -> Result<bool, StoreError> {
     Ok(has_object(bucket, CA_KEY).await? || has_object(bucket, ADMIN_CREDENTIAL).await?)
 }
@@ -98,15 +101,16 @@ pub fn has_lost_catalog(bucket: &Bucket) -> BoxFuture<'_, Result<bool, StoreErro
 }
 
 async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
-    // The admin's credential is marked as pending until the first catalog has stored it. It is read before the shard, so that a
-    // catalog that is created between the two reads does not look lost.
+    // The admin's credential is marked as pending until the first catalog has stored it. It is read before the shard,
+    // so that a catalog that is created between the two reads does not look lost.
     if let Some(json) = get(bucket, &bucket.path(ADMIN_CREDENTIAL)).await?
         && serde_json::from_slice::<serde_json::Value>(&json).is_ok_and(|credential| credential["pending"] == true)
     {
         return Ok(false);
     }
 
-    // Mostly the manifest shows that there are records, which spares reading the write-ahead log.
+    // The catalog exists if shard 0 has records, which are all keys outside the metadata prefix. Usually the manifest
+    // already shows such keys, so that the write-ahead log need not be read.
     let is_record = |key: &[u8]| SegmentPrefix::parse(key) != Some(SegmentPrefix::META);
     if let Ok(Some(manifest)) = read_manifest(bucket, 0).await
         && manifest.segments().iter().any(|segment| is_record(segment.prefix()))
@@ -116,12 +120,14 @@ async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
 
     // A damaged shard does not count as lost: it stays offline, so no controller begins an empty catalog in it.
     let shard = match Snapshot::read(bucket, 0).await {
+        Ok(shard) => shard,
         Err(StoreError::Corrupt(_)) => return Ok(false),
-        read => read?,
+        Err(error) => return Err(error),
     };
     let has_records =
         shard.wal.keys().any(|key| is_record(key)) || shard.files.keys().any(|prefix| *prefix != SegmentPrefix::META);
-    Ok(!has_records && shard.damaged.into_inner().is_empty())
+    let is_intact = shard.damaged.into_inner().is_empty();
+    Ok(is_intact && !has_records)
 }
 
 /// Whether the objects of a cluster that has run are gone. In an intact bucket, this is one request.
@@ -133,7 +139,8 @@ pub async fn is_emptied(bucket: &Bucket) -> Result<bool, StoreError> {
     Ok(!has_cluster)
 }
 
-/// The serialized [`RestoreOutcome`], if this cluster was restored. A change in it shows another restore. Fails while a restore runs.
+/// The serialized [`RestoreOutcome`], if this cluster was restored. A change in it shows another restore. Fails while a
+/// restore runs.
 pub async fn last_restore(bucket: &Bucket) -> Result<Option<Bytes>, StoreError> {
     check_no_restore(bucket).await?;
     get(bucket, &bucket.path(OUTCOME)).await
@@ -154,7 +161,8 @@ pub async fn check_no_restore(bucket: &Bucket) -> Result<(), StoreError> {
 pub struct RestoreTarget<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) point: &'a RestorePoint,
-    /// The point's id and origin, and a random word by which a restore notices that another has taken over.
+    /// The content of this restore's marker: `<point id> <origin> <nonce>`. The nonce is random, so that a restore
+    /// notices when another one has overwritten the marker.
     marker: String,
 }
 
@@ -163,11 +171,13 @@ impl<'a> RestoreTarget<'a> {
         Self { bucket, point, marker: format!("{} {:08x} {}", point.id, point.origin, Uuid::new_v4()) }
     }
 
+    /// The error for a target that is not empty. `content` describes the objects that were found.
     pub fn not_empty(&self, content: &str) -> StoreError {
         rejected(format_args!("{} is not empty: it has {content}; restore to a new URL", self.bucket.object_url("")))
     }
 
-    /// Fails unless the point can be restored here. Returns the outcome if it is already restored, and `None` if that is still to do.
+    /// Fails unless the point can be restored here. Returns the outcome if it is already restored, and `None` if that
+    /// is still to do.
     pub async fn check(&self) -> Result<Option<RestoreOutcome>, StoreError> {
         let point = self.point.status();
         if let Some(marker) = read_marker(self.bucket).await? {
@@ -191,12 +201,15 @@ impl<'a> RestoreTarget<'a> {
 
     /// Fails unless a restore of `point` may take over from the unfinished restore that wrote `marker`.
     async fn check_can_take_over(&self, marker: &str, point: &RestorePointStatus) -> Result<(), StoreError> {
-        let (marked_id, marked_origin_and_word) = marker.split_once(' ').unwrap_or_default();
-        // An unfinished restore may be continued with the same or a later point of its cluster, since its own point may be gone
-        // by now. A later point has the same shards or more, and shares most objects.
-        let can_continue = marked_origin_and_word.starts_with(&point.origin) && marked_id <= point.id.as_str();
+        let (marked_id, marked_origin_and_nonce) = marker.split_once(' ').unwrap_or_default();
+        // An unfinished restore may be continued with the same or a later point of its cluster, since its own point may
+        // be gone by now. A later point has the same shards or more, and shares most objects.
+        let is_same_cluster = marked_origin_and_nonce.starts_with(&point.origin);
+        let is_same_or_later_point = point.id.as_str() >= marked_id;
+        let can_continue = is_same_cluster && is_same_or_later_point;
 
-        // Any point may take over if nothing was copied yet. The marker is in `shards` too, so a second object would be a copy.
+        // Any point may take over if nothing was copied yet. The marker is in `shards` too, so a second object would be
+        // a copy.
         let first_objects = self.bucket.store.list(Some(&self.bucket.path("shards"))).take(2);
         let has_only_marker = first_objects.try_collect::<Vec<_>>().await.is_ok_and(|found| found.len() == 1);
         if can_continue || has_only_marker {
@@ -217,8 +230,8 @@ impl<'a> RestoreTarget<'a> {
         Ok(())
     }
 
-    /// Writes the marker, which keeps brokers out. Then removes what an earlier attempt has written, except the copied objects,
-    /// which can be reused. Call [`Self::check`] first.
+    /// Writes the marker, which keeps brokers from starting. Then removes the objects of an earlier attempt, except the
+    /// copied ones, which can be reused. Call [`Self::check`] first.
     pub async fn begin(&self) -> Result<(), StoreError> {
         let bucket = self.bucket;
         let is_continued = read_marker(bucket).await?.is_some();

@@ -1,11 +1,12 @@
 //! Carries out [`ShardPlan`]s: copies objects, reads them back, and verifies their checksums, many at a time.
 //!
-//! An object is copied in one of two ways. The *copier* asks the store for a server-side copy. If there is none, or it does not
-//! work, the object *passes through* this process: it is downloaded and uploaded. A *fault* is damage to an object, and is
-//! returned as `Ok(Some(fault))`; `Ok(None)` means that the object is intact.
+//! An object is copied in one of two ways. The *copier* asks the store for a server-side copy. If there is none, or it
+//! does not work, the object *passes through* this process: it is downloaded and uploaded. A *fault* is damage to an
+//! object, and is returned as `Ok(Some(fault))`; `Ok(None)` means that the object is intact.
 //!
-//! [`Transfers::run`] starts a [`Job`] for each object, which is one of SlateDB's *files* or a data object. A *large* file is
-//! streamed in parts; all other objects are held in memory as a whole. A [`Fingerprint`] is the store's own checksum of an object.
+//! [`Transfers::run`] starts a [`Job`] for each object, which is one of SlateDB's *files* or a data object. A *large*
+//! file is streamed in parts; all other objects are held in memory as a whole. A [`Fingerprint`] is the store's own
+//! checksum of an object.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -37,10 +38,11 @@ use crate::{rejected, unknown};
 const PART_BYTES: u64 = 8 << 20;
 /// Parts of one file that are read at the same time.
 const PARALLEL_PARTS: usize = 4;
-/// The most objects in transfer. Each has a connection to both stores, and a process may often have only 1,024 open files.
+/// The most objects in transfer. Each has a connection to both stores, and a process may often have only 1,024 open
+/// files.
 const MAX_OBJECTS: usize = 384;
 
-/// What the transfers of one command share.
+/// The limits and the progress that all transfers of one command share.
 pub struct Transfers {
     /// Limits the bytes in transfer.
     window: Arc<Window>,
@@ -48,14 +50,14 @@ pub struct Transfers {
     /// Only a few large files are in transfer, so that an interruption loses little.
     large_files: Semaphore,
     copier: Option<StoreCopier>,
-    /// Whether server-side copies work. The first intact object decides.
+    /// Whether server-side copies work. Set by the first copy of an object that is intact in the source.
     copier_works: OnceLock<bool>,
-    /// Why the store does not copy, once that is known.
+    /// Why server-side copies do not work, once one has failed.
     copy_refusal: watch::Sender<Option<String>>,
     pub(super) progress: watch::Sender<TransferProgress>,
 }
 
-/// What happens to an object that is corrupt in the source. It is noted in the source's snapshot in any case.
+/// How an object that is corrupt in the source is treated. It is noted in the source's snapshot in any case.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CorruptObjects {
     Skip,
@@ -82,15 +84,15 @@ struct Job {
 
 /// The result of reading an object from the source or from the target.
 struct Found {
-    /// The content, which is empty for a large file.
-    bytes: Bytes,
+    /// The content. `None` if the object is missing, was streamed in parts, or was verified by its fingerprint alone.
+    bytes: Option<Bytes>,
     fault: Option<Fault>,
     fingerprint: Option<Fingerprint>,
 }
 
 impl Found {
     fn missing() -> Self {
-        Self { bytes: Bytes::new(), fault: Some(Fault::Missing), fingerprint: None }
+        Self { bytes: None, fault: Some(Fault::Missing), fingerprint: None }
     }
 }
 
@@ -101,6 +103,7 @@ impl Transfers {
         let part_mib = (PART_BYTES >> 20) as usize;
         Arc::new(Self {
             window: Window::new(window_mib),
+            // At most one object for each MiB of the window, and one large file for each part that fits into it.
             max_objects: window_mib.clamp(1, MAX_OBJECTS),
             large_files: Semaphore::new(window_mib.div_ceil(part_mib).max(1)),
             copier,
@@ -118,11 +121,12 @@ impl Transfers {
         self.copier.is_some()
     }
 
-    /// Gets the reason when it turns out that the store does not copy by itself.
+    /// Returns a receiver that gets the reason if server-side copies turn out not to work.
     pub fn copy_refusal(&self) -> watch::Receiver<Option<String>> {
         self.copy_refusal.subscribe()
     }
 
+    /// Carries out the plans. Damage is not an error: it is noted in the `source` of the plan.
     pub(super) async fn run(
         self: &Arc<Self>,
         plans: &[ShardPlan],
@@ -135,38 +139,56 @@ impl Transfers {
             });
         }
 
-        let mut running = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for plan in plans {
-            let new_job = |object, size, action| Job {
-                transfers: self.clone(),
-                source: plan.source.clone(),
-                target: plan.target.clone(),
-                checksums: plan.checksums.clone(),
-                corrupt_objects,
-                object,
-                size,
-                action,
-            };
-            for (file, action) in &plan.files {
-                let job = new_job(Object::File(Box::new(file.clone())), file.meta.size, *action);
-                self.spawn_and_wait_for_room(job, &mut running).await?;
+            self.spawn_jobs(plan, corrupt_objects, &mut tasks).await?;
+        }
+        join_until(&mut tasks, 0).await
+    }
+
+    /// Starts a job for each file of the plan, and then for each data object.
+    async fn spawn_jobs(
+        self: &Arc<Self>,
+        plan: &ShardPlan,
+        corrupt_objects: CorruptObjects,
+        tasks: &mut JoinSet<Result<(), StoreError>>,
+    ) -> Result<(), StoreError> {
+        let new_job = |object, size, action| Job {
+            transfers: self.clone(),
+            source: plan.source.clone(),
+            target: plan.target.clone(),
+            checksums: plan.checksums.clone(),
+            corrupt_objects,
+            object,
+            size,
+            action,
+        };
+
+        for (file, action) in &plan.files {
+            let job = new_job(Object::File(Box::new(file.clone())), file.meta.size, *action);
+            self.spawn_and_wait_for_room(job, tasks).await?;
+        }
+
+        for &prefix in plan.source.files.keys() {
+            if !plan.objects.values().any(|objects| objects.has_prefix(prefix)) {
+                continue;
             }
 
-            for &prefix in plan.source.files.keys() {
-                if !plan.objects.values().any(|objects| objects.has_prefix(prefix)) {
-                    continue;
-                }
-                // A job needs the object's row, which describes its content. The plan omits the rows to save memory, so they are read again.
-                let mut rows = ObjectRows::of_prefix(&plan.source, prefix);
-                while let Some((name, row)) = rows.next().await? {
-                    let planned = plan.objects.iter().find_map(|(action, objects)| Some((*action, objects.get(name)?)));
-                    let Some((action, size)) = planned else { continue };
-                    let job = new_job(Object::Data(name, row), size, action);
-                    self.spawn_and_wait_for_room(job, &mut running).await?;
+            // A job needs the object's row, which describes its content. The plan omits the rows to save memory, so
+            // they are read again.
+            let mut rows = ObjectRows::of_prefix(&plan.source, prefix);
+            while let Some((name, row)) = rows.next().await? {
+                // The plan has at most one action for an object.
+                for (&action, sizes) in &plan.objects {
+                    if let Some(size) = sizes.get(name) {
+                        let job = new_job(Object::Data(name, row), size, action);
+                        self.spawn_and_wait_for_room(job, tasks).await?;
+                        break;
+                    }
                 }
             }
         }
-        join_until(&mut running, 0).await
+        Ok(())
     }
 
     /// Starts `job`, and returns when one more job may be started.
@@ -180,12 +202,13 @@ impl Transfers {
     }
 }
 
-/// Waits until at most `left` tasks are left, or until one has failed.
-async fn join_until(tasks: &mut JoinSet<Result<(), StoreError>>, left: usize) -> Result<(), StoreError> {
-    while tasks.len() > left
-        && let Some(ended) = tasks.join_next().await
+/// Waits until at most `max_remaining` tasks are left, or until one has failed.
+async fn join_until(tasks: &mut JoinSet<Result<(), StoreError>>, max_remaining: usize) -> Result<(), StoreError> {
+    while tasks.len() > max_remaining
+        && let Some(join_result) = tasks.join_next().await
     {
-        ended.map_err(unknown)??;
+        let task_result = join_result.map_err(unknown)?;
+        task_result?;
     }
     Ok(())
 }
@@ -209,10 +232,11 @@ impl Job {
 
     async fn run(self) -> Result<(), StoreError> {
         let fault = if self.large_file().is_some() {
-            let _turn = self.transfers.large_files.acquire().await;
+            // A large file reserves its memory part by part, in `stream`.
+            let _permit = self.transfers.large_files.acquire().await;
             retry(|| self.attempt()).await?
         } else {
-            let _reserved = self.transfers.window.reserve(self.size).await;
+            let _reservation = self.transfers.window.reserve(self.size).await;
             retry(|| self.attempt()).await?
         };
 
@@ -227,7 +251,8 @@ impl Job {
         Ok(())
     }
 
-    /// Carries out the job's action once. Returns the fault of the source's object, unless the target has an intact copy.
+    /// Carries out the job's action once. Returns the fault of the source's object, unless the target has an intact
+    /// copy.
     async fn attempt(&self) -> Result<Option<Fault>, StoreError> {
         let progress = &self.transfers.progress;
         let fault = match self.action {
@@ -239,7 +264,7 @@ impl Job {
                     progress.send_modify(|progress| progress.copied.skipped += 1);
                     return Ok(None);
                 }
-                self.pass_through(&existing_copy.bytes).await?
+                self.pass_through(existing_copy.bytes.as_deref()).await?
             }
         };
 
@@ -257,22 +282,22 @@ impl Job {
 
     /// Copies an object that the target lacks: on the server side if possible, and else through this process.
     async fn copy(&self) -> Result<Option<Fault>, StoreError> {
-        let no_damaged_copy = &[];
         let copier_works = &self.transfers.copier_works;
         let has_copier_failed = copier_works.get() == Some(&false);
         let copier = match &self.transfers.copier {
             Some(copier) if !has_copier_failed => copier,
-            _ => return self.pass_through(no_damaged_copy).await,
+            _ => return self.pass_through(None).await,
         };
 
-        // The copy is verified whatever the answer: some stores answer a failed copy with 200, or take it for an empty upload.
+        // The copy is verified even after a success: some stores answer a failed copy with 200, or treat the request as
+        // an empty upload.
         let answer = copier.copy(&self.path(&self.source.bucket), &self.path(&self.target)).await;
         if self.is_intact_copy().await? {
             _ = copier_works.set(true);
             return Ok(None);
         }
 
-        let fault = self.pass_through(no_damaged_copy).await?;
+        let fault = self.pass_through(None).await?;
         if fault.is_some() {
             // The source is damaged, so the failure says nothing about the copier.
             return Ok(fault);
@@ -289,13 +314,14 @@ impl Job {
         Ok(None)
     }
 
-    /// Whether the target is a backup. That follows from `corrupt_objects`: a backup skips them, and a restore copies them.
+    /// Whether the target is a backup. That follows from `corrupt_objects`: a backup skips them, and a restore copies
+    /// them.
     fn fills_backup(&self) -> bool {
         self.corrupt_objects == CorruptObjects::Skip
     }
 
-    /// Verifies a server-side copy. A backup may be in another region. So if the store reports the same checksum for both
-    /// objects, the source's object is read instead of the backup's.
+    /// Verifies a server-side copy. A backup may be in another region. So if the store reports the same checksum for
+    /// both objects, the source's object is read instead of the backup's.
     async fn is_intact_copy(&self) -> Result<bool, StoreError> {
         if self.fills_backup() {
             let (source_fingerprint, target_fingerprint) =
@@ -319,7 +345,7 @@ impl Job {
             && let Some(fingerprint) = self.fingerprint(&self.target).await?
             && self.checksums.is_recorded(fingerprint)
         {
-            return Ok(Found { bytes: Bytes::new(), fault: None, fingerprint: Some(fingerprint) });
+            return Ok(Found { bytes: None, fault: None, fingerprint: Some(fingerprint) });
         }
 
         let found = self.read(&self.target).await?;
@@ -336,13 +362,13 @@ impl Job {
         Ok(head(bucket, &self.path(bucket)).await?.as_ref().and_then(Fingerprint::of))
     }
 
-    /// Reads the source's object, writes it to the target, and verifies it there. `old` is the content of the damaged copy that
-    /// it replaces, and is empty if there is none.
-    async fn pass_through(&self, old: &[u8]) -> Result<Option<Fault>, StoreError> {
+    /// Reads the source's object, writes it to the target, and verifies it there. `damaged_copy` is the content that
+    /// this replaces in the target, if it was read.
+    async fn pass_through(&self, damaged_copy: Option<&[u8]>) -> Result<Option<Fault>, StoreError> {
         let to = self.path(&self.target);
         let fault = match self.large_file() {
             Some(file) => self.upload_in_parts(file, &to).await?,
-            None => self.upload_whole(old, &to).await?,
+            None => self.upload_whole(damaged_copy, &to).await?,
         };
 
         if fault.is_none() && self.check_target().await?.fault.is_some() {
@@ -353,26 +379,35 @@ impl Job {
 
     /// Whether an object with this fault in the source is written to the target.
     fn is_wanted(&self, fault: Option<Fault>) -> bool {
-        fault.is_none() || (fault == Some(Fault::Corrupt) && self.corrupt_objects == CorruptObjects::Copy)
+        fault.is_none_or(|fault| fault == Fault::Corrupt && self.corrupt_objects == CorruptObjects::Copy)
     }
 
     async fn upload_in_parts(&self, file: &StoredFile, to: &Path) -> Result<Option<Fault>, StoreError> {
-        let not_written = |error| failed("writing", to, &error);
-        let mut upload = self.target.store.put_multipart(to).await.map_err(not_written)?;
-        let read = self.stream(&self.source.bucket, file, Some(&mut upload)).await;
+        let write_error = |error| failed("writing", to, &error);
+        let mut upload = self.target.store.put_multipart(to).await.map_err(write_error)?;
+        let read_result = self.stream(&self.source.bucket, file, Some(&mut upload)).await;
 
-        if read.as_ref().is_ok_and(|found| self.is_wanted(found.fault)) {
-            upload.complete().await.map_err(not_written)?;
+        if read_result.as_ref().is_ok_and(|found| self.is_wanted(found.fault)) {
+            upload.complete().await.map_err(write_error)?;
         } else {
             _ = upload.abort().await;
         }
-        Ok(read?.fault)
+        Ok(read_result?.fault)
     }
 
-    async fn upload_whole(&self, old: &[u8], to: &Path) -> Result<Option<Fault>, StoreError> {
+    async fn upload_whole(&self, damaged_copy: Option<&[u8]>, to: &Path) -> Result<Option<Fault>, StoreError> {
         let Found { bytes, fault, .. } = self.read(&self.source.bucket).await?;
-        let replaces_batches = matches!(self.object, Object::Data(..)) && !old.is_empty();
-        if replaces_batches && fault.is_none() && !may_replace(&bytes, old) {
+        let Some(bytes) = bytes else {
+            // The source's object is missing.
+            return Ok(fault);
+        };
+
+        // A copy that looks damaged may really be another data object with the same name.
+        if let Some(copy) = damaged_copy.filter(|copy| !copy.is_empty())
+            && matches!(self.object, Object::Data(..))
+            && fault.is_none()
+            && !may_replace(&bytes, copy)
+        {
             return Err(differs(to));
         }
 
@@ -388,11 +423,10 @@ impl Job {
         Ok(fault)
     }
 
-    /// Reads the object on one side, and verifies it.
+    /// Reads the object from `bucket`, which is the source or the target, and verifies it.
     async fn read(&self, bucket: &Bucket) -> Result<Found, StoreError> {
         if let Some(file) = self.large_file() {
-            let upload = None;
-            return self.stream(bucket, file, upload).await;
+            return self.stream(bucket, file, None).await;
         }
 
         let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(Found::missing()) };
@@ -400,15 +434,16 @@ impl Job {
         let is_intact = match &self.object {
             Object::Data(_, row) if matches_row(&bytes, row) => true,
             Object::Data(name, row) => {
-                // Only the batches that this point needs are checked. Other points may need the rest, so the object's fingerprint
-                // must not be recorded as verified.
+                // Only the batches that this point needs are checked. Other points may need the rest, so the object's
+                // fingerprint must not be recorded as verified.
                 fingerprint = None;
                 let has_size = bytes.len() as u64 >= row.bytes();
                 has_size && matches_pointers(&bytes, &self.source, *name, row).await?
             }
             Object::File(file) => self.is_intact_file(file, &bytes).await?,
         };
-        Ok(Found { bytes, fault: (!is_intact).then_some(Fault::Corrupt), fingerprint })
+        let fault = if is_intact { None } else { Some(Fault::Corrupt) };
+        Ok(Found { bytes: Some(bytes), fault, fingerprint })
     }
 
     async fn is_intact_file(&self, file: &StoredFile, bytes: &Bytes) -> Result<bool, StoreError> {
@@ -448,7 +483,7 @@ impl Job {
         Ok(Some((meta, bytes.into())))
     }
 
-    /// Reads a file in parts, verifies it, and adds the parts to an upload.
+    /// Reads a file in parts, and verifies it. If there is an `upload`, adds the parts to it.
     async fn stream(
         &self,
         bucket: &Bucket,
@@ -485,26 +520,32 @@ impl Job {
         }
 
         join_until(&mut writes, 0).await?;
-        Ok(Found { bytes: Bytes::new(), fault: (!check.is_intact()).then_some(Fault::Corrupt), fingerprint })
+        let fault = if check.is_intact() { None } else { Some(Fault::Corrupt) };
+        Ok(Found { bytes: None, fault, fingerprint })
     }
 }
 
+/// The error for an intact object in the target that has the name of a source's object, but other content.
 pub(super) fn differs(copy: &Path) -> StoreError {
     rejected(format_args!("{copy} differs from the source's object, and earlier points may need it; use a new URL"))
 }
 
+/// Splits an object of this size into ranges of at most [`PART_BYTES`].
 fn parts(size: u64) -> Vec<Range<u64>> {
     (0..size).step_by(PART_BYTES as usize).map(|start| start..size.min(start + PART_BYTES)).collect()
 }
 
 async fn head(bucket: &Bucket, path: &Path) -> Result<Option<ObjectMeta>, StoreError> {
     match bucket.store.head(path).await {
+        Ok(meta) => Ok(Some(meta)),
         Err(Error::NotFound { .. }) => Ok(None),
-        found => found.map(Some).map_err(|error| failed("reading", path, &error)),
+        Err(error) => Err(failed("reading", path, &error)),
     }
 }
 
 pub(super) async fn read_range(bucket: &Bucket, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
-    retry(|| async { bucket.store.get_range(path, range.clone()).await.map_err(|it| failed("reading", path, &it)) })
-        .await
+    retry(|| async {
+        bucket.store.get_range(path, range.clone()).await.map_err(|error| failed("reading", path, &error))
+    })
+    .await
 }

@@ -1,8 +1,9 @@
-//! Finds the missing and corrupt objects of restore points, with one listing of each shard for all of them. It only reads.
+//! Finds the missing and corrupt objects of restore points, with one listing of each shard for all of them. It only
+//! reads.
 //!
-//! A point needs SlateDB's *files*, which are grouped by key *prefix*, and the data objects that those files refer to. The listing
-//! shows which of them are missing or too short. Their content is read only if the caller passes `checksums`: the [`Transfers`] that
-//! do the reading.
+//! A point needs SlateDB's *files*, which are grouped by key *prefix*, and the data objects that those files refer to.
+//! The listing shows which of them are missing or too short. Their content is read only if the caller passes
+//! `checksums`: the [`Transfers`] that do the reading.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,13 +31,21 @@ type Faults = BTreeMap<Path, Fault>;
 /// A point's position in the list of the points that are verified.
 type PointIndex = usize;
 
+/// Identifies a shard in a backup, which has a folder for each cluster.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ShardLocation {
+    cluster_folder: Path,
+    number: u32,
+}
+
 impl PointStore {
-    /// The status of all points, verified without checksums. If that fails or times out, they are returned as unverified.
+    /// The status of all points, verified without checksums. If that fails or times out, they are returned as
+    /// unverified.
     pub async fn list(&self, timeout: Duration) -> Result<Vec<RestorePointStatus>, StoreError> {
-        let only_id = None;
-        let checksums = None;
-        if let Ok(Ok(verified)) = tokio::time::timeout(timeout, self.verify(only_id, checksums)).await {
-            return Ok(verified);
+        if let Ok(result) = tokio::time::timeout(timeout, self.verify(None, None)).await
+            && let Ok(verified_statuses) = result
+        {
+            return Ok(verified_statuses);
         }
         let statuses = self.statuses().await?.into_iter();
         Ok(statuses.map(|status| RestorePointStatus { unverified: true, ..status }).collect())
@@ -49,15 +58,21 @@ impl PointStore {
         checksums: Option<&'a Arc<Transfers>>,
     ) -> BoxFuture<'a, Result<Vec<RestorePointStatus>, StoreError>> {
         Box::pin(async move {
-            let (listed_ids, points) = match id {
-                Some(_) => (Vec::new(), vec![self.read(id).await?]),
-                None => (self.ids().await?, self.read_valid().await?),
+            let mut unreadable_ids = Vec::new();
+            let points = if id.is_some() {
+                vec![self.read(id).await?]
+            } else {
+                let listed_ids = self.ids().await?;
+                let points = self.read_valid().await?;
+                unreadable_ids.extend(listed_ids.into_iter().filter(|id| points.iter().all(|point| point.id != *id)));
+                points
             };
+
             let mut statuses = self.statuses_of(&points).await?;
             self.verify_objects(&points, checksums, &mut statuses).await?;
 
             // A point that is listed but could not be read has a corrupt record.
-            for id in listed_ids.into_iter().filter(|id| points.iter().all(|point| point.id != *id)) {
+            for id in unreadable_ids {
                 let record = Fault::Corrupt.of_object(&self.bucket, &self.folder().join(id.as_str()));
                 statuses.push(RestorePointStatus { id, damaged_objects: vec![record], ..Default::default() });
             }
@@ -77,17 +92,18 @@ impl PointStore {
         checksums: Option<&Arc<Transfers>>,
         statuses: &mut [RestorePointStatus],
     ) -> Result<(), StoreError> {
-        // A backup has a folder for each cluster. This maps a folder and a shard number to the manifest id of each point there.
-        let mut shards = BTreeMap::<_, BTreeMap<PointIndex, u64>>::new();
+        // For each shard, the manifest id that each point has in it.
+        let mut shards = BTreeMap::<ShardLocation, BTreeMap<PointIndex, u64>>::new();
         for (index, point) in points.iter().enumerate() {
             for (&number, &manifest) in &point.manifests {
-                shards.entry((self.data(point).prefix, number)).or_default().insert(index, manifest);
+                let location = ShardLocation { cluster_folder: self.data(point).prefix, number };
+                shards.entry(location).or_default().insert(index, manifest);
             }
         }
 
         let mut results = stream::iter(shards)
-            .map(|((folder, number), manifests)| async move {
-                let data = Bucket { prefix: folder, ..self.bucket.clone() };
+            .map(|(ShardLocation { cluster_folder, number }, manifests)| async move {
+                let data = Bucket { prefix: cluster_folder, ..self.bucket.clone() };
                 verify_shard(&data, number, manifests, checksums).await.map(|faults_by_point| (number, faults_by_point))
             })
             .buffered(PARALLEL_SHARDS);
@@ -124,8 +140,9 @@ impl PointStore {
         if !faults.is_empty() && !status.missing_shards.contains(&shard) {
             status.missing_shards.push(shard);
         }
-        let named = faults.iter().take(MAX_NAMED_OBJECTS);
-        status.damaged_objects.extend(named.map(|(path, fault)| fault.of_object(&self.bucket, path)));
+        for (path, fault) in faults.iter().take(MAX_NAMED_OBJECTS) {
+            status.damaged_objects.push(fault.of_object(&self.bucket, path));
+        }
     }
 }
 
@@ -143,7 +160,8 @@ async fn verify_shard(
     let listing = Inventory::list(data, number).await?;
     // The objects whose checksums are still to be verified. Points share objects, and each is read only once.
     let mut unread = if checksums.is_some() { listing.clone() } else { Inventory::default() };
-    // The sets of file ids that an earlier point had under one prefix, without damage. They need no second scan.
+    // Each entry has the ids of a prefix's files, in which an earlier point had no damage. If a later point has the
+    // same files, they need no second scan.
     let mut intact_file_sets = BTreeSet::new();
     let mut faults_by_point = BTreeMap::new();
 
@@ -173,14 +191,18 @@ async fn verify_shard(
             }
         }
 
-        prefixes.retain(|prefix| !shard.lacks_rows(*prefix));
-        intact_file_sets.extend(prefixes.into_iter().map(|prefix| file_ids(&shard, prefix)));
+        for prefix in prefixes {
+            if !shard.lacks_rows(prefix) {
+                intact_file_sets.insert(file_ids(&shard, prefix));
+            }
+        }
         faults_by_point.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS).collect());
     }
     Ok(faults_by_point)
 }
 
-/// Notes in `plan.source` which of the needed data objects are missing or too short. Moves the others from `unread` to the plan.
+/// Notes in `plan.source` which of the needed data objects are missing or too short. Moves the others from `unread` to
+/// the plan.
 fn check_data_objects(
     prefix: SegmentPrefix,
     needed_sizes: ObjectSizes,

@@ -1,8 +1,9 @@
-//! Reads the newest version of each row of a segment prefix, in key order, by merging the prefix's files and the write-ahead log.
-//! Unlike SlateDB's scans, it notes a damaged block and continues after it.
+//! Reads the newest version of each row of a segment prefix, in key order, by merging the prefix's files and the
+//! write-ahead log. Unlike SlateDB's scans, it notes a damaged block and continues after it.
 //!
-//! A *row* is a key of SlateDB with its value or tombstone. Each file, and the write-ahead log, is a *source* of sorted rows. Each
-//! step of the merge takes one row from the source with the smallest next key, and sorts that source in again.
+//! A *row* is a key of SlateDB with its value or tombstone. Each file, and the write-ahead log, is a *source* of sorted
+//! rows. Each step of the merge takes one row from the source with the smallest next key, and reinserts that source at
+//! its new position.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,9 +24,6 @@ use super::window::WindowStore;
 
 /// A cache size above that of any index (bytes). Each file has a cache that holds only its own index.
 const INDEX_CACHE_BYTES: usize = 1 << 30;
-/// The source number of the write-ahead log. It sorts before the files, so the log wins over a file's row with the same sequence
-/// number, which a fenced owner may have written.
-const WAL_SOURCE: usize = 0;
 /// Sorts after everything that follows the prefix in a key.
 const AFTER_ALL_KEYS: [u8; 16] = [0xFF; 16];
 
@@ -34,7 +32,8 @@ pub(crate) struct Cursor<'a> {
     prefix: SegmentPrefix,
     /// The key at which the scan starts.
     from: Bytes,
-    /// The files and the write-ahead log, ordered by their next rows. A file is opened when the scan reaches its first key.
+    /// The files and the write-ahead log, ordered by their next rows. A file is opened when the scan reaches its first
+    /// key.
     sources: BTreeMap<Position, Box<Source<'a>>>,
     /// The key of the row that was taken last. More rows with this key are older versions.
     last_key: Bytes,
@@ -44,17 +43,25 @@ pub(crate) struct Cursor<'a> {
     pub last_write_ms: i64,
 }
 
-/// Where a source stands. Sources are ordered by their next key, and for equal keys the newest write comes first.
+/// The sort key of a source. Sources are ordered by their next key, and for equal keys the newest write comes first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     key: Bytes,
     sequence: Reverse<u64>,
-    /// [`WAL_SOURCE`], or the number of a file, from 1 on.
-    source: usize,
+    source: SourceId,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SourceId {
+    /// Sorts before the files, so the log wins over a file's row with the same sequence number, which a fenced owner
+    /// may have written.
+    WriteAheadLog,
+    /// The index of a file among those of the prefix.
+    File(usize),
 }
 
 impl Position {
-    fn of(row: &RowEntry, source: usize) -> Self {
+    fn of(row: &RowEntry, source: SourceId) -> Self {
         Self { key: row.key.clone(), sequence: Reverse(row.seq), source }
     }
 }
@@ -85,24 +92,27 @@ impl<'a> Cursor<'a> {
                 && let Some(last_key) = &handle.info.last_entry
                 && *last_key < from
             {
+                // The file ends before the scan starts.
                 continue;
             }
 
-            // The highest sequence number sorts first, so the file is opened before any row with its first key is returned.
-            let position = Position { key: file.first_key.clone(), sequence: Reverse(u64::MAX), source: index + 1 };
+            // The highest sequence number sorts first, so the file is opened before any row with its first key is
+            // returned.
+            let position =
+                Position { key: file.first_key.clone(), sequence: Reverse(u64::MAX), source: SourceId::File(index) };
             sources.insert(position, Box::new(Source { file: Some(file), ..Source::default() }));
         }
 
         let rows: VecDeque<_> = shard.wal.range(key_range(prefix)).map(|(_, row)| row.clone()).collect();
         if let Some(first) = rows.front() {
-            let position = Position::of(first, WAL_SOURCE);
+            let position = Position::of(first, SourceId::WriteAheadLog);
             sources.insert(position, Box::new(Source { rows, ..Source::default() }));
         }
 
         Self { shard, prefix, from, sources, last_key: Bytes::new(), last_write: 0, last_write_ms: 0 }
     }
 
-    /// The next key in a range, with its value. Rows before the range are skipped.
+    /// The next key in a range, with its value. Deleted keys, and rows before the range, are skipped.
     pub(crate) async fn next(&mut self, keys: &Range<Bytes>) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         while let Some(first_source) = self.sources.first_entry() {
             let position = first_source.key();
@@ -110,7 +120,7 @@ impl<'a> Cursor<'a> {
                 break;
             }
 
-            // Take the source's next row, and sort the source in again by the row after it.
+            // Take the source's next row, and reinsert the source at the position of the row after it.
             let (position, mut source) = first_source.remove_entry();
             let row = source.rows.pop_front();
             if let Some(file) = source.file
@@ -147,7 +157,11 @@ impl<'a> Cursor<'a> {
         if source.opened.is_none() {
             source.opened = self.open(file).await?;
         }
-        let Some(UnreadBlocks { sst, blocks }) = &mut source.opened else { return Ok(()) };
+        let Some(UnreadBlocks { sst, blocks }) = &mut source.opened else {
+            // The file is too damaged to be read.
+            return Ok(());
+        };
+
         while source.rows.is_empty()
             && let Some(block) = blocks.next()
         {
@@ -159,13 +173,16 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// Opens a file at the block that may have the scan's first key. Returns `None` if damage hides where its blocks are.
+    /// Opens a file at the block that may have the scan's first key. Returns `None` if damage hides where its blocks
+    /// are.
     async fn open(&self, file: &StoredFile) -> Result<Option<UnreadBlocks>, StoreError> {
         let opened = open_file(self.shard, file).await?;
         if opened.is_damaged {
             self.note(file);
         }
         let Some((sst, index)) = opened.content else { return Ok(None) };
+
+        // The index has the first key of each block. The last block that starts before `from` may contain `from`.
         let first_block = index.partition_point(|key| *key < *self.from).saturating_sub(1);
         Ok(Some(UnreadBlocks { sst, blocks: first_block..index.len() }))
     }
@@ -182,8 +199,8 @@ pub(crate) struct OpenedFile {
     pub is_damaged: bool,
 }
 
-/// Opens a file, and checks its footer, filter, index and statistics. The manifest repeats what the footer says, so a file with
-/// an unreadable footer can still be opened.
+/// Opens a file, and checks its footer, filter, index and statistics. The manifest repeats what the footer says, so a
+/// file with an unreadable footer can still be opened.
 pub(crate) async fn open_file(shard: &Snapshot, file: &StoredFile) -> Result<OpenedFile, StoreError> {
     let store = WindowStore::new(&shard.bucket.store, &file.meta);
     let cache = SplitCache::new().with_meta_cache(Some(Arc::new(ClockCache::new(INDEX_CACHE_BYTES))));
@@ -194,7 +211,12 @@ pub(crate) async fn open_file(shard: &Snapshot, file: &StoredFile) -> Result<Ope
         Some(sst) => file.handle.as_ref().is_none_or(|in_manifest| in_manifest.info == *sst.info()),
         None => false,
     };
-    let Some(sst) = opened_by_footer.or_else(|| reader.open_with_handle(file.handle.clone()?).ok()) else {
+    let readable_sst = match (opened_by_footer, &file.handle) {
+        (Some(sst), _) => Some(sst),
+        (None, Some(handle_in_manifest)) => reader.open_with_handle(handle_in_manifest.clone()).ok(),
+        (None, None) => None,
+    };
+    let Some(sst) = readable_sst else {
         return Ok(OpenedFile { content: None, is_damaged: true });
     };
 
@@ -210,11 +232,10 @@ pub(crate) async fn open_file(shard: &Snapshot, file: &StoredFile) -> Result<Ope
 
 /// Whether the last four bytes are the CRC-32 of the bytes before them.
 pub(crate) fn ends_with_crc(bytes: &[u8]) -> bool {
-    bytes.split_last_chunk().is_some_and(|(data, stored)| {
-        let mut crc = flate2::Crc::new();
-        crc.update(data);
-        crc.sum() == u32::from_be_bytes(*stored)
-    })
+    let Some((data, stored_crc)) = bytes.split_last_chunk() else { return false };
+    let mut crc = flate2::Crc::new();
+    crc.update(data);
+    crc.sum() == u32::from_be_bytes(*stored_crc)
 }
 
 /// All keys with a prefix.

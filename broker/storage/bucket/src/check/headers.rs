@@ -1,11 +1,12 @@
-//! Reads the *headers* of a shard, and reconstructs those that are lost. Headers are the *rows* (keys of SlateDB with their values)
-//! that describe partitions and segments. Their keys name a partition by its *number* in the shard.
+//! Reads the *headers* of a shard, and reconstructs those that are lost. Headers are the *rows* (keys of SlateDB with
+//! their values) that describe partitions and segments. Their keys name a partition by its *number* in the shard.
 //!
-//! Lost rows are derived from the shard's batches, and from the rows that moves have left in other shards. In a move, the old shard
-//! *seals* its row, which makes it read-only, and *lends* its batches; the new shard *imports* the row and *borrows* them. A borrowed
-//! segment names the lender as its *home*.
+//! Lost rows are derived from the shard's batches, and from the rows that moves have left in other shards. In a move,
+//! the old shard *seals* its row, which makes it read-only, and *lends* its batches; the new shard *imports* the row
+//! and *borrows* them. A borrowed segment names the lender as its *home*.
 //!
-//! A partition that is *set aside* keeps its data, but cannot be found by its id. One that is neither sealed nor set aside is *served*.
+//! A partition that is *set aside* keeps its data, but cannot be found by its id. One that is neither sealed nor set
+//! aside is *served*.
 //!
 //! [`ShardScan::complete_headers`] has the steps of the reconstruction. It changes only the headers in memory.
 
@@ -30,7 +31,8 @@ use super::cursor::{Cursor, key_range};
 use super::segments::{ShardScan, batch_len};
 use super::snapshot::Snapshot;
 
-/// The size of a segment whose row was lost or outdated. No batches add up to it.
+/// The size that is stored for a segment whose row was lost or outdated. It never equals the size of the segment's
+/// batches, so the check treats the segment as incomplete.
 pub(super) const UNKNOWN_BYTES: u64 = u64::MAX;
 
 #[derive(Default)]
@@ -52,7 +54,8 @@ pub(crate) struct StoredPartition {
     pub segments: Vec<BucketSegment>,
 }
 
-/// The partitions of all shards that have taken part in a move, each with the shard and number under which it is stored.
+/// The partitions of all shards that have taken part in a move, each with the shard and number under which it is
+/// stored.
 pub(crate) type MovedRows = Vec<(SegmentHome, StoredPartition)>;
 
 /// This release cannot decode a row.
@@ -91,8 +94,8 @@ impl Headers {
         Ok(())
     }
 
-    /// Finds or adds a partition. Only a partition's row names its topic. So an added partition starts with a placeholder row, which has
-    /// the nil topic and is set aside.
+    /// Finds or adds a partition. Only a partition's row names its topic. So an added partition starts with a
+    /// placeholder row, which has the nil topic and is set aside.
     fn partition(&mut self, number: PartitionNumber) -> &mut StoredPartition {
         self.next_number = self.next_number.max(number + 1);
         let id = PartitionId { topic: Uuid::nil(), index: number as i32 };
@@ -100,18 +103,19 @@ impl Headers {
         self.partitions.entry(number).or_insert(StoredPartition { row, segments: Vec::new() })
     }
 
-    /// Completes the rows, so that they lend all that other shards borrow. Returns the offsets that were not lent before.
+    /// Changes the rows of this `shard` so that they lend every segment that a partition in `moved` borrows from it.
+    /// Returns the offsets that were not lent before.
     fn add_loans(&mut self, shard: u32, moved: &MovedRows) -> Vec<PartitionOffsets> {
         let mut newly_lent_offsets = Vec::new();
         for (location, borrower) in moved.iter().filter(|(_, partition)| partition.is_served()) {
             for segment in borrower.segments.iter().filter(|segment| segment.row.end > borrower.row.log_start) {
                 let Some(home) = segment.row.home.filter(|home| home.shard == shard) else { continue };
-                let from = segment.start.max(borrower.row.log_start);
+                let first_needed = segment.start.max(borrower.row.log_start);
                 let lent_segment =
                     BucketSegment { start: segment.start, row: SegmentRow { home: None, ..segment.row } };
 
                 let lender = self.partition(home.number);
-                if let Some(offsets) = lender.lend(lent_segment, from, &borrower.row, location.shard) {
+                if let Some(offsets) = lender.lend(lent_segment, first_needed, &borrower.row, location.shard) {
                     newly_lent_offsets.push(PartitionOffsets { id: borrower.row.id, offsets });
                 }
             }
@@ -119,12 +123,13 @@ impl Headers {
         newly_lent_offsets
     }
 
-    /// Finds the partitions that were sealed for a move to `shard`, but have no row from that move or a later one. Returns the rows
-    /// that their import would create.
+    /// Finds the partitions that were sealed for a move to `shard`, but have no row from that move or a later one.
+    /// Returns the rows that their import would create.
     fn lost_imports(&self, shard: u32, moved: &MovedRows) -> Vec<StoredPartition> {
         let mut imports = Vec::new();
         for (home, source) in moved {
             let Some(seal) = source.row.moves.seal.filter(|seal| seal.target == shard) else { continue };
+            // `made_by` is the number of the move that created a row.
             let is_imported = self
                 .partitions
                 .values()
@@ -203,10 +208,14 @@ impl ShardScan {
         let imports = self.headers.lost_imports(shard, moved);
 
         // A partition that has moved away and back borrows from an older row in this shard.
-        let imported =
-            self.headers.partitions.values().chain(&imports).filter(|partition| partition.row.moves.made_by > 0);
-        // `add_loans` uses only the borrower's shard, so any partition number will do.
-        let borrowers = imported.map(|partition| (SegmentHome { shard, number: 0 }, partition.clone())).collect();
+        let mut borrowers = MovedRows::new();
+        for partition in self.headers.partitions.values().chain(&imports) {
+            let was_imported = partition.row.moves.made_by > 0;
+            if was_imported {
+                // `add_loans` uses only the borrower's shard, so any partition number will do.
+                borrowers.push((SegmentHome { shard, number: 0 }, partition.clone()));
+            }
+        }
         self.headers.add_loans(shard, &borrowers);
 
         for prefix in self.prefixes() {
@@ -229,6 +238,7 @@ impl ShardScan {
         while let Some((key, value)) = rows.next(&keys).await? {
             let Some(ShardKey::Batch(_, number, last_offset)) = ShardKey::parse(&key) else { continue };
             let StoredPartition { row, segments } = self.headers.partition(number);
+            // The index of the segment that has the batch, or else the index at which a new one belongs.
             let index = segments.partition_point(|segment| segment.row.end <= last_offset);
             let has_segment = segments.get(index).is_some_and(|segment| segment.start <= last_offset);
             if last_offset < row.log_start || has_segment {
@@ -274,51 +284,61 @@ impl StoredPartition {
 
     /// Whether a segment that is stored in this shard under `prefix` includes the offset.
     fn covers(&self, prefix: SegmentPrefix, offset: Offset) -> bool {
-        let found = self.segments.get(self.segments.partition_point(|segment| segment.row.end <= offset));
-        found.is_some_and(|segment| {
+        let index = self.segments.partition_point(|segment| segment.row.end <= offset);
+        self.segments.get(index).is_some_and(|segment| {
             segment.start <= offset && segment.row.prefix == prefix && segment.row.home.is_none()
         })
     }
 
-    /// Makes this partition lend a segment, from the offset `from` on, to `borrower` in the shard `target`. Returns the
-    /// offsets that it did not lend before, if any.
+    /// Makes this partition lend `segment`, from the offset `first_needed` on, to `borrower`. Returns the offsets that
+    /// it did not lend before, if any.
     fn lend(
         &mut self,
-        lent: BucketSegment,
-        from: Offset,
+        segment: BucketSegment,
+        first_needed: Offset,
         borrower: &PartitionRow,
-        target: u32,
+        borrower_shard: u32,
     ) -> Option<Range<Offset>> {
         let is_sealed = self.row.id == borrower.id && self.row.moves.seal.is_some();
-        let has_segment = self.covers(lent.row.prefix, lent.row.end - 1);
-        // A sealed row that has the segment already lends it from its log start on.
-        let until = if is_sealed && has_segment { self.row.log_start.min(lent.row.end) } else { lent.row.end };
-        if from >= until {
+        let has_segment = self.covers(segment.row.prefix, segment.row.end - 1);
+        let unlent_offsets = if is_sealed && has_segment {
+            // The segment is already lent, except for its part below this partition's log start.
+            first_needed..self.row.log_start.min(segment.row.end)
+        } else {
+            first_needed..segment.row.end
+        };
+        if unlent_offsets.is_empty() {
             return None;
         }
 
         // A placeholder row takes the borrower's id.
         if self.row.id.topic.is_nil() {
-            self.row = PartitionRow { id: borrower.id, aside: false, log_start: from, ..self.row };
+            self.row = PartitionRow { id: borrower.id, aside: false, log_start: first_needed, ..self.row };
         }
         if self.row.id == borrower.id {
-            let seal = Seal { number: borrower.moves.made_by, target, is_imported: true };
-            self.row.moves.seal.get_or_insert(seal);
-            self.row.log_start = self.row.log_start.min(from);
-
-            // A lost write may have compacted a borrowed segment into the lent one, which then replaces it.
-            self.segments.retain(|old| {
-                let is_borrowed = old.row.home.is_some();
-                let overlaps = lent.start < old.row.end && old.start < lent.row.end;
-                !(is_borrowed && overlaps)
-            });
-            self.segments.push(lent);
-            self.remove_overlaps();
+            if self.row.moves.seal.is_none() {
+                self.row.moves.seal =
+                    Some(Seal { number: borrower.moves.made_by, target: borrower_shard, is_imported: true });
+            }
+            self.row.log_start = self.row.log_start.min(first_needed);
+            self.add_lent_segment(segment);
         }
-        Some(from..until)
+        Some(unlent_offsets)
     }
 
-    /// Sorts the segments. Where two overlap, the wider one counts: the other is an earlier version, or was merged into it.
+    fn add_lent_segment(&mut self, lent_segment: BucketSegment) {
+        // A lost write may have compacted a borrowed segment into the lent one, which then replaces it.
+        self.segments.retain(|old| {
+            let is_borrowed = old.row.home.is_some();
+            let overlaps = lent_segment.start < old.row.end && old.start < lent_segment.row.end;
+            !(is_borrowed && overlaps)
+        });
+        self.segments.push(lent_segment);
+        self.remove_overlaps();
+    }
+
+    /// Sorts the segments. Where two overlap, the wider one counts: the other is an earlier version, or was merged into
+    /// it.
     fn remove_overlaps(&mut self) {
         self.segments.sort_by_key(|segment| (segment.start, Reverse(segment.row.end)));
         self.segments.dedup_by(|next, previous| next.start < previous.row.end || next.start == previous.start);
@@ -327,30 +347,36 @@ impl StoredPartition {
     /// Makes the segments contiguous from the log start on, and ends them with one that is stored in this shard.
     fn close_holes(&mut self) {
         let log_start = self.row.log_start;
+        // Drop the segments below the log start. An empty one exactly at the log start stays.
         self.segments.retain(|segment| segment.row.end > log_start || segment.start == log_start);
 
-        let mut end = log_start;
+        let mut previous_end = log_start;
         let mut contiguous = Vec::new();
         for mut segment in std::mem::take(&mut self.segments) {
-            // A reconstructed segment grows back over the hole before it. Before an exact one, a new segment fills the hole.
-            if segment.start > end && segment.row.bytes == UNKNOWN_BYTES {
-                segment.start = end;
-            } else if segment.start > end {
-                let row = SegmentRow { end: segment.start, bytes: UNKNOWN_BYTES, home: None, ..segment.row };
-                contiguous.push(BucketSegment { start: end, row });
+            let follows_hole = segment.start > previous_end;
+            if follows_hole {
+                if segment.row.bytes == UNKNOWN_BYTES {
+                    // The segment is reconstructed anyway, so it is extended over the hole.
+                    segment.start = previous_end;
+                } else {
+                    // The segment's row is intact and stays as it is, so a new segment fills the hole.
+                    let row = SegmentRow { end: segment.start, bytes: UNKNOWN_BYTES, home: None, ..segment.row };
+                    contiguous.push(BucketSegment { start: previous_end, row });
+                }
             }
-            end = segment.row.end;
+            previous_end = segment.row.end;
             contiguous.push(segment);
         }
 
-        if contiguous.last().is_none_or(|open| open.row.home.is_some()) {
-            contiguous.push(first_own_segment(end));
+        let ends_with_own_segment = contiguous.last().is_some_and(|last| last.row.home.is_none());
+        if !ends_with_own_segment {
+            contiguous.push(first_own_segment(previous_end));
         }
         self.segments = contiguous;
     }
 
-    /// Appends an empty segment. If the row of the active segment is lost, the last remaining segment may be a compacted one. Brokers
-    /// would treat that as the active segment, and take its holes for damage.
+    /// Appends an empty segment. If the row of the active segment is lost, the last remaining segment may be a
+    /// compacted one. Brokers would treat that as the active segment, and take its holes for damage.
     fn roll(&mut self) {
         if let Some(&last) = self.segments.last()
             && last.start < last.row.end

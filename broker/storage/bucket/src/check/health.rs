@@ -1,9 +1,9 @@
-//! What the owner of a shard knows of its damage: from failed reads, and from a search for missing objects.
+//! Tracks the damage that a shard's owner has found, through failed reads and through a search for missing objects.
 //!
 //! - [`OfflineShards`] remembers the shards that could not be opened.
 //! - [`ShardHealth`] remembers the damage in an open shard.
-//! - [`Shard::search_regularly`] compares listings of the bucket with what the shard refers to: the files in its manifest, and the
-//!   data objects that have a *row* (a key in SlateDB).
+//! - [`Shard::search_regularly`] compares listings of the bucket with what the shard refers to: the files in its
+//!   manifest, and the data objects that have a *row* (a key in SlateDB).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,15 +31,13 @@ use super::snapshot::{file_path, list};
 
 /// A scan of the rows of data objects reads this much ahead in each file (bytes).
 const READ_AHEAD_BYTES: usize = 256 << 10;
-/// A search ends when it has found this many.
+/// A search ends when it has found this many missing objects.
 const MAX_MISSING_OBJECTS: usize = 1_000;
 
 /// Rounds of garbage collection from one search to the next: an hour by default.
 const SEARCH_ROUNDS: u32 = 12;
 /// Pause before a damaged shard is opened again. An attempt may write a manifest and a fence.
 const REOPEN_PAUSE: Duration = Duration::from_secs(10);
-/// Stands in place of an offset for a failed read of a partition's state.
-const STATE_OFFSET: Offset = Offset::MAX;
 
 /// The shards that a broker could not open because they are damaged.
 #[derive(Default)]
@@ -55,7 +53,8 @@ struct FailedOpening {
 }
 
 impl OfflineShards {
-    /// Runs a step of opening a shard. Within [`REOPEN_PAUSE`] after a step has met damage, it repeats that error instead.
+    /// Runs a step of opening a shard. Within [`REOPEN_PAUSE`] after a step has met damage, it repeats that error
+    /// instead.
     pub async fn attempt<T>(
         &self,
         shard: u32,
@@ -78,7 +77,7 @@ impl OfflineShards {
         result
     }
 
-    /// Forgets the shards that are served, and returns the others.
+    /// Removes the failures of the shards that are served now. Returns the remaining shards, each with its error.
     pub fn without(&self, is_served: impl Fn(u32) -> bool) -> BTreeMap<u32, Arc<str>> {
         let mut shards = self.failures.lock();
         shards.retain(|shard, _| !is_served(*shard));
@@ -96,14 +95,21 @@ pub(crate) struct ShardHealth {
 }
 
 struct FailedRead {
-    /// Where the read began, or [`STATE_OFFSET`].
-    offset: Offset,
+    target: ReadTarget,
     reason: Arc<str>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadTarget {
+    /// The partition's state.
+    State,
+    /// The partition's batches from this offset on.
+    Batches(Offset),
+}
+
 impl ShardHealth {
-    /// Notes the result of reading a partition's state. Damage becomes `Rejected`, so that the opening is repeated and
-    /// restoring the file is enough.
+    /// Notes the result of reading a partition's state, and returns it. `Corrupt` is turned into `Rejected`, so that
+    /// opening the partition is retried, and succeeds once the damaged file is restored.
     pub(crate) fn state_read<T>(
         &self,
         partition: PartitionNumber,
@@ -111,10 +117,10 @@ impl ShardHealth {
     ) -> Result<T, StoreError> {
         let mut unreadable = self.unreadable.lock();
         if let Err(StoreError::Corrupt(reason)) = read {
-            unreadable.insert(partition, FailedRead { offset: STATE_OFFSET, reason: reason.clone() });
+            unreadable.insert(partition, FailedRead { target: ReadTarget::State, reason: reason.clone() });
             return Err(StoreError::Rejected(reason));
         }
-        if unreadable.get(&partition).is_some_and(|failed| failed.offset == STATE_OFFSET) {
+        if unreadable.get(&partition).is_some_and(|failure| failure.target == ReadTarget::State) {
             unreadable.remove(&partition);
         }
         read
@@ -122,27 +128,43 @@ impl ShardHealth {
 
     pub(crate) fn read_failed(&self, partition: PartitionNumber, offset: Offset, error: &StoreError) {
         if let StoreError::Corrupt(reason) = error {
-            self.unreadable.lock().insert(partition, FailedRead { offset, reason: reason.clone() });
+            let failure = FailedRead { target: ReadTarget::Batches(offset), reason: reason.clone() };
+            self.unreadable.lock().insert(partition, failure);
         }
     }
 
-    /// Forgets the partition's failed read, if this read has covered its offset. `rows` are the batches with their last offsets.
+    /// Forgets the partition's failed read, if this read has covered its offset. `rows` are the batches with their last
+    /// offsets.
     pub(crate) fn read_succeeded(&self, partition: PartitionNumber, from: Offset, rows: &[(Offset, Bytes)]) {
         let mut unreadable = self.unreadable.lock();
-        let end = rows.last().map_or(from, |(last, _)| last + 1);
-        if unreadable.get(&partition).is_some_and(|failed| (from..end).contains(&failed.offset)) {
+        let end = rows.last().map_or(from, |(last_offset, _)| last_offset + 1);
+        if let Some(failure) = unreadable.get(&partition)
+            && let ReadTarget::Batches(failed_offset) = failure.target
+            && (from..end).contains(&failed_offset)
+        {
             unreadable.remove(&partition);
         }
     }
 }
 
+enum SearchOutcome {
+    NothingMissing,
+    ObjectsMissing,
+    Failed,
+}
+
 impl Shard {
-    /// An error for each partition in which a read has met damage. Forgets the failures whose records were deleted since.
+    /// An error for each partition in which a read has met damage. Forgets the failures whose records were deleted
+    /// since.
     pub fn unreadable(&self) -> Vec<Arc<str>> {
         let partitions = self.context.registry.read();
         let mut unreadable = self.context.health.unreadable.lock();
-        unreadable.retain(|number, failed| !partitions.is_deleted(*number, failed.offset));
-        unreadable.values().map(|failed| failed.reason.clone()).collect()
+        unreadable.retain(|number, failure| match failure.target {
+            ReadTarget::Batches(offset) => !partitions.is_deleted(*number, offset),
+            // The state is deleted only with the whole partition, and so is the highest possible offset.
+            ReadTarget::State => !partitions.is_deleted(*number, Offset::MAX),
+        });
+        unreadable.values().map(|failure| failure.reason.clone()).collect()
     }
 
     /// The missing objects that the last search has found.
@@ -150,14 +172,14 @@ impl Shard {
         self.context.health.missing.lock().clone()
     }
 
-    /// Finds out whether this shard 0 is empty although the cluster has had a catalog.
+    /// For shard 0: finds out, and remembers, whether it is empty although the cluster has had a catalog.
     pub async fn check_for_lost_catalog(&self) -> Result<bool, StoreError> {
         let is_lost = has_lost_catalog(&self.context.moves.bucket).await?;
         self.context.health.has_lost_catalog.store(is_lost, Ordering::Relaxed);
         Ok(is_lost)
     }
 
-    /// What [`Self::check_for_lost_catalog`] has found.
+    /// The last result of [`Self::check_for_lost_catalog`].
     pub fn has_lost_catalog(&self) -> bool {
         self.context.health.has_lost_catalog.load(Ordering::Relaxed)
     }
@@ -168,30 +190,36 @@ impl Shard {
             let mut rounds = 1;
             loop {
                 tokio::time::sleep(self.context.settings.garbage_interval * rounds).await;
-                rounds = self.search_once().await;
+                rounds = match self.search_once().await {
+                    SearchOutcome::NothingMissing => SEARCH_ROUNDS,
+                    SearchOutcome::ObjectsMissing | SearchOutcome::Failed => 1,
+                };
             }
         })
     }
 
-    /// Searches for missing objects, and stores and logs the result. Returns the rounds of garbage collection until the next search:
-    /// only one, unless everything was in place.
-    async fn search_once(&self) -> u32 {
+    /// Searches for missing objects, and stores and logs the result.
+    async fn search_once(&self) -> SearchOutcome {
         let shard = self.number();
-        let mut rounds = 1;
-        match self.find_missing_objects().await {
-            Ok(missing) => {
-                match missing.first() {
-                    Some(first) => {
-                        tracing::error!(shard, objects = missing.len(), first, "objects missing in the bucket")
-                    }
-                    None => rounds = SEARCH_ROUNDS,
+        let missing = match self.find_missing_objects().await {
+            Ok(missing) => missing,
+            Err(error) => {
+                if !self.context.is_ending() {
+                    tracing::warn!(shard, %error, "shard not searched for missing objects");
                 }
-                *self.context.health.missing.lock() = missing;
+                return SearchOutcome::Failed;
             }
-            Err(_) if self.context.is_ending() => {}
-            Err(error) => tracing::warn!(shard, %error, "shard not searched for missing objects"),
-        }
-        rounds
+        };
+
+        let outcome = match missing.first() {
+            Some(first) => {
+                tracing::error!(shard, objects = missing.len(), first, "objects missing in the bucket");
+                SearchOutcome::ObjectsMissing
+            }
+            None => SearchOutcome::NothingMissing,
+        };
+        *self.context.health.missing.lock() = missing;
+        outcome
     }
 
     /// Compares listings with the manifest and with the rows of data objects.
@@ -200,6 +228,7 @@ impl Shard {
         let mut missing = self.unlisted_objects().await?;
         if !missing.is_empty() {
             // The objects may have become garbage meanwhile, or a later owner may have deleted them.
+            // So they count only if this broker still owns the shard, and a second search misses them too.
             self.prove_ownership().await?;
             let still_missing = self.unlisted_objects().await?;
             missing.retain(|path| still_missing.contains(path));
@@ -294,7 +323,8 @@ impl Shard {
         Ok(ids)
     }
 
-    /// Writes the headers and the memtable to new files, so that a repair loses nothing that the owner still has in memory.
+    /// Writes the headers and the memtable to new files, so that a repair loses nothing that the owner still has in
+    /// memory.
     pub async fn save_memory(&self) -> Result<(), StoreError> {
         {
             let partitions = self.context.registry.read();
@@ -304,8 +334,8 @@ impl Shard {
                 let trimmed_count = log.closed_below(log.log_start).len();
                 let segment_ops =
                     log.segments[trimmed_count..].iter().map(|segment| segment.put_op(partition.number, log.moves));
-                let aside = false;
-                let ops = segment_ops.chain([partition.put_op(&log, aside)]).collect();
+                let partition_op = partition.put_op(&log, /* aside */ false);
+                let ops = segment_ops.chain([partition_op]).collect();
                 self.context.send(ops, log.next_route(), WriteCallback::None)?;
             }
         }

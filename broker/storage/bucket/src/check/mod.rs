@@ -7,8 +7,8 @@
 //! | its partitions, and the loans that other shards need | [`headers`] |
 //! | the batches and pointers of each segment | [`segments`] |
 //!
-//! A *row* is a key of SlateDB with its value. *Headers* are the rows that describe partitions and segments. Keys, files and data
-//! objects are grouped by *prefix*, see [`super::keys`].
+//! A *row* is a key of SlateDB with its value. *Headers* are the rows that describe partitions and segments. Keys,
+//! files and data objects are grouped by *prefix*, see [`super::keys`].
 //!
 //! Invariants:
 //!
@@ -54,7 +54,7 @@ const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 pub enum Fault {
     Missing,
     Corrupt,
-    /// The manifest by which a repair keeps brokers out.
+    /// The object is the manifest with which a repair has locked the shard, so that no broker opens it.
     RepairUnfinished,
 }
 
@@ -74,7 +74,7 @@ impl Fault {
     }
 }
 
-/// The prefixes whose records a check reads. By default it reads all.
+/// The prefixes whose records a check reads. `None`, the default, selects all.
 #[derive(Default)]
 pub struct Scope(pub(super) Option<BTreeSet<SegmentPrefix>>);
 
@@ -88,16 +88,18 @@ pub struct PartitionOffsets {
 pub struct ShardReport {
     pub shard: u32,
     pub objects: BTreeMap<Path, Fault>,
-    /// The offsets that a repair turns into gaps. In a compacted topic, they include the holes that compaction has left nearby.
+    /// The offsets that a repair turns into gaps. In a compacted topic, they include the holes that compaction has left
+    /// nearby.
     pub lost: Vec<PartitionOffsets>,
-    /// The offsets that are not served, because headers or a loan are incomplete. A repair brings back those that are not
-    /// also lost.
+    /// The offsets that are not served, because headers or a loan are incomplete. A repair brings back those that are
+    /// not also lost.
     pub offline: Vec<PartitionOffsets>,
-    /// Records whose topic is not known any more, with their partition's number as the index. A repair sets them aside.
+    /// Records whose topic is no longer known. The `index` of their id is the partition's number in the shard. A repair
+    /// sets them aside: it keeps them, but they are not served.
     pub unnamed: Vec<PartitionOffsets>,
-    /// Whether writes may be lost of which nothing is known: the last records of any partition, or whole partitions.
+    /// Whether writes may be lost without a trace: the last records of any partition, or whole partitions.
     pub lacks_writes: bool,
-    /// The stored ends of the partitions that the shard has, or has handed over.
+    /// The stored end offsets of the partitions that the shard has, or that have moved away from it.
     pub ends: BTreeMap<PartitionId, Offset>,
     /// The prefixes that a repair has to write again.
     pub(super) prefixes: BTreeSet<SegmentPrefix>,
@@ -116,7 +118,8 @@ impl ShardReport {
     }
 }
 
-/// Keeps the ranges that begin within an earlier range of the same partition, or are equal to one.
+/// Keeps the ranges that begin within one of the same partition's `earlier_ranges`, which the first scan has found.
+/// An empty range contains no offset, so it confirms only an equal range.
 fn keep_confirmed_offsets(ranges: &mut Vec<PartitionOffsets>, earlier_ranges: &[PartitionOffsets]) {
     let mut earlier_by_start = BTreeMap::new();
     for PartitionOffsets { id, offsets } in earlier_ranges {
@@ -155,7 +158,7 @@ pub fn check_scope(
     })
 }
 
-/// Scans the damaged shards again after a pause, and leaves in their reports what both scans have found.
+/// Scans the damaged shards again after a pause. Their reports keep only the damage that both scans have found.
 async fn confirm_damage(bucket: &Bucket, checksums: bool, reports: &mut [ShardReport]) -> Result<(), StoreError> {
     tokio::time::sleep(CONFIRMATION_DELAY).await;
     let moved_rows = read_moved_rows(bucket).await?;
@@ -184,7 +187,10 @@ pub(super) async fn check_shard(
     loop {
         let scan = retry(|| ShardScan::new(bucket, number, moved_rows, checksums)).await?;
         let start_key = next_key.clone();
-        let Err(error) = scan.examine(only_prefixes, &mut next_key, &mut report).await else { return Ok(report) };
+        let error = match scan.examine(only_prefixes, &mut next_key, &mut report).await {
+            Ok(()) => return Ok(report),
+            Err(error) => error,
+        };
 
         if next_key == start_key {
             failures_without_progress += 1;
@@ -197,6 +203,7 @@ pub(super) async fn check_shard(
     }
 }
 
+/// Repeats `read` while it fails with an error that may be temporary, for at most [`MAX_ATTEMPTS`] attempts.
 pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(read: impl Fn() -> F) -> Result<T, StoreError> {
     let mut attempts = 1;
     loop {
@@ -207,6 +214,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(read: im
     }
 }
 
+/// The numbers of the shards that have a folder or a floor in the bucket.
 async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
     let folders = bucket.store.list_with_delimiter(Some(&bucket.path("shards"))).await.map_err(unknown)?;
     let floors = list(&*bucket.store, &bucket.path("floors")).await?;
@@ -218,6 +226,7 @@ async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
     Ok(shards)
 }
 
+/// Reads the partitions of all shards that have taken part in a move.
 pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreError> {
     stream::iter(list_shards(bucket).await?)
         .map(|shard| moved_rows_of(bucket, shard))
@@ -235,17 +244,19 @@ async fn moved_rows_of(bucket: &Bucket, shard: u32) -> Result<MovedRows, StoreEr
 
 /// The batches of the catalog that can be read, in order.
 pub fn read_catalog_batches(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<Bytes>, StoreError>> {
-    Box::pin(retry(move || async move {
-        let catalog_shard = 0;
-        let checksums = false;
-        let scan = ShardScan::new(bucket, catalog_shard, &MovedRows::new(), checksums).await?;
-        let mut batches = BTreeMap::new();
-        for prefix in scan.prefixes() {
-            let mut rows = Cursor::new(&scan.shard, prefix, Bytes::new());
-            for (number, segment) in scan.segments(prefix) {
-                batches.extend(scan.read_segment(&mut rows, number, segment).await?.rows);
-            }
+    Box::pin(retry(move || scan_catalog(bucket)))
+}
+
+async fn scan_catalog(bucket: &Bucket) -> Result<Vec<Bytes>, StoreError> {
+    const CATALOG_SHARD: u32 = 0;
+
+    let scan = ShardScan::new(bucket, CATALOG_SHARD, &MovedRows::new(), /* checksums */ false).await?;
+    let mut batches_by_offset = BTreeMap::new();
+    for prefix in scan.prefixes() {
+        let mut rows = Cursor::new(&scan.shard, prefix, Bytes::new());
+        for (number, segment) in scan.segments(prefix) {
+            batches_by_offset.extend(scan.read_segment(&mut rows, number, segment).await?.rows);
         }
-        Ok(batches.into_values().collect())
-    }))
+    }
+    Ok(batches_by_offset.into_values().collect())
 }

@@ -1,10 +1,10 @@
 //! Compares the batches of a shard with its segments and its data objects.
 //!
-//! A *row* is a key of SlateDB with its value. Each batch has a row, keyed by its last offset, whose value is the batch or a *pointer*
-//! into a data object. *Headers* are the rows that describe partitions and segments.
+//! A *row* is a key of SlateDB with its value. Each batch has a row, keyed by its last offset, whose value is the batch
+//! or a *pointer* into a data object. *Headers* are the rows that describe partitions and segments.
 //!
-//! A *hole* is a range of offsets without a batch, which Kafka's compaction may have left. A *gap* is a range of offsets whose records
-//! count as lost.
+//! A *hole* is a range of offsets without a batch, which Kafka's compaction may have left. A *gap* is a range of
+//! offsets whose records count as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,7 +23,7 @@ use super::super::partition::BucketSegment;
 use super::super::rows::Compacted;
 use super::super::unknown;
 use super::cursor::{Cursor, key_range};
-use super::headers::{Headers, MovedRows, StoredPartition, UNKNOWN_BYTES};
+use super::headers::{Headers, MovedRows, UNKNOWN_BYTES};
 use super::snapshot::Snapshot;
 use super::{Fault, PARALLEL_READS, PartitionOffsets, ShardReport};
 
@@ -40,7 +40,7 @@ pub(crate) struct ShardScan {
     checksums: bool,
 }
 
-/// What is left of a segment, from the log start on.
+/// The readable batches and the gaps of a segment, from the log start on.
 #[derive(Default)]
 pub(crate) struct SegmentContent {
     /// Batches or pointers, by their last offsets.
@@ -48,7 +48,7 @@ pub(crate) struct SegmentContent {
     pub gaps: Vec<Range<Offset>>,
 }
 
-/// What the check of one batch has found.
+/// Whether one batch can be read.
 #[derive(PartialEq)]
 enum Readable {
     No,
@@ -86,22 +86,25 @@ impl ShardScan {
     pub(crate) fn prefixes(&self) -> BTreeSet<SegmentPrefix> {
         let mut prefixes: BTreeSet<_> = self.shard.wal.keys().filter_map(|key| SegmentPrefix::parse(key)).collect();
         prefixes.extend(self.shard.files.keys());
-        prefixes.extend(self.headers.partitions.values().flat_map(|one| &one.segments).map(|one| one.row.prefix));
+        for partition in self.headers.partitions.values() {
+            prefixes.extend(partition.segments.iter().map(|segment| segment.row.prefix));
+        }
         prefixes.remove(&SegmentPrefix::META);
         prefixes
     }
 
     /// The segments whose batches are stored here under a prefix, in the order of their keys.
     pub(crate) fn segments(&self, prefix: SegmentPrefix) -> Vec<(PartitionNumber, BucketSegment)> {
-        let mut found = Vec::new();
+        let mut segments = Vec::new();
         for (&number, partition) in &self.headers.partitions {
             for &segment in &partition.segments {
-                if segment.row.prefix == prefix && segment.row.home.is_none() && segment.row.bytes > 0 {
-                    found.push((number, segment));
+                let is_in_this_shard = segment.row.home.is_none();
+                if is_in_this_shard && segment.row.prefix == prefix && segment.row.bytes > 0 {
+                    segments.push((number, segment));
                 }
             }
         }
-        found
+        segments
     }
 
     /// Adds the damage from the key `position` on to the report. It advances `position`, so that a scan can be resumed.
@@ -122,14 +125,19 @@ impl ShardScan {
             }
         }
 
-        let partitions = self.headers.partitions.values();
-        let in_use = partitions.clone().filter(|partition| !partition.row.aside);
-        report.ends = in_use.map(|partition| (partition.row.id, partition.offsets().offsets.end)).collect();
+        report.ends.clear();
+        report.unnamed.clear();
+        for partition in self.headers.partitions.values() {
+            let PartitionOffsets { id, offsets } = partition.offsets();
+            if !partition.row.aside {
+                report.ends.insert(id, offsets.end);
+            }
+            // A partition whose own row is lost has the nil topic.
+            if self.lacks_headers && id.topic.is_nil() && !offsets.is_empty() {
+                report.unnamed.push(PartitionOffsets { id, offsets });
+            }
+        }
 
-        // A partition whose own row is lost has the nil topic.
-        let unnamed = partitions.filter(|partition| self.lacks_headers && partition.row.id.topic.is_nil());
-        report.unnamed =
-            unnamed.map(StoredPartition::offsets).filter(|partition| !partition.offsets.is_empty()).collect();
         report.offline = self.offline.clone();
         report.lacks_writes = self.lacks_headers;
         scan_result
@@ -151,9 +159,11 @@ impl ShardScan {
 
             let mut rows = Cursor::new(&self.shard, prefix, position.clone());
             for (number, segment) in self.segments(prefix) {
-                if keys::batch(prefix, number, segment.start) < *position {
+                let is_segment_done = keys::batch(prefix, number, segment.start) < *position;
+                if is_segment_done {
                     continue;
                 }
+
                 let row = self.headers.partitions[&number].row;
                 for offsets in self.read_segment(&mut rows, number, segment).await?.gaps {
                     report.prefixes.insert(prefix);
@@ -175,8 +185,8 @@ impl ShardScan {
         Ok(())
     }
 
-    /// Reads what is left of a segment. Compaction leaves holes between batches, but keeps a segment's size exact. So
-    /// holes count only if the size is wrong, or if a file of the prefix is damaged.
+    /// Reads a segment, and finds its gaps. Compaction leaves holes between batches, but keeps the size in the
+    /// segment's row exact. So holes count as gaps only if that size is wrong, or if a file of the prefix is damaged.
     pub(crate) async fn read_segment(
         &self,
         cursor: &mut Cursor<'_>,
@@ -209,15 +219,17 @@ impl ShardScan {
         // Finding the holes needs each batch's first offset, which a pointer does not have.
         let reads_objects = self.checksums || has_wrong_size;
         let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, reads_objects)).collect();
-        let batches: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
+        let verdicts: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
 
-        // With damaged files, a compacted segment can have the right size by chance: lost tombstones bring old batches back.
+        // With damaged files, a compacted segment can have the right size by chance: lost tombstones bring old batches
+        // back.
         let is_size_unreliable = self.shard.lacks_rows(prefix) && segment.compacted != Compacted::Never;
         let is_incomplete = has_wrong_size || is_size_unreliable;
-        Ok(SegmentContent::new(rows, batches, from..segment.end, is_incomplete))
+        Ok(SegmentContent::new(rows, verdicts, from..segment.end, is_incomplete))
     }
 
-    /// Checks a run of rows, which are either all batches or all pointers into one data object. Returns a result for each row.
+    /// Checks a run of rows, which are either all batches or all pointers into one data object. Returns a result for
+    /// each row.
     async fn read_run(
         &self,
         prefix: SegmentPrefix,
@@ -225,14 +237,28 @@ impl ShardScan {
         reads_object: bool,
     ) -> Result<Vec<Readable>, StoreError> {
         let pointers: Vec<_> = run.iter().filter_map(|(_, value)| BatchPointer::decode(value)).collect();
-        let (Some(first), Some(last)) = (pointers.first(), pointers.last()) else {
+        if pointers.is_empty() {
             // The rows have the batches themselves.
             return Ok(run.iter().map(|(last_offset, batch)| Readable::of(batch, *last_offset)).collect());
-        };
+        }
+        self.check_pointers(prefix, run, &pointers, reads_object).await
+    }
 
+    /// Checks the batches in a data object, and notes the object if it is damaged. `pointers` are the decoded values of
+    /// `run`, which is not empty. Without `reads_object`, only the object's size is checked.
+    async fn check_pointers(
+        &self,
+        prefix: SegmentPrefix,
+        run: &[(Offset, Bytes)],
+        pointers: &[BatchPointer],
+        reads_object: bool,
+    ) -> Result<Vec<Readable>, StoreError> {
+        let first = &pointers[0];
+        let last = &pointers[pointers.len() - 1];
         let name = ObjectName { prefix, id: first.object };
         let path = name.path(&self.shard.folder("records"));
         let object_size = self.objects.get(&name).copied();
+
         // The part of the run that the object has. It is empty if the object is missing.
         let range = first.range().start..last.range().end.min(object_size.unwrap_or(0));
         let bytes = if reads_object && !range.is_empty() {
@@ -241,7 +267,7 @@ impl ShardScan {
             Bytes::new()
         };
 
-        let mut batches = Vec::with_capacity(pointers.len());
+        let mut verdicts = Vec::with_capacity(pointers.len());
         for (pointer, (last_offset, _)) in pointers.iter().zip(run) {
             let readable = if reads_object {
                 match batch_in_run(&bytes, first, pointer) {
@@ -253,18 +279,19 @@ impl ShardScan {
             } else {
                 Readable::No
             };
-            batches.push(readable);
+            verdicts.push(readable);
         }
 
-        if batches.contains(&Readable::No) {
+        if verdicts.contains(&Readable::No) {
             let fault = if object_size.is_some() { Fault::Corrupt } else { Fault::Missing };
             self.shard.note_without_prefix(path, fault);
         }
-        Ok(batches)
+        Ok(verdicts)
     }
 }
 
-/// Makes the cursor read all blocks before `key`, so that it notes the damaged ones. It skips them on its way to an empty range.
+/// Makes the cursor read all blocks before `key`, so that it notes the damaged ones. A cursor reads and discards the
+/// rows before the requested range, so requesting an empty range at `key` does that.
 async fn check_blocks_before(cursor: &mut Cursor<'_>, key: &Bytes) -> Result<(), StoreError> {
     let empty_range = key.clone()..key.clone();
     cursor.next(&empty_range).await?;
@@ -284,23 +311,24 @@ fn batch_in_run<'a>(bytes: &'a [u8], first: &BatchPointer, pointer: &BatchPointe
 
 impl SegmentContent {
     /// Keeps the readable rows, and makes gaps of the others. In an incomplete segment, the holes are gaps too.
-    fn new(rows: Vec<(Offset, Bytes)>, batches: Vec<Readable>, offsets: Range<Offset>, is_incomplete: bool) -> Self {
+    /// `verdicts` has one entry for each row.
+    fn new(rows: Vec<(Offset, Bytes)>, verdicts: Vec<Readable>, offsets: Range<Offset>, is_incomplete: bool) -> Self {
         let mut content = Self::default();
-        let mut next = offsets.start;
-        for ((last, value), batch) in rows.into_iter().zip(batches) {
-            match batch {
-                Readable::No => content.add_gap(next..last + 1),
-                Readable::From(first) if is_incomplete => {
-                    content.add_gap(next..first);
-                    content.rows.push((last, value));
+        let mut next_offset = offsets.start;
+        for ((last_offset, value), verdict) in rows.into_iter().zip(verdicts) {
+            match verdict {
+                Readable::No => content.add_gap(next_offset..last_offset + 1),
+                Readable::From(base_offset) if is_incomplete => {
+                    content.add_gap(next_offset..base_offset);
+                    content.rows.push((last_offset, value));
                 }
-                Readable::From(_) | Readable::Presumably => content.rows.push((last, value)),
+                Readable::From(_) | Readable::Presumably => content.rows.push((last_offset, value)),
             }
-            next = last + 1;
+            next_offset = last_offset + 1;
         }
 
         if is_incomplete {
-            content.add_gap(next..offsets.end);
+            content.add_gap(next_offset..offsets.end);
         }
         content
     }
@@ -316,7 +344,7 @@ impl SegmentContent {
     }
 }
 
-/// The first offset of a batch, or `None` if the batch is damaged.
+/// The first offset of a batch. Returns `None` if the batch is damaged, or if its last offset is not `last`.
 pub(crate) fn first_offset(batch: &[u8], last: Offset) -> Option<Offset> {
     let header = StoredBatchHeader::parse(batch)?;
     let is_intact = header.size == batch.len() as u64 && header.last_offset == last && crc_matches(batch);

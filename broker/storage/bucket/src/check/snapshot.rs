@@ -1,4 +1,5 @@
-//! A shard at one moment, as far as it can be read: its newest manifest, the files in it, and the write-ahead log after it.
+//! A shard at one moment, as far as it can be read: its newest manifest, the files in it, and the write-ahead log after
+//! it.
 //!
 //! SlateDB keeps a shard in these folders:
 //!
@@ -10,10 +11,11 @@
 //! | `wal` | the numbered objects of the write-ahead log |
 //! | `gc` | for the first two folders, the *boundary*: the number up to which versions are garbage |
 //!
-//! Unlike SlateDB, a snapshot does not fail at damage. It *notes* the object in [`Snapshot::damaged`], and continues with what is left.
-//! *Headers* are the rows under [`SegmentPrefix::META`], which describe partitions and segments.
+//! Unlike SlateDB, a snapshot does not fail at damage. It *notes* the object in [`Snapshot::damaged`], and continues
+//! with what is left. *Headers* are the rows under [`SegmentPrefix::META`], which describe partitions and segments.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
@@ -40,7 +42,8 @@ use super::super::{corrupt, rejected, unknown};
 use super::window::WindowStore;
 use super::{Fault, PARALLEL_READS};
 
-/// The most missing objects of the write-ahead log that are reported. With a damaged id, billions could seem to be missing.
+/// The most missing objects of the write-ahead log that are reported. With a damaged id, billions could seem to be
+/// missing.
 const MAX_NAMED_HOLES: usize = 1_000;
 
 pub(crate) struct Snapshot {
@@ -91,6 +94,15 @@ enum WalPart {
     Replaced,
 }
 
+/// Whether garbage collection may have deleted the first write-ahead log object that the manifest needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WalStart {
+    /// The object exists or is not needed, or an older write still exists.
+    NotCollected,
+    /// The object is gone, and so are all older writes.
+    MaybeCollected,
+}
+
 impl Snapshot {
     pub(crate) fn empty(bucket: &Bucket, number: u32) -> Self {
         Self {
@@ -110,7 +122,8 @@ impl Snapshot {
         }
     }
 
-    /// The files of a checkpoint that has no write in the write-ahead log.
+    /// Reads the shard as the manifest `id` of a checkpoint describes it. The write-ahead log is not read, so the
+    /// checkpoint must have all its writes in files. Fails if the manifest is lost.
     pub(crate) async fn of_manifest(bucket: &Bucket, number: u32, id: u64) -> Result<Self, StoreError> {
         let files = list(&*bucket.store, &shard_path(bucket, number).join("compacted")).await?;
         let shard = Self::of_listing(bucket, number, id, files).await?;
@@ -121,7 +134,8 @@ impl Snapshot {
         Ok(shard)
     }
 
-    /// Like [`Self::of_manifest`], for files that are listed already. If the manifest is lost, it takes all of them.
+    /// Like [`Self::of_manifest`], for files that are listed already. A lost manifest is noted instead of being an
+    /// error, and the snapshot then has all listed files.
     pub(crate) async fn of_listing(
         bucket: &Bucket,
         number: u32,
@@ -140,8 +154,7 @@ impl Snapshot {
             shard.lose_manifest(path, Fault::Missing);
         }
 
-        let may_wal_be_collected = false;
-        shard.add_files(files, may_wal_be_collected).await?;
+        shard.add_files(files, WalStart::NotCollected).await?;
         for file in shard.files.values().flatten().filter(|file| file.is_truncated()) {
             shard.note(file.meta.location.clone(), Fault::Corrupt, Some(file.prefix()));
         }
@@ -166,11 +179,11 @@ impl Snapshot {
 
         let last_wal_in_manifest =
             shard.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
-        shard.last_wal =
-            wal.keys().copied().chain([last_flushed_wal, last_wal_in_manifest, shard.floor.wal_id]).max().unwrap_or(0);
+        let last_listed_wal = wal.keys().next_back().copied().unwrap_or(0);
+        shard.last_wal = last_listed_wal.max(last_flushed_wal).max(last_wal_in_manifest).max(shard.floor.wal_id);
 
-        // An earlier manifest can stand in for a lost one if all its files and the write-ahead log after it still exist. That is
-        // better than using all listed files, which include those of fenced owners.
+        // An earlier manifest can stand in for a lost one if all its files and the write-ahead log after it still
+        // exist. That is better than using all listed files, which include those of fenced owners.
         if !wal.is_empty() && shard.has_complete_manifest(&files, &wal) {
             shard.is_manifest_lost = false;
         }
@@ -182,8 +195,12 @@ impl Snapshot {
         }
 
         let lacks_first_wal = last_flushed_wal < shard.last_wal && !wal.contains_key(&(last_flushed_wal + 1));
-        let may_wal_be_collected = lacks_first_wal && !shard.has_writes_up_to(last_flushed_wal).await?;
-        shard.add_files(files, may_wal_be_collected).await?;
+        let wal_start = if lacks_first_wal && !shard.has_writes_up_to(last_flushed_wal).await? {
+            WalStart::MaybeCollected
+        } else {
+            WalStart::NotCollected
+        };
+        shard.add_files(files, wal_start).await?;
         shard.add_wal(wal, WalPart::Current).await?;
         Ok(shard)
     }
@@ -243,20 +260,20 @@ impl Snapshot {
 
     async fn list_versions(&self, folder: &str) -> Result<Versions, StoreError> {
         let path = self.folder("gc").join(format!("{folder}.boundary"));
-        // This is `None` if the boundary's object is corrupt. Without such an object, no version is garbage yet.
         let boundary: Option<u64> = match get(&self.bucket, &path).await? {
             Some(text) => String::from_utf8_lossy(&text).trim().parse().ok(),
+            // No version is garbage yet.
             None => Some(0),
         };
-        let listed = match boundary {
-            Some(_) => list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?,
-            None => {
-                self.note_without_prefix(path, Fault::Corrupt);
-                list(&*self.bucket.store, &self.folder(folder)).await?
-            }
+        let is_boundary_corrupt = boundary.is_none();
+        let listing = if is_boundary_corrupt {
+            self.note_without_prefix(path, Fault::Corrupt);
+            list(&*self.bucket.store, &self.folder(folder)).await?
+        } else {
+            list(&DatabaseStore::new(&self.bucket, &self.path), &self.folder(folder)).await?
         };
 
-        let mut ids: Vec<u64> = listed.keys().rev().filter_map(stem).collect();
+        let mut ids: Vec<u64> = listing.keys().rev().filter_map(stem).collect();
         if let Some(boundary) = boundary {
             ids.retain(|id| *id > boundary);
         }
@@ -264,6 +281,7 @@ impl Snapshot {
         Ok(Versions { ids, last_id })
     }
 
+    /// Downloads the object, and returns an admin client that reads only this copy.
     async fn admin_of(&self, path: &Path) -> Result<Admin, StoreError> {
         let bytes = get(&self.bucket, path).await?.ok_or_else(|| unknown(format_args!("{path} was just deleted")))?;
         self.admin_with(path, bytes).await
@@ -300,32 +318,7 @@ impl Snapshot {
     pub(crate) async fn read_manifest(&mut self) -> Result<(), StoreError> {
         let Versions { ids, last_id } = self.list_versions("manifest").await?;
         self.last_manifest = last_id;
-
-        let mut later_formats = 0;
-        for id in ids {
-            let path = self.numbered("manifest", id);
-            let admin = self.admin_of(&path).await?;
-            self.manifest = decode_manifest(&admin, id).await?;
-
-            // A repair locks the shard by writing a manifest with another extractor name.
-            match self.manifest.as_ref().and_then(VersionedManifest::segment_extractor_name) {
-                Some(LOCKED) => self.note_without_prefix(path, Fault::RepairUnfinished),
-                Some(LOCKED_WITHOUT_FILES) => self.lose_manifest(path, Fault::RepairUnfinished),
-                Some(name) if name == SegmentPrefixExtractor.name() => {}
-                _ => {
-                    // Damage can change the version of one manifest, but hardly that of two.
-                    if get(&self.bucket, &path).await?.is_some_and(|bytes| has_later_format(&bytes)) {
-                        later_formats += 1;
-                    }
-                    if later_formats > 1 {
-                        return Err(rejected(format_args!("{path} has a later format; use the release that wrote it")));
-                    }
-                    self.lose_manifest(path, Fault::Corrupt);
-                    continue;
-                }
-            }
-            break;
-        }
+        self.read_newest_intact_manifest(ids).await?;
 
         // The floor and the used ids can prove that there was a newer manifest than any that is left.
         let lacks_manifests = match &self.manifest {
@@ -338,13 +331,43 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Fills `files` with the manifest's files, or with all listed ones if the manifest is lost. `may_wal_be_collected` means that the
-    /// start of the manifest's write-ahead log is gone, and that garbage collection can have deleted it.
-    async fn add_files(
-        &mut self,
-        listing: BTreeMap<Path, ObjectMeta>,
-        may_wal_be_collected: bool,
-    ) -> Result<(), StoreError> {
+    /// Tries the manifests with these ids, newest first, until one is intact.
+    async fn read_newest_intact_manifest(&mut self, ids: Vec<u64>) -> Result<(), StoreError> {
+        let mut later_formats = 0;
+        for id in ids {
+            let path = self.numbered("manifest", id);
+            let admin = self.admin_of(&path).await?;
+            self.manifest = decode_manifest(&admin, id).await?;
+
+            // A repair locks the shard by writing a manifest with another extractor name.
+            match self.manifest.as_ref().and_then(VersionedManifest::segment_extractor_name) {
+                Some(name) if name == SegmentPrefixExtractor.name() => return Ok(()),
+                Some(LOCKED) => {
+                    self.note_without_prefix(path, Fault::RepairUnfinished);
+                    return Ok(());
+                }
+                Some(LOCKED_WITHOUT_FILES) => {
+                    self.lose_manifest(path, Fault::RepairUnfinished);
+                    return Ok(());
+                }
+                Some(_) | None => {}
+            }
+
+            // The manifest is corrupt, or a later release wrote it. Damage can change the format version of one
+            // manifest, but hardly that of two.
+            if get(&self.bucket, &path).await?.is_some_and(|bytes| has_later_format(&bytes)) {
+                later_formats += 1;
+            }
+            if later_formats > 1 {
+                return Err(rejected(format_args!("{path} has a later format; use the release that wrote it")));
+            }
+            self.lose_manifest(path, Fault::Corrupt);
+        }
+        Ok(())
+    }
+
+    /// Fills `files` with the manifest's files, or with all listed ones if the manifest is lost.
+    async fn add_files(&mut self, listing: BTreeMap<Path, ObjectMeta>, wal_start: WalStart) -> Result<(), StoreError> {
         let mut manifest_files = BTreeMap::new();
         if let Some(manifest) = &self.manifest {
             for view in manifest.all_sst_views() {
@@ -353,11 +376,11 @@ impl Snapshot {
         }
         self.other_files = listing.keys().filter(|path| !manifest_files.contains_key(path)).cloned().collect();
 
-        // If the start of the write-ahead log is gone, and the newest file is not in this manifest, there must have been a later
-        // manifest. File names begin with their time, so they sort by age.
+        // If the start of the write-ahead log is gone, and the newest file is not in this manifest, there must have
+        // been a later manifest. File names begin with their time, so they sort by age.
         let has_newer_file =
             self.other_files.last().is_some_and(|other_file| manifest_files.keys().all(|file| file < other_file));
-        if may_wal_be_collected && has_newer_file {
+        if wal_start == WalStart::MaybeCollected && has_newer_file {
             self.is_manifest_lost = true;
         }
         if self.is_manifest_lost {
@@ -368,16 +391,17 @@ impl Snapshot {
             match listing.get(&path) {
                 Some(meta) => self.add_file(StoredFile::new(handle.id, &handle.info, Some(handle.clone()), meta)),
                 None => {
-                    self.note(path, Fault::Missing, handle.info.first_entry.as_deref().and_then(SegmentPrefix::parse))
+                    let prefix = handle.info.first_entry.as_deref().and_then(SegmentPrefix::parse);
+                    self.note(path, Fault::Missing, prefix);
                 }
             }
         }
         Ok(())
     }
 
-    /// Adds every listed file that can be opened, for want of a manifest.
-    async fn add_listed_files(&mut self, listed: &BTreeMap<Path, ObjectMeta>) -> Result<(), StoreError> {
-        for (path, meta) in listed {
+    /// Adds every listed file that can be opened. This is the fallback for a lost manifest.
+    async fn add_listed_files(&mut self, listing: &BTreeMap<Path, ObjectMeta>) -> Result<(), StoreError> {
+        for (path, meta) in listing {
             let Some(id) = stem(path) else { continue };
             let reader = SstReader::new(self.path.clone(), WindowStore::new(&self.bucket.store, meta), None, None);
             match decoded(reader.open(id)).await? {
@@ -392,13 +416,15 @@ impl Snapshot {
         self.files.entry(file.prefix()).or_default().push(file);
     }
 
+    /// Lists the objects of the write-ahead log whose ids are above `after`, by id.
     async fn list_wal(&self, after: u64) -> Result<BTreeMap<u64, ObjectMeta>, StoreError> {
         let listing = self.bucket.store.list_with_offset(Some(&self.folder("wal")), &self.numbered("wal", after));
         let listed: Vec<_> = listing.try_collect().await.map_err(unknown)?;
         Ok(listed.into_iter().filter_map(|meta| Some((stem(&meta.location)?, meta))).collect())
     }
 
-    /// Whether the log still has writes up to this id. If so, a later object was not removed as garbage, which goes oldest first.
+    /// Whether the write-ahead log still has a non-empty object with this id or a lower one. Garbage collection deletes
+    /// the oldest objects first, so in that case it has not deleted any later object.
     async fn has_writes_up_to(&self, id: u64) -> Result<bool, StoreError> {
         Ok(self.list_wal(0).await?.range(..=id).any(|(_, object)| object.size > 0))
     }
@@ -424,6 +450,7 @@ impl Snapshot {
 
         let flushed_sequence = self.manifest.as_ref().map_or(0, VersionedManifest::last_l0_seq);
         while let Some((meta, rows)) = objects.try_next().await? {
+            // An object that cannot be decoded yields no rows. Only an empty object rightly has none.
             let rows = rows.unwrap_or_default();
             if rows.is_empty() && meta.size > 0 && part == WalPart::Current {
                 self.note(meta.location, Fault::Corrupt, Some(SegmentPrefix::META));
@@ -431,20 +458,21 @@ impl Snapshot {
             for row in rows {
                 let is_header = SegmentPrefix::parse(&row.key) == Some(SegmentPrefix::META);
                 let is_wanted = is_header || row.seq > flushed_sequence;
-                if is_wanted && self.wal.get(&row.key).is_none_or(|known| known.seq < row.seq) {
+                let is_newest = self.wal.get(&row.key).is_none_or(|other_row| other_row.seq < row.seq);
+                if is_wanted && is_newest {
                     self.wal.insert(row.key.clone(), row);
                 }
             }
         }
 
-        // Without a manifest, the files include those of fenced owners, which may have other batches at the same offsets. The
-        // batches of the write-ahead log get its highest sequence number, so that they take precedence.
+        // Without a manifest, the files include those of fenced owners, which may have other batches at the same
+        // offsets. The batches of the write-ahead log get its highest sequence number, so that they take precedence.
         if self.is_manifest_lost && part == WalPart::Current {
-            let newest = self.wal.values().map(|row| row.seq).max().unwrap_or(0);
+            let highest_sequence = self.wal.values().map(|row| row.seq).max().unwrap_or(0);
             let batches =
                 self.wal.values_mut().filter(|row| matches!(ShardKey::parse(&row.key), Some(ShardKey::Batch(..))));
             for row in batches {
-                row.seq = newest;
+                row.seq = highest_sequence;
             }
         }
         Ok(())
@@ -468,7 +496,10 @@ async fn read_wal_rows(reader: WalReader, id: u64) -> Result<Vec<RowEntry>, slat
 
 /// Whether a manifest begins with a plausible format version (two bytes) that this release cannot read.
 fn has_later_format(manifest: &[u8]) -> bool {
-    matches!(manifest, [0, 3..16, ..])
+    // Higher numbers are more likely to be damage than a version.
+    const LATER_VERSIONS: Range<u16> = 3..16;
+
+    manifest.first_chunk().is_some_and(|version| LATER_VERSIONS.contains(&u16::from_be_bytes(*version)))
 }
 
 /// One of SlateDB's files that the bucket has.
@@ -476,7 +507,7 @@ fn has_later_format(manifest: &[u8]) -> bool {
 pub(crate) struct StoredFile {
     pub id: SsTableId,
     pub first_key: Bytes,
-    /// What the manifest says about it.
+    /// The file's entry in the manifest. `None` if the manifest is lost.
     pub handle: Option<SsTableHandle>,
     pub meta: ObjectMeta,
 }
@@ -501,7 +532,7 @@ pub(crate) fn file_path(shard: &Path, id: SsTableId) -> Path {
     shard.clone().join("compacted").join(format!("{}.sst", id.value()))
 }
 
-/// The name of an object without its extension.
+/// Parses an object's name, without its extension, for example as a number.
 pub(crate) fn stem<T: std::str::FromStr>(path: &Path) -> Option<T> {
     path.filename()?.split('.').next()?.parse().ok()
 }
@@ -524,7 +555,8 @@ pub(crate) async fn get(bucket: &Bucket, path: &Path) -> Result<Option<Bytes>, S
     }
 }
 
-/// Runs a read, and returns `None` if the bytes are damaged. SlateDB's decoders panic at some damage that no checksum covers.
+/// Runs a read, and returns `None` if the bytes are damaged. SlateDB's decoders panic at some damage that no checksum
+/// covers.
 pub(super) async fn decoded<T>(read: impl Future<Output = Result<T, slatedb::Error>>) -> Result<Option<T>, StoreError> {
     let Ok(result) = AssertUnwindSafe(read).catch_unwind().await else { return Ok(None) };
     match result {

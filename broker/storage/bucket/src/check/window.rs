@@ -1,6 +1,7 @@
 //! Presents one listed object as a store to SlateDB's readers. They ask for each block separately, so it reads ahead.
 //!
-//! Invariant: only a range outside of the object is "not found". SlateDB reports that as damage, and all other errors as an outage.
+//! Invariant: only a range outside of the object is "not found". SlateDB reports that as damage, and all other errors
+//! as an outage.
 
 use std::fmt;
 use std::ops::Range;
@@ -33,6 +34,12 @@ struct Window {
     bytes: Bytes,
 }
 
+impl Window {
+    fn covers(&self, range: &Range<u64>) -> bool {
+        self.start <= range.start && range.end <= self.start + self.bytes.len() as u64
+    }
+}
+
 impl WindowStore {
     pub(super) fn new(store: &Arc<dyn ObjectStore>, meta: &ObjectMeta) -> Arc<Self> {
         Arc::new(Self { store: store.clone(), meta: meta.clone(), window: Mutex::default() })
@@ -40,23 +47,29 @@ impl WindowStore {
 
     /// Reads a range, or returns `None` if the object lacks it.
     pub(super) async fn read(&self, range: Range<u64>) -> Result<Option<Bytes>> {
-        let ObjectMeta { location, size, .. } = &self.meta;
-        if range.is_empty() || range.end > *size {
+        if range.is_empty() || range.end > self.meta.size {
             return Ok(None);
         }
 
-        let Window { mut start, mut bytes } = self.window.lock().clone();
-        if range.start < start || range.end > start + bytes.len() as u64 {
-            // Near the end of the object, the window extends backwards instead.
-            start = range.start.min(size.saturating_sub(WINDOW_BYTES));
-            let end = range.end.max(start + WINDOW_BYTES).min(*size);
-            let read = self.store.get_range(location, start..end).await;
-            bytes = read.map_err(|error| Error::Generic { store: "bucket", source: error.into() })?;
-            *self.window.lock() = Window { start, bytes: bytes.clone() };
+        let mut window = self.window.lock().clone();
+        if !window.covers(&range) {
+            window = self.fetch_window(&range).await?;
+            *self.window.lock() = window.clone();
         }
 
-        let in_window = (range.start - start) as usize..(range.end - start) as usize;
-        Ok(bytes.get(in_window).map(Bytes::copy_from_slice))
+        let range_in_window = (range.start - window.start) as usize..(range.end - window.start) as usize;
+        Ok(window.bytes.get(range_in_window).map(Bytes::copy_from_slice))
+    }
+
+    /// Fetches `range`, extended to [`WINDOW_BYTES`]: forwards, or backwards if the object ends too soon.
+    async fn fetch_window(&self, range: &Range<u64>) -> Result<Window> {
+        let ObjectMeta { location, size, .. } = &self.meta;
+        let start = range.start.min(size.saturating_sub(WINDOW_BYTES));
+        let end = range.end.max(start + WINDOW_BYTES).min(*size);
+
+        let result = self.store.get_range(location, start..end).await;
+        let bytes = result.map_err(|error| Error::Generic { store: "bucket", source: error.into() })?;
+        Ok(Window { start, bytes })
     }
 }
 

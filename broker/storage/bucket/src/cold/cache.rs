@@ -1,7 +1,7 @@
 //! A cache for SlateDB's blocks, indexes and filters.
 //!
-//! Unlike SlateDB's own, it admits every new entry, which a consumer is about to use, and loads an entry once when hundreds of
-//! scans miss it together.
+//! Unlike SlateDB's own cache, it admits every new entry, because a consumer is about to use that entry. It also loads
+//! an entry only once when hundreds of scans miss it at the same time.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -34,6 +34,7 @@ struct Entries {
 struct Entry {
     value: CachedEntry,
     bytes: usize,
+    /// Whether the entry was read since it was added, or since eviction last spared it.
     is_used: bool,
 }
 
@@ -44,6 +45,8 @@ impl Entries {
         }
     }
 
+    /// Evicts the oldest entries until at most `max_bytes` are left. A used entry gets a second chance: it moves to the
+    /// back of the queue instead.
     fn evict(&mut self, max_bytes: usize) {
         while self.bytes > max_bytes
             && let Some(key) = self.order.pop_front()
@@ -100,7 +103,7 @@ impl ClockCache {
         }
 
         let cell = self.loading.lock().entry(key.clone()).or_default().clone();
-        let _load = SharedLoad { cache: self, key: &key };
+        let _load_guard = SharedLoad { cache: self, key: &key };
         let entry = cell.get_or_try_init(loader).await?.clone();
         self.put(key.clone(), entry.clone());
         Ok(CacheFetch::miss(entry))
@@ -133,7 +136,8 @@ impl DbCache for ClockCache {
         let entries = &mut *self.entries.lock();
         entries.remove(key);
 
-        // Removed keys stay in `order` until they are the majority, so that a removal rarely has to go through the whole queue.
+        // Removed keys stay in `order` until they are the majority, so that a removal rarely has to go through the
+        // whole queue.
         if entries.order.len() > 2 * entries.by_key.len() {
             entries.order.retain(|key| entries.by_key.contains_key(key));
         }

@@ -1,7 +1,7 @@
 //! A filter in each of SlateDB's files: the first and the last key of every partition in it.
 //!
-//! Each file has rows of all partitions, so its key range overlaps nearly every scan. Without the filter, a scan would read a
-//! block of every file. Earlier releases ignore the filter, and their files have none.
+//! Each file has rows of all partitions, so its key range overlaps nearly every scan. Without the filter, a scan would
+//! read a block of every file. Earlier releases ignore the filter, and their files have none.
 //!
 //! Format, for each partition: segment prefix and partition number (9 bytes), first offset (8), last offset (8).
 //!
@@ -37,7 +37,7 @@ impl FilterPolicy for OffsetFilterPolicy {
     }
 
     fn builder(&self) -> Box<dyn FilterBuilder> {
-        Box::new(OffsetFilterBuilder(Some(OffsetFilter::default())))
+        Box::new(OffsetFilterBuilder { filter: Some(OffsetFilter::default()) })
     }
 
     fn decode(&self, data: &[u8]) -> Arc<dyn Filter> {
@@ -58,24 +58,26 @@ impl FilterPolicy for OffsetFilterPolicy {
     }
 }
 
-/// Builds a filter. It holds `None` after a key that the filter cannot describe.
-struct OffsetFilterBuilder(Option<OffsetFilter>);
+struct OffsetFilterBuilder {
+    /// `None` after a key that a filter cannot describe. The file then gets an empty filter.
+    filter: Option<OffsetFilter>,
+}
 
 impl FilterBuilder for OffsetFilterBuilder {
     fn add_entry(&mut self, entry: &RowEntry) {
-        let Some(filter) = &mut self.0 else { return };
+        let Some(filter) = &mut self.filter else { return };
         match filter.add(&entry.key) {
             Ok(()) => {}
-            Err(UnsupportedKey) => self.0 = None,
+            Err(UnsupportedKey) => self.filter = None,
         }
     }
 
     fn build(&mut self) -> Arc<dyn Filter> {
-        Arc::new(self.0.take().unwrap_or_default())
+        Arc::new(self.filter.take().unwrap_or_default())
     }
 }
 
-/// A key that a filter cannot describe: that of a header or of state, or one that is out of order.
+/// A key that a filter cannot describe: it belongs to neither a batch nor a data object, or it is out of order.
 struct UnsupportedKey;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -124,7 +126,8 @@ impl OffsetFilter {
             return true;
         }
 
-        // Skip the partitions that end before the lower bound. The next one overlaps unless it starts after the upper bound.
+        // Skip the partitions that end before the lower bound. The next one overlaps unless it starts after the upper
+        // bound.
         let skipped = self.partitions.partition_point(|(_, last)| match lower {
             Bound::Included(lower) => last.as_slice() < lower,
             Bound::Excluded(lower) => last.as_slice() <= lower,
@@ -166,7 +169,7 @@ impl Filter for OffsetFilter {
     }
 }
 
-/// Checks that any bytes are refused as a filter, or are exactly what the encoder returns and match their own keys.
+/// A fuzz target: if `input` decodes as a filter, that filter must encode to the same bytes, and match its own keys.
 pub fn fuzz_offset_filter(input: &[u8]) {
     if let Some(filter) = OffsetFilter::decode(input) {
         let mut encoded = Vec::new();

@@ -1,16 +1,18 @@
 //! Cold reads: records that are no longer in memory, and come from the bucket.
 //!
-//! A *load* is a background task that reads consecutive batches of one partition into memory, ahead of a consumer's fetches.
+//! A *load* is a background task that reads consecutive batches of one partition into memory, ahead of a consumer's
+//! fetches.
 //!
 //! | step | where |
 //! | --- | --- |
-//! | a fetch takes what is loaded, and starts the next loads | [`read_ahead`] |
+//! | a fetch takes the loaded batches, and starts the next loads | [`read_ahead`] |
 //! | a load scans SlateDB for the offsets that are expected to fill its memory | [`scan`] |
 //! | SlateDB skips the files without these offsets | [`filter`] |
 //! | pointers are replaced by their batches | [`super::objects::read`] |
 //! | adjacent ranges of an object become one request, also for different partitions | [`queue`] |
 //!
-//! These steps have threads of their own, see [`runtime`]. Reads from [`super::tail`] use none of this, so they never wait for its limits.
+//! These steps have threads of their own, see [`runtime`]. Reads from [`super::tail`] use none of this, so they never
+//! wait for its limits.
 
 pub(super) mod cache;
 pub(super) mod filter;
@@ -39,8 +41,8 @@ use self::runtime::ColdRuntime;
 use self::warm::WarmedPrefixes;
 use crate::limits::{COLD_READS, COLD_REQUESTS};
 
-/// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request, but fewer and larger requests are
-/// cheaper, even if some of their data is not used.
+/// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request, but fewer and larger
+/// requests are cheaper, even if some of their data is not used.
 const MAX_READ_AHEAD: usize = 4 << 20;
 const MIN_READ_AHEAD: usize = 256 << 10;
 const MAX_FETCH_TASKS: usize = 4;
@@ -49,7 +51,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Bytes of one permit for memory.
 const MEMORY_UNIT: usize = 1 << 10;
 
-/// What the cold reads of all shards of a broker share.
+/// The cache, the limits and the threads that the cold reads of all shards of a broker share.
 pub struct ColdReads {
     /// One cache for all shards. By default, SlateDB would use 640 MB for each database.
     pub(super) cache: Arc<dyn DbCache>,
@@ -59,8 +61,8 @@ pub struct ColdReads {
     memory_units: u32,
     /// The number of loads that wait for memory. Receivers are woken only when it rises from 0 to 1.
     memory_waiters: watch::Sender<usize>,
-    /// The permits for loads. A load takes its permit before its memory: otherwise loads that need more memory could wait
-    /// for each other.
+    /// The permits for loads. A load takes its permit before its memory: otherwise loads that need more memory could
+    /// wait for each other.
     loads: Semaphore,
     /// The permits for requests to the bucket.
     requests: Arc<Semaphore>,
@@ -69,8 +71,8 @@ pub struct ColdReads {
 }
 
 impl ColdReads {
-    /// Divides `cache_bytes`: half for loaded batches, a quarter for indexes and filters, an eighth for blocks. The rest
-    /// is left for responses of the bucket that are being copied.
+    /// Divides `cache_bytes`: half for loaded batches, a quarter for indexes and filters, an eighth for blocks. The
+    /// rest is left for responses of the bucket that are being copied.
     pub fn new(cache_bytes: u64) -> Arc<Self> {
         Self::with_runtime(cache_bytes, ColdRuntime::default())
     }
@@ -122,7 +124,8 @@ impl ColdReads {
         self.memory.clone().acquire_many_owned(units).await.expect("the semaphore is never closed")
     }
 
-    /// Changes a reservation. Nothing is held while it waits for more.
+    /// Shrinks or grows a reservation to `bytes`. To grow, it first gives up the old reservation, so that two growing
+    /// loads cannot wait for each other.
     async fn resize(&self, mut memory: OwnedSemaphorePermit, bytes: usize) -> OwnedSemaphorePermit {
         if let Some(part) = memory.split(self.units(bytes) as usize) {
             return part;
@@ -146,7 +149,9 @@ impl ColdReads {
 }
 
 /// Counts a load while it waits for memory.
-struct MemoryWaiter<'a>(&'a watch::Sender<usize>);
+struct MemoryWaiter<'a> {
+    waiters: &'a watch::Sender<usize>,
+}
 
 impl<'a> MemoryWaiter<'a> {
     fn new(waiters: &'a watch::Sender<usize>) -> Self {
@@ -155,13 +160,13 @@ impl<'a> MemoryWaiter<'a> {
             // Only the first waiter wakes the receivers.
             *count == 1
         });
-        Self(waiters)
+        Self { waiters }
     }
 }
 
 impl Drop for MemoryWaiter<'_> {
     fn drop(&mut self) {
-        self.0.send_if_modified(|count| {
+        self.waiters.send_if_modified(|count| {
             *count -= 1;
             // The receivers need no wake-up when a wait ends.
             false
@@ -169,7 +174,7 @@ impl Drop for MemoryWaiter<'_> {
     }
 }
 
-/// What the cold reads of one shard share.
+/// The state that the cold reads of one shard share.
 pub(super) struct ShardReads {
     pub(super) broker: Arc<ColdReads>,
     /// The queue for reads of data objects.
@@ -189,7 +194,8 @@ pub(super) fn scan_options(bytes: usize) -> ScanOptions {
     ScanOptions::default()
         .with_read_ahead_bytes(read_ahead)
         .with_max_fetch_tasks(bytes.div_ceil(read_ahead).clamp(1, MAX_FETCH_TASKS))
-        // Blocks are cached, because the first and the last one also have rows of the next scan, or of other partitions.
+        // Blocks are cached, because the first and the last one also have rows of the next scan, or of other
+        // partitions.
         .with_cache_blocks(true)
 }
 

@@ -1,7 +1,7 @@
 //! Collects the ranges that cold reads need, and reads adjacent ones with one request.
 //!
-//! Files and data objects are sorted by partition, and a consumer reads many partitions at about the same place. So its small
-//! ranges are usually neighbours. Bytes that no read needs are never requested.
+//! Files and data objects are sorted by partition, and a consumer reads many partitions at about the same place. So its
+//! small ranges are usually neighbours. Bytes that no read needs are never requested.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const MAX_COLLECT_INTERVALS: usize = 5;
 /// Size above which no range is added to a request (bytes). Its transfer takes about as long as a second request.
 const MAX_MERGED_BYTES: u64 = 2 << 20;
 
-/// The bytes of a range, in memory of their own; fewer if the object ends before the range does.
+/// The bytes of one range, in a buffer that no other range shares. It is short if the object ends within the range.
 pub(crate) struct RangeResponse {
     pub bytes: Bytes,
     pub meta: ObjectMeta,
@@ -45,7 +45,7 @@ struct MergedRequest {
 pub(crate) struct RangeQueue {
     store: Arc<dyn ObjectStore>,
     limits: Arc<ColdReads>,
-    /// The ranges that wait. Whoever adds the first one spawns the task that sends them all.
+    /// The ranges that are not requested yet. The read that adds the first one spawns the task that sends them all.
     queued: Mutex<Vec<QueuedRange>>,
 }
 
@@ -55,7 +55,7 @@ impl RangeQueue {
     }
 
     pub(crate) async fn get(self: &Arc<Self>, path: Path, range: Range<u64>) -> Result<RangeResponse> {
-        let (response, received) = oneshot::channel();
+        let (response, response_receiver) = oneshot::channel();
         let is_first = {
             let mut queued = self.queued.lock();
             queued.push(QueuedRange { path, range, response });
@@ -64,9 +64,10 @@ impl RangeQueue {
         if is_first {
             self.limits.runtime.spawn(self.clone().send_queued());
         }
-        received.await.unwrap_or_else(|error| Err(Error::Generic { store: "bucket", source: error.into() }))
+        response_receiver.await.unwrap_or_else(|error| Err(Error::Generic { store: "bucket", source: error.into() }))
     }
 
+    /// Waits briefly for more ranges, and then sends the requests for all queued ones.
     async fn send_queued(self: Arc<Self>) {
         for _ in 0..MAX_COLLECT_INTERVALS {
             let count_before = self.queued.lock().len();
@@ -109,10 +110,12 @@ fn merge(mut queued: Vec<QueuedRange>) -> Vec<MergedRequest> {
 }
 
 impl MergedRequest {
+    /// Whether this request can also read `part`, which must not start before the request's range.
     fn can_add(&self, part: &QueuedRange) -> bool {
         // A request that is already above the size limit still takes the parts that lie within it.
         let max_end = self.range.end.max(self.range.start + MAX_MERGED_BYTES);
-        self.path == part.path && part.range.start <= self.range.end && part.range.end <= max_end
+        let adjoins_or_overlaps = self.path == part.path && part.range.start <= self.range.end;
+        adjoins_or_overlaps && part.range.end <= max_end
     }
 
     async fn send(self, store: &dyn ObjectStore) {
@@ -161,12 +164,15 @@ async fn get_and_split(
     Ok((result.meta.clone(), split_body(result, parts).await?))
 }
 
-/// Copies a response into one buffer for each range, as it arrives. Slices of a shared buffer would keep all of it in memory
-/// until the slowest consumer is done.
+/// Copies a response into one buffer for each range, as it arrives. Slices of a shared buffer would keep all of it in
+/// memory until the slowest consumer is done.
 async fn split_body(result: GetResult, ranges: &[Range<u64>]) -> Result<Vec<BytesMut>> {
-    let Range { start: mut position, end } = result.range;
-    let capacity = |range: &Range<u64>| range.end.min(end).saturating_sub(range.start) as usize;
-    let mut bodies: Vec<_> = ranges.iter().map(|range| BytesMut::with_capacity(capacity(range))).collect();
+    let Range { start: mut position, end: response_end } = result.range;
+    let mut bodies = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        let available_len = range.end.min(response_end).saturating_sub(range.start);
+        bodies.push(BytesMut::with_capacity(available_len as usize));
+    }
 
     match result.payload {
         GetResultPayload::Stream(mut stream) => {
@@ -175,7 +181,7 @@ async fn split_body(result: GetResult, ranges: &[Range<u64>]) -> Result<Vec<Byte
                 position += piece.len() as u64;
             }
         }
-        // The stream of a file would read it in pieces of 8 KiB.
+        // A local file is read at once, because its stream would have pieces of only 8 KiB.
         GetResultPayload::File(..) => distribute_piece(&result.bytes().await?, position, ranges, &mut bodies),
     }
     Ok(bodies)

@@ -1,4 +1,5 @@
-//! The object store of a shard's database. It passes reads of records to a [`RangeQueue`], and all other requests on unchanged.
+//! The object store of a shard's database. It passes reads of records to a [`RangeQueue`], and all other requests on
+//! unchanged.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ pub(super) struct QueuedStore {
     pub(super) queue: Arc<RangeQueue>,
 }
 
-/// Whether a request reads records for consumers. Merges, the write-ahead log, headers and state must not wait for those.
+/// Whether a request reads records for consumers. Other reads (merges, the write-ahead log, headers and state) bypass
+/// the queue, so that they never wait behind consumers.
 fn reads_records(options: &GetOptions) -> bool {
     let Some(tag) = options.extensions.get::<ObjectStoreCallTag>() else { return false };
     let Some(segment) = &tag.segment else { return false };

@@ -1,14 +1,16 @@
 //! Loads batches for consumers in the background, and keeps them until a fetch takes them.
 //!
-//! A *chunk* is the consecutive batches that one load reads. A load belongs to the partition, not to the fetch that started it,
-//! so it goes on when that fetch has to answer. *Inline* batches are stored in SlateDB, and not in data objects.
+//! A *chunk* is the consecutive batches that one load reads. A load belongs to the partition, not to the fetch that
+//! started it, so it goes on when that fetch has to answer. *Inline* batches are stored in SlateDB, and not in data
+//! objects.
 //!
 //! The life of a chunk:
 //!
 //! 1. [`BucketPartitionHandle::start_load`] adds it as `Loading`, and spawns its task, [`run_chunk`].
-//! 2. The task reserves memory, scans SlateDB for the batches' *rows* (a batch, or a pointer to it), and reads the data objects. The
-//!    chunk becomes `Loaded` or `Failed`, and the fetches that wait for it are woken.
-//! 3. Fetches take batches with [`BucketPartitionHandle::read_loaded`]. Once they have begun, the next chunk may be loaded.
+//! 2. The task reserves memory, scans SlateDB for the batches' *rows* (a batch, or a pointer to it), and reads the data
+//!    objects. The chunk becomes `Loaded` or `Failed`, and the fetches that wait for it are woken.
+//! 3. Fetches take batches with [`BucketPartitionHandle::read_loaded`]. Once they have begun, the next chunk may be
+//!    loaded.
 //! 4. The task removes the chunk when it has been idle for a while, or sooner if other loads wait for memory.
 //!
 //! Chunks end where the partition's *tail* starts: its newest batches, which are in memory anyway.
@@ -35,12 +37,13 @@ use crate::limits::{FIRST_READ_AHEAD_BYTES, MAX_READ_AHEAD_BYTES, READ_AHEAD_AGE
 
 /// How much larger a chunk may be than the one before it.
 const MAX_GROWTH: f64 = 8.0;
-/// The time that a consumer should need to read a chunk. Chunks grow or shrink towards it, so slow consumers hold little memory.
+/// The time that a consumer should need to read a chunk. Chunks grow or shrink towards it, so slow consumers hold
+/// little memory.
 const CHUNK_TIME: Duration = Duration::from_secs(1);
-/// A chunk has room for at least this many inline batches: a scan also reads the block before its first row, which is a whole
-/// batch if batches are large.
+/// A chunk has room for at least this many inline batches: a scan also reads the block before its first row, which is a
+/// whole batch if batches are large.
 const MIN_INLINE_BATCHES: usize = 8;
-/// Sequential consumers of a partition that are recognized.
+/// The most [`Position`]s that are remembered, and so the most sequential consumers of a partition whose chunks grow.
 const MAX_POSITIONS: usize = 8;
 /// The chunks that a lookup examines. Each consumer has one that it reads, and one ahead of it.
 const MAX_SEARCHED_CHUNKS: usize = 2 * MAX_POSITIONS;
@@ -74,12 +77,14 @@ struct Position {
 }
 
 impl Position {
-    /// The size of the next chunk. This is called when the consumer begins to read the present chunk. So the time since the
-    /// present chunk was loaded shows how long the consumer was busy with the previous one.
+    /// The size of the next chunk. This is called when the consumer begins to read the present chunk. So the time since
+    /// the present chunk was loaded shows how long the consumer was busy with the previous one.
     fn next_bytes(&self, max_bytes: usize) -> usize {
+        // For example, a consumer that needed half of `CHUNK_TIME` gets twice as many bytes.
         let growth = CHUNK_TIME.div_duration_f64(self.loaded.elapsed()).min(MAX_GROWTH);
-        let bytes = ((self.bytes as f64 * growth) as usize).max(MIN_READ_AHEAD_BYTES);
-        bytes.min(max_bytes).max(self.largest_inline.saturating_mul(MIN_INLINE_BATCHES))
+        let wanted_bytes = ((self.bytes as f64 * growth) as usize).max(MIN_READ_AHEAD_BYTES);
+        let min_bytes_for_inline = self.largest_inline.saturating_mul(MIN_INLINE_BATCHES);
+        wanted_bytes.min(max_bytes).max(min_bytes_for_inline)
     }
 }
 
@@ -124,7 +129,8 @@ struct BatchEnd {
 }
 
 enum ChunkBytes {
-    /// A copy of all batches: those from SlateDB are parts of blocks that other partitions share, and would keep these in memory.
+    /// A copy of all batches in one buffer. Inline batches are slices of SlateDB's blocks, so without the copy they
+    /// would keep whole blocks in memory.
     Joined(Bytes),
     /// Each batch as it came from its data object.
     Separate(Vec<Bytes>),
@@ -142,34 +148,46 @@ enum ReadEnd {
     Tail,
 }
 
+/// How far a read got in one chunk.
+enum ChunkRead {
+    /// The read has taken the chunk's last batch, and can continue in the next chunk.
+    Finished,
+    Stopped(ReadEnd),
+}
+
 impl LoadedChunk {
     fn len(&self) -> usize {
         self.batches.last().map_or(0, |batch| batch.end_byte)
     }
 
-    /// Index of the first batch from `from` on, and the bytes before it.
-    fn seek(&self, from: Offset) -> (usize, usize) {
-        let first = self.batches.partition_point(|batch| batch.last_offset < from);
-        let bytes_before = if first == 0 { 0 } else { self.batches[first - 1].end_byte };
-        (first, bytes_before)
+    /// The index of the first batch that has the offset `from` or a later one.
+    fn seek(&self, from: Offset) -> usize {
+        self.batches.partition_point(|batch| batch.last_offset < from)
     }
 
-    /// Adds batches to a slice. Returns why it stopped, or `None` if the slice got all batches from `from` on.
-    fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> Option<ReadEnd> {
-        let (first_index, start_byte) = self.seek(from);
+    /// The total size of the batches before this index.
+    fn bytes_before(&self, index: usize) -> usize {
+        self.batches[..index].last().map_or(0, |batch| batch.end_byte)
+    }
+
+    /// Adds the batches from the offset `from` on to `slice`, within the limits of `read`.
+    fn read(&mut self, from: Offset, read: &ReadRange, slice: &mut BatchSlice) -> ChunkRead {
+        let first_index = self.seek(from);
+        let start_byte = self.bytes_before(first_index);
         let initial_slice_bytes = slice.len();
+
         let mut end_byte = start_byte;
         let mut count = 0;
-        let mut stop_reason = None;
+        let mut outcome = ChunkRead::Finished;
         for batch in &self.batches[first_index..] {
             if batch.last_offset >= read.until {
-                stop_reason = Some(ReadEnd::Until);
+                outcome = ChunkRead::Stopped(ReadEnd::Until);
                 break;
             }
             let slice_bytes = initial_slice_bytes + end_byte - start_byte;
             let batch_bytes = batch.end_byte - end_byte;
             if !read.fits(slice_bytes, batch_bytes) {
-                stop_reason = Some(ReadEnd::Full);
+                outcome = ChunkRead::Stopped(ReadEnd::Full);
                 break;
             }
             end_byte = batch.end_byte;
@@ -185,13 +203,30 @@ impl LoadedChunk {
             }
         }
 
-        self.is_consumed |= stop_reason.is_none();
-        self.is_started |= end_byte > start_byte || self.is_consumed;
-        stop_reason
+        if matches!(outcome, ChunkRead::Finished) {
+            self.is_consumed = true;
+        }
+        if end_byte > start_byte || self.is_consumed {
+            self.is_started = true;
+        }
+        outcome
     }
 }
 
 impl Chunk {
+    /// Whether this chunk, which starts at `start`, is known to cover `offset`. Only a loaded chunk has a known end.
+    fn covers(&self, start: Offset, offset: Offset) -> bool {
+        match &self.state {
+            ChunkState::Loaded(content) => (start..content.end).contains(&offset),
+            ChunkState::Loading { .. } | ChunkState::Failed(_) => start == offset,
+        }
+    }
+
+    /// Whether a fetch has asked for the chunk recently, or still waits for it.
+    fn is_wanted(&self) -> bool {
+        self.used.elapsed() < READ_AHEAD_IDLE || self.waiters.iter().any(|waiter| waiter.strong_count() > 0)
+    }
+
     fn add_waiter(&mut self, waiter: &Arc<Notify>) {
         // Drop the waiters that have gone, and an earlier entry of this one.
         self.waiters.retain(|other| other.strong_count() > 0 && other.as_ptr() != Arc::as_ptr(waiter));
@@ -229,13 +264,11 @@ impl Drop for Chunk {
 }
 
 impl Chunks {
-    /// Finds the chunk that has or is loading the batch at `offset`, and marks it as used. Returns it with its start offset.
+    /// Finds the chunk that has or is loading the batch at `offset`, and marks it as used. Returns it with its start
+    /// offset.
     fn find(&mut self, offset: Offset) -> Option<(Offset, &mut Chunk)> {
-        let mut before = self.by_start.range_mut(..=offset).rev().take(MAX_SEARCHED_CHUNKS);
-        let (start, chunk) = before.find(|(start, chunk)| match &chunk.state {
-            ChunkState::Loaded(loaded) => offset < loaded.end,
-            ChunkState::Loading { .. } | ChunkState::Failed(_) => **start == offset,
-        })?;
+        let mut candidates = self.by_start.range_mut(..=offset).rev().take(MAX_SEARCHED_CHUNKS);
+        let (start, chunk) = candidates.find(|(start, chunk)| chunk.covers(**start, offset))?;
         chunk.used = Instant::now();
         Some((*start, chunk))
     }
@@ -244,7 +277,8 @@ impl Chunks {
         self.by_start.get_mut(&start).filter(|chunk| chunk.id == id)
     }
 
-    /// Stores the result of a load in its chunk, and wakes the fetches that wait. Returns whether the chunk still exists.
+    /// Stores the result of a load in its chunk, and wakes the fetches that wait. Returns whether the chunk still
+    /// exists.
     fn finish_load(&mut self, load: &Load, outcome: LoadOutcome) -> bool {
         let Some(chunk) = self.get(load.from, load.id) else { return false };
         match outcome {
@@ -287,14 +321,15 @@ impl Chunks {
         while *from < tail_start.min(read.until) {
             let Some((start, chunk)) = self.find(*from) else { return Ok(ReadEnd::Missing) };
             match &mut chunk.state {
-                ChunkState::Loaded(loaded) => {
-                    if let Some(reason) = loaded.read(*from, read, slice) {
+                ChunkState::Loaded(content) => {
+                    if let ChunkRead::Stopped(reason) = content.read(*from, read, slice) {
                         return Ok(reason);
                     }
-                    *from = loaded.end;
+                    *from = content.end;
                     chunk.consumed.notify_one();
                 }
-                // The chunk is removed, so that the next fetch starts a new load.
+                // An error is reported only by a read that has no batches to return. The chunk is then removed, so
+                // that the next fetch starts a new load.
                 ChunkState::Failed(error) if slice.is_empty() => {
                     let error = error.clone();
                     self.by_start.remove(&start);
@@ -311,46 +346,44 @@ impl Chunks {
 
     /// Bytes from `from` on that are loaded or being loaded.
     fn bytes_ahead(&mut self, mut from: Offset) -> usize {
-        let mut ahead = 0;
+        let mut loaded_bytes = 0;
         while let Some((_, chunk)) = self.find(from) {
             match &chunk.state {
-                ChunkState::Loaded(loaded) => {
-                    let (_, bytes_before) = loaded.seek(from);
-                    ahead += loaded.len() - bytes_before;
-                    from = loaded.end;
+                ChunkState::Loaded(content) => {
+                    let first_index = content.seek(from);
+                    loaded_bytes += content.len() - content.bytes_before(first_index);
+                    from = content.end;
                 }
-                ChunkState::Loading { bytes } => return ahead + bytes,
+                ChunkState::Loading { bytes } => return loaded_bytes + bytes,
                 ChunkState::Failed(_) => break,
             }
         }
-        ahead
+        loaded_bytes
     }
 
-    /// Where the next load of a consumer at `from` starts. Returns `None` if the consumer already has a chunk that it has not
-    /// begun to read. `waiter` is woken when a chunk on the way has something to report.
+    /// Where the next load of a consumer at `from` starts. Returns `None` if the consumer already has a chunk that it
+    /// has not begun to read.
+    ///
+    /// Another fetch may have added chunks since the caller last read. So `waiter` is woken at once for a chunk with
+    /// batches or an error, and later for a chunk that is still loading.
     fn next_start(&mut self, mut from: Offset, waiter: &Arc<Notify>) -> Option<Offset> {
         while let Some((_, chunk)) = self.find(from) {
-            // The caller may not know this chunk, because another fetch can have added it since the caller's read.
-            let loaded = match &chunk.state {
-                ChunkState::Loaded(loaded) => loaded,
+            match &chunk.state {
+                ChunkState::Loaded(content) if content.is_started => {
+                    if !content.batches.is_empty() {
+                        waiter.notify_one();
+                    }
+                    from = content.end;
+                }
+                ChunkState::Loaded(_) | ChunkState::Failed(_) => {
+                    waiter.notify_one();
+                    return None;
+                }
                 ChunkState::Loading { .. } => {
                     chunk.add_waiter(waiter);
                     return None;
                 }
-                ChunkState::Failed(_) => {
-                    waiter.notify_one();
-                    return None;
-                }
-            };
-
-            if !loaded.is_started {
-                waiter.notify_one();
-                return None;
             }
-            if !loaded.batches.is_empty() {
-                waiter.notify_one();
-            }
-            from = loaded.end;
         }
         Some(from)
     }
@@ -363,10 +396,12 @@ impl ReadAhead {
     }
 }
 
-/// What the task of a chunk loads.
+/// The parameters of one load.
 struct Load {
+    /// The id of the chunk.
     id: u64,
     from: Offset,
+    /// The size that the chunk should have.
     bytes: usize,
     /// The position of the chunk that ends at `from`, if the consumer reads sequentially.
     previous: Option<Position>,
@@ -380,7 +415,8 @@ enum LoadOutcome {
 }
 
 impl BucketPartitionHandle {
-    /// Returns the batches that are in memory, in chunks or in the tail. If the next one is being loaded, `waiter` is woken later.
+    /// Returns the batches that are in memory, in chunks or in the tail. If the next one is being loaded, `waiter` is
+    /// woken later.
     pub(crate) fn read_loaded(&self, read: ReadRange, waiter: &Arc<Notify>) -> Result<BufferedRead, StoreError> {
         let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
         let log = self.partition.log.lock();
@@ -411,9 +447,12 @@ impl BucketPartitionHandle {
     pub(crate) fn start_load(&self, from: Offset, max_bytes: usize, waiter: &Arc<Notify>) -> usize {
         let tail_start = self.partition.log.lock().tail.start();
         let mut chunks = self.read_ahead.chunks.lock();
-        let Some(from) = chunks.next_start(from, waiter).filter(|from| *from < tail_start) else { return 0 };
+        let Some(start) = chunks.next_start(from, waiter) else { return 0 };
+        if start >= tail_start {
+            return 0;
+        }
 
-        let previous = chunks.positions.iter().rev().find(|position| position.end == from).copied();
+        let previous = chunks.positions.iter().rev().find(|position| position.end == start).copied();
         // The first chunk is small, so that a consumer gets its first records soon, and one that seeks wastes little.
         let wanted_bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
         // One chunk must leave most of the broker's read-ahead memory to others.
@@ -423,7 +462,7 @@ impl BucketPartitionHandle {
         chunks.last_id += 1;
         let id = chunks.last_id;
         let consumed = Arc::new(Notify::new());
-        let task = run_chunk(self.clone(), Load { id, from, bytes, previous }, consumed.clone());
+        let task = run_chunk(self.clone(), Load { id, from: start, bytes, previous }, consumed.clone());
         let chunk = Chunk {
             id,
             state: ChunkState::Loading { bytes },
@@ -432,7 +471,7 @@ impl BucketPartitionHandle {
             consumed,
             _task: AbortOnDropHandle::new(self.shard.reads.broker.runtime.spawn(task)),
         };
-        chunks.by_start.insert(from, chunk);
+        chunks.by_start.insert(start, chunk);
         bytes
     }
 
@@ -443,9 +482,7 @@ impl BucketPartitionHandle {
         let max_bytes = load.bytes + load.bytes / 4;
         let memory = limits.reserve(max_bytes).await;
 
-        let is_wanted = self.read_ahead.chunks.lock().get(load.from, load.id).is_some_and(|chunk| {
-            chunk.used.elapsed() < READ_AHEAD_IDLE || chunk.waiters.iter().any(|waiter| waiter.strong_count() > 0)
-        });
+        let is_wanted = self.read_ahead.chunks.lock().get(load.from, load.id).is_some_and(|chunk| chunk.is_wanted());
         if !is_wanted {
             return LoadOutcome::Abandoned;
         }
@@ -472,8 +509,8 @@ impl BucketPartitionHandle {
     }
 
     async fn scan_chunk(&self, read: ReadRange, load: &Load) -> Result<Vec<BatchRow>, StoreError> {
-        // The scan estimates its end from a segment's average record size. Sizes may change within a segment, so the previous chunk
-        // gives a second estimate.
+        // The scan estimates its end from a segment's average record size. Sizes may change within a segment, so the
+        // previous chunk gives a second estimate.
         let mut offsets_per_batch = 1;
         let mut max_offsets = Offset::MAX;
         if let Some(previous) = load.previous {
@@ -497,15 +534,16 @@ impl BucketPartitionHandle {
     ) -> Result<(LoadedChunk, Position), StoreError> {
         // A scan finds no rows only if it has reached the end of the range.
         let reached_end = if rows.is_empty() { Some(read.until) } else { None };
-        let loaded = self.load_without_gaps(read.from, &rows, reached_end).await?.batches;
+        let loaded_batches = self.load_without_gaps(read.from, &rows, reached_end).await?.batches;
 
-        let mut batches = Vec::with_capacity(loaded.len());
+        let mut batches = Vec::with_capacity(loaded_batches.len());
         let mut len = 0;
-        for (last_offset, batch) in &loaded {
+        for (last_offset, batch) in &loaded_batches {
             len += batch.len();
             batches.push(BatchEnd { last_offset: *last_offset, end_byte: len });
         }
-        let pieces: Vec<_> = loaded.into_iter().map(|(_, batch)| batch).collect();
+
+        let pieces: Vec<_> = loaded_batches.into_iter().map(|(_, batch)| batch).collect();
         let bytes = if rows.iter().any(BatchRow::is_inline) {
             ChunkBytes::Joined(pieces.concat().into())
         } else {

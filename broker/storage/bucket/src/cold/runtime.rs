@@ -1,5 +1,5 @@
-//! The threads of cold reads. Hundreds of loads wake up together, and would stand in front of producers in the queue of a
-//! shared runtime.
+//! The threads of cold reads. Hundreds of loads wake up together, and would stand in front of producers in the queue of
+//! a shared runtime.
 
 use std::sync::OnceLock;
 
@@ -9,38 +9,53 @@ use tokio::task::JoinHandle;
 const THREAD_NAME: &str = "cold-read";
 
 /// The runtime of cold reads. It starts its threads with the first task, so a broker whose consumers keep up has none.
-/// It holds `None` if the tasks run on the caller's runtime.
 #[derive(Default)]
-pub(super) struct ColdRuntime(OnceLock<Option<Runtime>>);
+pub(super) struct ColdRuntime {
+    threads: OnceLock<Threads>,
+}
+
+enum Threads {
+    Dedicated(Runtime),
+    /// Tasks run on the caller's runtime.
+    Shared,
+}
 
 impl ColdRuntime {
     /// Runs tasks on the runtime of the caller, and so with its clock.
     pub(super) fn shared() -> Self {
-        Self(OnceLock::from(None))
+        Self { threads: OnceLock::from(Threads::Shared) }
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        match self.0.get_or_init(start) {
-            Some(runtime) => runtime.spawn(task),
-            None => Handle::current().spawn(task),
+        match self.threads.get_or_init(start) {
+            Threads::Dedicated(runtime) => runtime.spawn(task),
+            Threads::Shared => Handle::current().spawn(task),
         }
     }
 }
 
-fn start() -> Option<Runtime> {
+/// Starts one thread for every two processors.
+fn start() -> Threads {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = Builder::new_multi_thread()
         .worker_threads(processors.div_ceil(2))
         .thread_name(THREAD_NAME)
         .enable_all()
         .build();
-    runtime.inspect_err(|error| tracing::warn!(%error, "threads for cold reads not started, sharing the others")).ok()
+
+    match runtime {
+        Ok(runtime) => Threads::Dedicated(runtime),
+        Err(error) => {
+            tracing::warn!(%error, "threads for cold reads not started, sharing the others");
+            Threads::Shared
+        }
+    }
 }
 
 impl Drop for ColdRuntime {
     fn drop(&mut self) {
-        // The last owner may be a task, which must not wait for threads.
-        if let Some(runtime) = self.0.take().flatten() {
+        // This may be dropped inside an async task, which must not block until the threads have ended.
+        if let Some(Threads::Dedicated(runtime)) = self.threads.take() {
             runtime.shutdown_background();
         }
     }
@@ -58,7 +73,7 @@ mod tests {
     #[tokio::test]
     async fn busy_load_does_not_hold_up_the_callers_runtime() {
         let runtime = Arc::new(ColdRuntime::default());
-        assert!(runtime.0.get().is_none());
+        assert!(runtime.threads.get().is_none());
         let (started, has_started) = oneshot::channel();
         let (release, released) = mpsc::channel();
         let owner = runtime.clone();

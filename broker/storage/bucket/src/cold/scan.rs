@@ -1,8 +1,8 @@
-//! Finds the *rows* of a partition's batches in SlateDB. A row's key has the batch's last offset, and its value is the batch or a
-//! pointer into a data object.
+//! Finds the *rows* of a partition's batches in SlateDB. A row's key has the batch's last offset, and its value is the
+//! batch or a pointer into a data object.
 //!
-//! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the offset that
-//! the wanted bytes are expected to reach, and another one follows if that was too early.
+//! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the
+//! offset that the wanted bytes are expected to reach, and another one follows if that was too early.
 
 use std::ops::Range;
 
@@ -29,6 +29,26 @@ pub(crate) struct ScanRange {
     pub prefix: SegmentPrefix,
     pub from: Offset,
     pub until: Offset,
+}
+
+impl ScanRange {
+    /// Whether this scan can be extended to include the later range `next`.
+    fn can_extend_to(&self, next: &Self) -> bool {
+        let is_same_location = self.home == next.home && self.prefix == next.prefix;
+        // A scan of another shard must not span a skipped segment: that shard still has the batches that compaction
+        // has removed here.
+        let may_skip_offsets = self.home.is_none();
+        is_same_location && (may_skip_offsets || self.until == next.from)
+    }
+}
+
+/// One step of a [`RowScan`], as it was planned under the partition's lock.
+struct ScanStep {
+    ranges: Vec<ScanRange>,
+    /// The offset at which the step ends.
+    until: Offset,
+    /// Whether log compaction has replaced batches, and SlateDB does not have the new rows yet.
+    has_unwritten_rows: bool,
 }
 
 /// The rows of batches in a shard's own database.
@@ -66,9 +86,11 @@ impl StoredRows {
 /// The rows that one read has found so far.
 pub(crate) struct RowScan<'a> {
     handle: &'a BucketPartitionHandle,
-    /// What is left to read. `read.from` is where the next scan starts. Batches from `read.until` on may not be in SlateDB yet.
+    /// The range that is left to read. The next scan starts at `read.from`. Batches from `read.until` on may not be in
+    /// SlateDB yet.
     read: ReadRange,
-    /// The fewest offsets that a scan covers. Rows are keyed by their batch's last offset, so a shorter scan may find none.
+    /// The fewest offsets that a scan covers. Rows are keyed by their batch's last offset, so a shorter scan may find
+    /// none.
     min_offsets: Offset,
     pub rows: Vec<BatchRow>,
     /// The size of the batches of `rows`.
@@ -87,19 +109,12 @@ impl<'a> RowScan<'a> {
         self.is_full || self.read.from >= self.read.until
     }
 
-    /// Scans the offsets that are expected to hold the next `bytes`, or `max_offsets` if these are fewer, and adds their rows.
+    /// Scans the offsets that are expected to hold the next `bytes`, or `max_offsets` if these are fewer, and adds
+    /// their rows.
     pub(crate) async fn advance(&mut self, bytes: usize, max_offsets: Offset) -> Result<(), StoreError> {
         let from = self.read.from;
         let rows_before = self.rows.len();
-        let (ranges, until, has_unwritten_rows) = {
-            let log = self.handle.partition.log.lock();
-            log.check_usable(self.handle.generation)?;
-            let estimated_offsets = reach(&log.segments, from, bytes) - from;
-            let offset_count = estimated_offsets.min(max_offsets).max(self.min_offsets);
-            let until = from.saturating_add(offset_count).min(self.read.until);
-            (scan_ranges(&log.segments, from, until), until, log.unwritten_replacements > 0)
-        };
-        // Log compaction has replaced batches, and SlateDB does not have the new rows yet.
+        let ScanStep { ranges, until, has_unwritten_rows } = self.plan_step(bytes, max_offsets)?;
         if has_unwritten_rows {
             self.handle.shard.wait_readable().await?;
         }
@@ -126,6 +141,22 @@ impl<'a> RowScan<'a> {
         Ok(())
     }
 
+    fn plan_step(&self, bytes: usize, max_offsets: Offset) -> Result<ScanStep, StoreError> {
+        let log = self.handle.partition.log.lock();
+        log.check_usable(self.handle.generation)?;
+
+        let from = self.read.from;
+        let estimated_offsets = reach(&log.segments, from, bytes) - from;
+        let offset_count = estimated_offsets.min(max_offsets).max(self.min_offsets);
+        let until = from.saturating_add(offset_count).min(self.read.until);
+        Ok(ScanStep {
+            ranges: scan_ranges(&log.segments, from, until),
+            until,
+            has_unwritten_rows: log.unwritten_replacements > 0,
+        })
+    }
+
+    /// Adds the rows of a range from this shard's database.
     async fn scan(&mut self, range: &ScanRange) -> Result<(), StoreError> {
         let shard = &self.handle.shard;
         let number = self.handle.partition.number;
@@ -169,7 +200,9 @@ impl<'a> RowScan<'a> {
 
     /// Adds the row if its batch fits, and otherwise marks the scan as full.
     fn add(&mut self, row: BatchRow) {
-        self.is_full |= !self.read.fits(self.bytes, row.len());
+        if !self.read.fits(self.bytes, row.len()) {
+            self.is_full = true;
+        }
         if !self.is_full {
             self.bytes += row.len();
             self.rows.push(row);
@@ -179,7 +212,7 @@ impl<'a> RowScan<'a> {
 
 /// Estimates the offset at which a read of `bytes` ends, assuming that all records of a segment have the same size.
 fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
-    let mut reached = from;
+    let mut end_offset = from;
     let mut bytes_left = bytes as f64;
     let first = segments.partition_point(|segment| segment.row.end <= from);
     for segment in &segments[first..] {
@@ -189,32 +222,30 @@ fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
         if segment_bytes > bytes_left {
             return start.saturating_add((bytes_left / bytes_per_offset).ceil() as Offset);
         }
-        reached = segment.row.end;
+        end_offset = segment.row.end;
         bytes_left -= segment_bytes;
     }
-    reached
+    end_offset
 }
 
-/// The scans for a range of offsets: one for adjacent segments with the same prefix and home.
+/// Splits a range of offsets into scans. Adjacent segments with the same prefix and home share one scan.
 pub(crate) fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offset) -> Vec<ScanRange> {
     let mut ranges: Vec<ScanRange> = Vec::new();
     let first = segments.partition_point(|segment| segment.row.end <= from);
     for segment in segments[first..].iter().take_while(|segment| segment.start < until) {
-        let from = segment.start.max(from);
-        let until = segment.row.end.min(until);
-        if from >= until || segment.row.bytes == 0 {
+        let range = ScanRange {
+            home: segment.row.home,
+            prefix: segment.row.prefix,
+            from: segment.start.max(from),
+            until: segment.row.end.min(until),
+        };
+        if range.from >= range.until || segment.row.bytes == 0 {
             continue;
         }
 
-        let home = segment.row.home;
-        let prefix = segment.row.prefix;
         match ranges.last_mut() {
-            // A scan of another shard must not span a skipped segment: that shard still has the batches that compaction has
-            // removed here.
-            Some(last) if last.home == home && last.prefix == prefix && (home.is_none() || last.until == from) => {
-                last.until = until;
-            }
-            _ => ranges.push(ScanRange { home, prefix, from, until }),
+            Some(last) if last.can_extend_to(&range) => last.until = range.until,
+            _ => ranges.push(range),
         }
     }
     ranges

@@ -1,5 +1,5 @@
-//! Loads the filters of a segment prefix into the cache, in parallel. A scan would load only four at a time, which takes 25 round
-//! trips for 100 files.
+//! Loads the filters of a segment prefix into the cache, in parallel. A scan would load only four at a time, which
+//! takes 25 round trips for 100 files.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use slatedb::manifest::{Segment, SsTableView};
+use slatedb::manifest::{Segment, SsTableId, SsTableView};
 use slatedb::{CacheTarget, Db, DbCacheManagerOps};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -26,10 +26,12 @@ pub(super) struct WarmedPrefixes(Mutex<HashMap<SegmentPrefix, Warming>>);
 
 struct Warming {
     started: Instant,
+    /// Set when the filters are loaded. Concurrent scans wait for the same cell.
     done: Arc<OnceCell<()>>,
 }
 
 impl WarmedPrefixes {
+    /// Loads the prefix's filters at most once per [`WARM_INTERVAL`], and waits until they are loaded.
     pub(super) async fn warm(&self, db: &Db, prefix: SegmentPrefix) {
         let done = {
             let mut prefixes = self.0.lock();
@@ -52,17 +54,20 @@ async fn warm_prefix(db: &Db, prefix: SegmentPrefix) {
     let segment = manifest.segments().iter().find(|segment| SegmentPrefix::parse(segment.prefix()) == Some(prefix));
     let Some(segment) = segment else { return };
 
-    let load = |id, target| async move { _ = db.warm_sst(id, &[target]).await };
     let mut loads = Vec::new();
     for file in files(segment) {
         if file.sst.info.filter_len > 0 {
-            loads.push(load(file.sst.id, CacheTarget::Filters));
+            loads.push(load_into_cache(db, file.sst.id, CacheTarget::Filters));
         }
         if file.sst.info.index_len <= SMALL_INDEX_BYTES {
-            loads.push(load(file.sst.id, CacheTarget::Index));
+            loads.push(load_into_cache(db, file.sst.id, CacheTarget::Index));
         }
     }
-    stream::iter(loads).buffer_unordered(PARALLEL_LOADS).count().await;
+    stream::iter(loads).buffer_unordered(PARALLEL_LOADS).collect::<()>().await;
+}
+
+async fn load_into_cache(db: &Db, file: SsTableId, target: CacheTarget) {
+    _ = db.warm_sst(file, &[target]).await;
 }
 
 fn files(segment: &Segment) -> Vec<&SsTableView> {

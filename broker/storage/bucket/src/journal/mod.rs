@@ -1,12 +1,13 @@
 //! The shard's side of a journal: brokers that keep its newest writes until the bucket has them.
 //!
-//! The cluster chooses these brokers, the journal's *members*. Their names are stored in a row of the shard's database, whose
-//! content only the cluster interprets.
+//! The cluster chooses these brokers, the journal's *members*. Their names are stored in a row of the shard's database,
+//! whose content only the cluster interprets.
 //!
 //! A new owner takes over in this order:
 //!
 //! 1. It opens the database, which fences the old owner, and reads the row with the members.
-//! 2. It fetches from a member the writes that never reached the bucket, and meanwhile reads the shard's headers.
+//! 2. It fetches from a member the writes that never reached the bucket, and meanwhile reads the shard's *headers*,
+//!    the rows that describe its partitions.
 //! 3. It replays these writes with their sequence numbers, and removes the row.
 
 mod packing;
@@ -29,8 +30,8 @@ use super::shard::Shard;
 use super::writer::{WriteCallback, WriteOp, WriteRoute};
 use super::{corrupt, unknown};
 
-/// Journal members acknowledge only while no write has waited longer than this for the bucket. Otherwise, with a slow bucket,
-/// hours of acknowledged writes could exist only in the journal.
+/// Journal members acknowledge only while no write has waited longer than this for the bucket. Otherwise, with a slow
+/// bucket, hours of acknowledged writes could exist only in the journal.
 pub(super) const MAX_UNDURABLE_AGE: Duration = Duration::from_secs(5);
 /// The length that stands for the value of a deleted key in an encoded write.
 const DELETED: u32 = u32::MAX;
@@ -42,14 +43,14 @@ pub trait ShardJournal: Send + Sync + 'static {
 
     /// Takes the write `sequence`, before SlateDB has it. Called in the order of the writes. Must not block.
     ///
-    /// Without `write`, only the bucket can acknowledge it. `names_members` says that the write contains the row of
-    /// [`Shard::name_journal_members`].
+    /// `write` is the encoded write. If it is `None`, only the bucket can acknowledge the write. `names_members` says
+    /// that the write contains the row of [`Shard::name_journal_members`].
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool);
 
     /// Tells the journal that the bucket has all writes up to this one.
     fn durable(&self, sequence: u64);
 
-    /// Whether writes are acknowledged without the bucket at present, so that it can have them later.
+    /// Whether the journal acknowledges writes at present, so that flushes to the bucket can be delayed.
     fn acknowledges(&self) -> bool;
 
     /// How many brokers get a write before it is acknowledged, this one included. 0 if the shard needs no journal.
@@ -63,8 +64,8 @@ pub trait ShardJournal: Send + Sync + 'static {
 
 /// Finds the writes of a shard's previous owner that the bucket lacks.
 pub trait JournalReader: Send + Sync + 'static {
-    /// Returns the writes after the sequence number `last`, the last one in the bucket, each with its sequence number. The list has
-    /// no gap, and may be empty.
+    /// Returns the writes after the sequence number `last`, the last one in the bucket, each with its sequence number.
+    /// The list has no gap, and may be empty.
     ///
     /// `epoch` is the writer epoch of the new owner, and `members` the content of the row.
     fn read(
@@ -102,13 +103,14 @@ impl Shard {
         self.context.acknowledge(sequence);
     }
 
-    /// Flushes at once, because the journal does not acknowledge.
+    /// Asks for a prompt flush to the bucket. Call it when the journal cannot acknowledge the waiting writes.
     pub fn request_flush(&self) {
         self.context.request_flush();
     }
 }
 
-/// Reads the writes of the previous owner that the bucket lacks. Returns `None` if it had no journal members.
+/// Reads the previous owner's writes that the bucket lacks, each with its sequence number. Returns `None` if that owner
+/// had no journal members.
 pub(super) async fn read_journal(
     db: &Db,
     shard: u32,
@@ -135,7 +137,8 @@ pub(super) async fn recover(
     writes: Vec<(u64, Bytes)>,
     headers: &mut ShardHeaders,
 ) -> Result<(), StoreError> {
-    let failed = |error: slatedb::Error| unknown(format_args!("recovering the journal of shard {shard}: {error}"));
+    let recovery_error =
+        |error: slatedb::Error| unknown(format_args!("recovering the journal of shard {shard}: {error}"));
     let count = writes.len();
     for (sequence, write) in writes {
         let (written_ms, ops) = decode_write(write).ok_or_else(|| {
@@ -145,19 +148,20 @@ pub(super) async fn recover(
         headers.apply(&ops)?;
         // A write is empty if it changed only partitions that the bucket acknowledges.
         if !ops.is_empty() {
-            db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await.map_err(failed)?;
+            db.write_with_options(batch(ops), &WriteOptions { seqnum: sequence }).await.map_err(recovery_error)?;
         }
     }
 
     let mut ops = vec![WriteOp::Delete(keys::journal_members())];
-    // The next owner learns the time of the last write from the timestamps of header rows. A deletion leaves no row, so the
-    // shard's row is rewritten with it.
+    // The next owner learns the time of the last write from the timestamps of header rows. A deletion leaves no row, so
+    // the shard's own row is rewritten in the same write, to get a new timestamp.
     if let Some(row) = db.get(keys::shard()).await.map_err(read_error)? {
         ops.push(WriteOp::Put(keys::shard(), row));
     }
-    let removal = db.write(batch(ops)).await.map_err(failed)?;
-    db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await.map_err(failed)?;
-    removal.await_durable().await.map_err(failed)?;
+
+    let removal = db.write(batch(ops)).await.map_err(recovery_error)?;
+    db.flush_with_options(FlushOptions { flush_type: FlushType::Wal }).await.map_err(recovery_error)?;
+    removal.await_durable().await.map_err(recovery_error)?;
     tracing::info!(shard, writes = count, "journal recovered");
     Ok(())
 }
@@ -173,8 +177,8 @@ pub(super) fn batch(ops: Vec<WriteOp>) -> WriteBatch {
     batch
 }
 
-/// Encodes a write for journal members: its time (ms since 1970), and for each change the lengths of key and value, the key,
-/// and the value.
+/// Encodes a write for journal members: its time (ms since 1970), and for each change the lengths of key and value, the
+/// key, and the value.
 pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a WriteOp> + Clone) -> Bytes {
     let size: usize = ops.clone().map(|op| 2 * size_of::<u32>() + op.len()).sum();
     let mut write = BytesMut::with_capacity(size_of::<i64>() + size);
@@ -195,7 +199,7 @@ pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a Wr
     write.freeze()
 }
 
-/// Decodes the result of [`encode_write`]. Returns `None` if the write is damaged.
+/// Decodes the result of [`encode_write`] into the write's time and changes. Returns `None` if the write is damaged.
 pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
     let written_ms = write.try_get_i64().ok()?;
     let mut ops = Vec::new();
@@ -216,7 +220,8 @@ pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
     Some((written_ms, ops))
 }
 
-/// Checks that any bytes are refused, or are exactly what [`encode_write`] returns, and that packing loses nothing.
+/// A fuzz target: unpacking must not panic, packing must lose nothing, and a write that decodes must encode to the
+/// same bytes.
 pub fn fuzz_journal_write(input: &[u8]) {
     _ = unpack_write(input);
     if let Some(packed) = pack_write(input) {

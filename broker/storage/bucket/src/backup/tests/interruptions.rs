@@ -2,7 +2,7 @@
 
 use tokio::time::{Instant, sleep};
 
-use super::super::lock::Locks;
+use super::super::lock::{LockKind, Locks};
 use super::*;
 use crate::testing::{ConditionalWrites, TestStore};
 
@@ -115,12 +115,12 @@ async fn lock_of_a_running_command_refuses_and_that_of_a_killed_one_only_delays(
     let deletion = Locks::new(&bucket, &progress);
     let refused = tokio::select! {
         biased;
-        ended = copy.hold("copy", "delete", std::future::pending::<Result<(), StoreError>>()) => panic!("{ended:?}"),
-        ended = deletion.hold("delete", "copy", async { Ok(()) }) => ended.expect_err("the copy is running"),
+        ended = copy.hold(LockKind::Copy, std::future::pending::<Result<(), StoreError>>()) => panic!("{ended:?}"),
+        ended = deletion.hold(LockKind::Delete, async { Ok(()) }) => ended.expect_err("the copy is running"),
     };
     assert!(refused.to_string().contains("is using this backup"), "{refused}");
     let killed = Instant::now();
-    deletion.hold("delete", "copy", async { Ok(()) }).await.expect("the copy was killed");
+    deletion.hold(LockKind::Delete, async { Ok(()) }).await.expect("the copy was killed");
     assert!(killed.elapsed() > Duration::from_secs(60));
     assert_eq!(objects_with(&bucket, "").await, []);
 }
@@ -143,7 +143,7 @@ async fn immutable_bucket_takes_long_and_repeated_copies() {
         sleep(Duration::from_secs(100)).await;
         Ok(())
     };
-    Locks::new(&backup.bucket, &watch::Sender::default()).hold("copy", "delete", long_copy).await.expect("renewed");
+    Locks::new(&backup.bucket, &watch::Sender::default()).hold(LockKind::Copy, long_copy).await.expect("renewed");
     let puts = store.puts.load(std::sync::atomic::Ordering::SeqCst);
     assert_eq!(puts, objects_with(&backup.bucket, "").await.len(), "an object was written twice");
 }

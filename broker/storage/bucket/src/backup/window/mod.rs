@@ -1,5 +1,5 @@
-//! Limits the bytes that are in transfer. The limit, the *window*, adapts to the link: it grows up to the available memory while
-//! transfers are fast, and shrinks when they are slow, so that requests end well within their timeout.
+//! Limits the bytes that are in transfer. The limit, the *window*, adapts to the link: it grows up to the available
+//! memory while transfers are fast, and shrinks when they are slow, so that requests end well within their timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +7,16 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-/// The first and smallest size of the window. No reservation counts as more.
+/// The initial and smallest size of the window. Reservations are capped at this size, so that each one fits.
 const MIN_BYTES: usize = 16 << 20;
-/// The window follows the bytes that arrive within this time.
+/// The window is adjusted towards the number of bytes that the link transfers in this time.
 const TARGET_TIME: Duration = Duration::from_secs(6);
 
 pub(super) struct Window {
+    /// Has one permit for each byte of the window that is not reserved.
     free_bytes: Semaphore,
     max_bytes: usize,
+    /// A watch channel, so that a new transfer can wait for a late one to end.
     state: watch::Sender<State>,
 }
 
@@ -28,6 +30,7 @@ struct State {
 }
 
 impl State {
+    /// Whether a transfer has been running for [`TARGET_TIME`] or longer.
     fn has_late_transfer(&self) -> bool {
         self.running.first().is_some_and(|began| began.elapsed() >= TARGET_TIME)
     }
@@ -49,11 +52,13 @@ impl Window {
         Arc::new(Self { free_bytes: Semaphore::new(MIN_BYTES), max_bytes, state })
     }
 
+    /// Waits until a transfer of this size may start.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: u64) -> Reservation {
         let bytes = (bytes as usize).min(MIN_BYTES);
         let permit = self.free_bytes.acquire_many(bytes as u32).await.expect("the semaphore is never closed");
 
-        // No transfer starts while another is overdue: connections share a link evenly, so many small objects would starve a large one.
+        // No transfer starts while another is late: connections share a link evenly, so many small objects would starve
+        // a large one.
         _ = self.state.subscribe().wait_for(|state| !state.has_late_transfer()).await;
         // Dropping the reservation adds the permits again.
         permit.forget();
@@ -61,6 +66,16 @@ impl Window {
         let began = Instant::now();
         self.state.send_modify(|state| state.running.push(began));
         Reservation { window: self.clone(), bytes, began, done_before: self.state.borrow().done_bytes }
+    }
+}
+
+impl Reservation {
+    /// Whether the link was fast during this transfer: the transfer took less than [`TARGET_TIME`], and at the rate of
+    /// all transfers together, a whole window would take less than that too.
+    fn was_link_fast(&self, state: &State) -> bool {
+        let transferred_bytes = state.done_bytes - self.done_before;
+        let fraction_of_window = (transferred_bytes as f64 / state.size as f64).min(1.0);
+        self.began.elapsed() < TARGET_TIME.mul_f64(fraction_of_window)
     }
 }
 
@@ -72,15 +87,14 @@ impl Drop for Reservation {
             }
             state.done_bytes += self.bytes as u64;
 
-            // The link is fast if, at the rate seen during this transfer, a whole window arrives within `TARGET_TIME`.
-            let transferred_windows = (state.done_bytes - self.done_before) as f64 / state.size as f64;
-            let is_fast = self.began.elapsed() < TARGET_TIME.mul_f64(transferred_windows.min(1.0));
-
             // The window grows or shrinks by the size of this transfer.
-            let size_without_this = state.size - self.bytes;
-            let wanted_size = if is_fast { state.size + self.bytes } else { size_without_this };
+            let old_size = state.size;
+            let wanted_size = if self.was_link_fast(state) { old_size + self.bytes } else { old_size - self.bytes };
             state.size = wanted_size.clamp(MIN_BYTES, self.window.max_bytes);
-            self.window.free_bytes.add_permits(state.size - size_without_this);
+
+            // This reservation's permits were forgotten. Add as many as bring the total to the new size.
+            let existing_permits = old_size - self.bytes;
+            self.window.free_bytes.add_permits(state.size - existing_permits);
         });
     }
 }
