@@ -1,11 +1,12 @@
 //! SASL authentication of a connection, at its start and when the client reauthenticates (KIP-368). A client has to
 //! reauthenticate before its session expires.
 //!
-//! An *exchange* is one authentication, in which client and server send each other SASL *tokens*. During an exchange, only
-//! ApiVersions and SASL requests are allowed.
+//! An *exchange* is one authentication, in which client and server send each other SASL *tokens*. During an exchange,
+//! only ApiVersions and SASL requests are allowed.
 //!
-//! An exchange begins with SaslHandshake, which selects the mechanism. The tokens follow in SaslAuthenticate requests, or,
-//! from old clients, as *bare* frames without a request header. The last token creates the *session*, which has the principal.
+//! An exchange begins with SaslHandshake, which selects the mechanism. The tokens follow in SaslAuthenticate requests,
+//! or, from old clients, as *bare* frames without a request header. The last token creates the *session*, which has the
+//! principal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,8 @@ use tokio::time::Instant;
 use super::ConnectionInfo;
 use super::processing::api_versions_response;
 
-/// Failures are answered late, so that guessing passwords takes time (Kafka's `connection.failed.authentication.delay.ms`).
+/// Failures are answered late, so that guessing passwords takes time (Kafka's
+/// `connection.failed.authentication.delay.ms`).
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
 /// The session of a connection, and the SASL exchange that is in progress.
@@ -47,7 +49,8 @@ pub(super) struct Authentication {
 
 struct SaslExchange {
     sasl: SaslSession,
-    /// Whether tokens are frames without a request header, as after SaslHandshake version 0 and with GSSAPI without a handshake.
+    /// Whether tokens are frames without a request header, as after SaslHandshake version 0 and with GSSAPI without a
+    /// handshake.
     has_bare_tokens: bool,
     started: Instant,
 }
@@ -68,12 +71,16 @@ impl From<EncodedResponse> for AuthenticationResponse {
 enum TokenResult {
     /// The server's next token; another one has to come from the client.
     Continue(Bytes),
-    /// The server's last token, and how long the session may last.
-    Authenticated(Bytes, Option<Duration>),
+    /// The server's last token, and how long the session may last. Without a `lifetime`, it never expires.
+    Authenticated {
+        token: Bytes,
+        lifetime: Option<Duration>,
+    },
     Failed(SaslFailure),
 }
 
 impl Authentication {
+    /// Starts an exchange on a listener with SASL. On other listeners, the connection gets its session at once.
     pub(super) fn new(info: &ConnectionInfo, certificate: Option<&[u8]>, services: &Services) -> Self {
         let unauthenticated =
             Self { session: None, mechanism: None, expires: None, exchange: None, last_reauthentication: None };
@@ -138,6 +145,7 @@ impl Authentication {
         match request.api.key {
             ApiKey::ApiVersions => Ok(api_versions_response(&request, services)?.into()),
             ApiKey::SaslHandshake => self.handshake(&request, info, services),
+            // SaslAuthenticate is the only other API of this handler.
             _ => self.token(&request, info, services).await,
         }
     }
@@ -175,19 +183,15 @@ impl Authentication {
         let mechanisms = exchange.sasl.mechanisms().map(StrBytes::from_static_str).collect();
         let mut response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
 
-        let mut failed = false;
-        match exchange.sasl.handshake(&handshake.mechanism) {
+        let handshake_result = exchange.sasl.handshake(&handshake.mechanism);
+        let failed = handshake_result.is_err();
+        match handshake_result {
             Ok(()) => exchange.has_bare_tokens = request.version == 0,
             Err(error) => {
-                let claimed_user = None;
-                services.clients.authorizer.audit().log_authentication_failure(
-                    claimed_user,
-                    info.host,
-                    &info.listener,
-                    "mechanism is not offered",
-                );
+                // The client has not named a user yet.
+                let audit = services.clients.authorizer.audit();
+                audit.log_authentication_failure(None, info.host, &info.listener, "mechanism is not offered");
                 response.error_code = error.code();
-                failed = true;
             }
         }
 
@@ -211,14 +215,15 @@ impl Authentication {
         let result = self.authenticate(&message.auth_bytes, info, services).await;
         let failed = matches!(result, TokenResult::Failed(_));
         let response = match result {
-            TokenResult::Continue(bytes) => response.with_auth_bytes(bytes),
-            TokenResult::Authenticated(bytes, lifetime) => {
-                // Version 0 has no session lifetime. Such clients are disconnected when the session expires, as in Kafka.
+            TokenResult::Continue(token) => response.with_auth_bytes(token),
+            TokenResult::Authenticated { token, lifetime } => {
+                // Version 0 has no session lifetime. Such clients are disconnected when the session expires, as in
+                // Kafka.
                 let lifetime_ms = match lifetime {
                     Some(lifetime) if request.version >= 1 => lifetime.as_millis(),
                     _ => 0,
                 };
-                response.with_auth_bytes(bytes).with_session_lifetime_ms(lifetime_ms as i64)
+                response.with_auth_bytes(token).with_session_lifetime_ms(lifetime_ms as i64)
             }
             TokenResult::Failed(failure) => {
                 let message = Some(StrBytes::from_string(failure.message));
@@ -238,11 +243,12 @@ impl Authentication {
         services: &Services,
     ) -> AuthenticationResponse {
         match self.authenticate(message, info, services).await {
-            // GSSAPI ends with the client's token. Clients would take an empty frame for the response to their first request.
-            TokenResult::Authenticated(..) if self.mechanism == Some(SaslMechanism::Gssapi) => {
+            // GSSAPI ends with the client's token, so nothing is sent. The client would mistake even an empty frame for
+            // the response to its first request.
+            TokenResult::Authenticated { .. } if self.mechanism == Some(SaslMechanism::Gssapi) => {
                 EncodedResponse::default().into()
             }
-            TokenResult::Continue(bytes) | TokenResult::Authenticated(bytes, _) => bare_response(&bytes).into(),
+            TokenResult::Continue(token) | TokenResult::Authenticated { token, .. } => bare_response(&token).into(),
             TokenResult::Failed(_) => AuthenticationResponse { response: EncodedResponse::default(), failed: true },
         }
     }
@@ -251,8 +257,10 @@ impl Authentication {
     async fn authenticate(&mut self, message: &[u8], info: &ConnectionInfo, services: &Services) -> TokenResult {
         let Some(exchange) = &mut self.exchange else { return TokenResult::Continue(Bytes::new()) };
         let mechanism = exchange.sasl.mechanism();
-        let step = match self.mechanism {
-            Some(session_mechanism) if mechanism.is_some_and(|mechanism| mechanism != session_mechanism) => {
+
+        // A reauthentication has to use the mechanism of the existing session.
+        let step = match (self.mechanism, mechanism) {
+            (Some(session_mechanism), Some(new_mechanism)) if new_mechanism != session_mechanism => {
                 SaslStep::Failed(other_mechanism(session_mechanism))
             }
             _ => exchange.sasl.authenticate(message).await,
@@ -260,6 +268,8 @@ impl Authentication {
 
         match step {
             SaslStep::Continue(bytes) => TokenResult::Continue(bytes),
+            // The client has to acknowledge the challenge before it gets the error. It may disconnect instead, so the
+            // failure is audited now.
             SaslStep::Rejected { challenge, failure } => {
                 audit_failure(&failure, info, services);
                 TokenResult::Continue(challenge)
@@ -274,14 +284,14 @@ impl Authentication {
 
                 let lifetime = session_lifetime(ends_ms, services);
                 self.start_session(new_session(info, principal), mechanism, lifetime, services);
-                TokenResult::Authenticated(bytes, lifetime)
+                TokenResult::Authenticated { token: bytes, lifetime }
             }
             SaslStep::Failed(failure) => fail_after_delay(failure, info, services).await,
         }
     }
 
-    /// Ends a successful exchange. A reauthentication replaces the session too, because the principal carries the proof of
-    /// its credential, which is newer now.
+    /// Ends a successful exchange. A reauthentication also replaces the session, although the principal's name is the
+    /// same: the new [`Principal`] carries the [`Proof`] of the newer credential.
     fn start_session(
         &mut self,
         session: Arc<Session>,
@@ -326,6 +336,7 @@ pub(super) fn respond_after_authentication(
             let response = SaslHandshakeResponse::default().with_error_code(error.code());
             encode(&response, request.version, request.correlation_id)
         }
+        // SaslAuthenticate is the only other API that gets here.
         _ => {
             let response =
                 SaslAuthenticateResponse::default().with_error_code(error.code()).with_error_message(Some(message));
@@ -334,8 +345,8 @@ pub(super) fn respond_after_authentication(
     }
 }
 
-/// How long a session may last: until its credential expires at `ends_ms`, and at most `connections_max_reauth_ms`. Returns
-/// `None` if neither limits it.
+/// How long a session may last: until its credential expires at `ends_ms`, and at most `connections_max_reauth_ms`.
+/// Returns `None` if neither limits it.
 fn session_lifetime(ends_ms: Option<i64>, services: &Services) -> Option<Duration> {
     let max_ms = services.config.connections_max_reauth_ms;
     let has_max = max_ms > 0;
@@ -379,14 +390,16 @@ fn new_session(info: &ConnectionInfo, principal: Principal) -> Arc<Session> {
     Arc::new(Session { principal, host: info.host, listener: Arc::clone(&info.listener) })
 }
 
+/// A frame with only the length and the token.
 fn bare_response(token: &[u8]) -> EncodedResponse {
-    let mut frame = BytesMut::with_capacity(4 + token.len());
+    let mut frame = BytesMut::with_capacity(size_of::<u32>() + token.len());
     frame.put_u32(token.len() as u32);
     frame.put_slice(token);
     EncodedResponse { parts: vec![ByteSource::Memory(frame.freeze())] }
 }
 
 fn audit_failure(failure: &SaslFailure, info: &ConnectionInfo, services: &Services) {
+    // A failure without a reason was audited at an earlier step.
     let Some(reason) = &failure.reason else { return };
     services.clients.authorizer.audit().log_authentication_failure(
         failure.claimed.as_deref(),

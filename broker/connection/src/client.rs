@@ -9,8 +9,17 @@ use super::Connection;
 /// Names are cut at this length, because a client id can have 32 KiB.
 const NAME_CHARACTERS: usize = 128;
 
+/// Why a connection leaves its entry in the registry.
+#[derive(PartialEq, Eq)]
+enum Removal {
+    /// The connection is registered again under another name.
+    Renamed,
+    Closed,
+}
+
 impl<T> Connection<T> {
-    /// Takes the client id from the first request, and the software from the first one that has it.
+    /// Takes the client id from the first request, and the name of the client's software from the first request that
+    /// has one. Both are part of the registry's key, so the connection is registered again.
     pub(super) fn identify(&mut self, request: &EncodedRequest) {
         let software = if self.client.software.is_empty() { client_software(request) } else { None };
         if self.is_identified && software.is_none() {
@@ -18,25 +27,27 @@ impl<T> Connection<T> {
         }
 
         self.is_identified = true;
-        let is_renamed = true;
-        self.services.clients.registry.remove(&self.client, self.id, is_renamed);
+        self.unregister(Removal::Renamed);
         self.client.client_id = printable(request.client_id.as_deref().unwrap_or_default(), NAME_CHARACTERS);
         self.client.software = printable(&software.unwrap_or_default(), NAME_CHARACTERS);
         self.register();
     }
 
-    /// Connections are registered once they have a principal, so that strangers cannot fill the registry.
+    /// Adds the connection to the registry if it has a principal. Unauthenticated clients must not be able to fill it.
     pub(super) fn register(&mut self) {
         if !self.client.principal.is_empty() {
             self.client.address = self.info.host.to_string();
             self.activity = self.services.clients.registry.add(&self.client, self.id, self.stop.clone());
         }
     }
+
+    fn unregister(&self, removal: Removal) {
+        self.services.clients.registry.remove(&self.client, self.id, removal == Removal::Renamed);
+    }
 }
 
 impl<T> Drop for Connection<T> {
     fn drop(&mut self) {
-        let is_renamed = false;
-        self.services.clients.registry.remove(&self.client, self.id, is_renamed);
+        self.unregister(Removal::Closed);
     }
 }

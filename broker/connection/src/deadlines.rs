@@ -13,9 +13,15 @@ use super::{CloseReason, Connection, Transport};
 pub(super) const AUTHENTICATION_TIMEOUT: &str = "authentication timed out";
 pub(super) const IDLE_TIMEOUT: &str = "idle timeout reached";
 
+/// When and why a connection is closed.
+struct Deadline {
+    at: Instant,
+    reason: &'static str,
+}
+
 impl<T: Transport> Connection<T> {
-    /// Fails if the authentication has timed out. It is called after each request, because the timer does not fire while
-    /// a client keeps the connection busy.
+    /// Fails if the authentication has timed out. It is called after each request, because the timer does not fire
+    /// while a client keeps the connection busy.
     pub(super) fn check_authentication_deadline(&self) -> Result<(), CloseReason> {
         match self.authentication.deadline() {
             Some(deadline) if deadline < Instant::now() => Err(CloseReason::Timeout(AUTHENTICATION_TIMEOUT)),
@@ -25,10 +31,11 @@ impl<T: Transport> Connection<T> {
 
     /// When [`Self::check_deadlines`] has to be called next.
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        let deadline = self.deadline().map(|(at, _)| at);
-        match (self.muted_until, deadline) {
-            (Some(muted_until), Some(deadline)) => Some(muted_until.min(deadline)),
-            (muted_until, deadline) => muted_until.or(deadline),
+        let closes_at = self.deadline().map(|deadline| deadline.at);
+        match (self.muted_until, closes_at) {
+            (Some(muted_until), Some(closes_at)) => Some(muted_until.min(closes_at)),
+            (Some(at), None) | (None, Some(at)) => Some(at),
+            (None, None) => None,
         }
     }
 
@@ -38,49 +45,51 @@ impl<T: Transport> Connection<T> {
             self.unmute(now);
         }
         match self.deadline() {
-            Some((at, reason)) if at <= now => Err(CloseReason::Timeout(reason)),
+            Some(deadline) if deadline.at <= now => Err(CloseReason::Timeout(deadline.reason)),
             _ => Ok(()),
         }
     }
 
-    /// When the connection is closed unless something happens before, and the reason.
-    fn deadline(&self) -> Option<(Instant, &'static str)> {
+    /// The deadline that applies in the connection's current state, if any.
+    fn deadline(&self) -> Option<Deadline> {
         if let Some(at) = self.stop_deadline {
             let reason = if self.services.stopping.is_cancelled() {
                 "the broker is shutting down"
             } else {
                 "an administrator has closed it"
             };
-            return Some((at, reason));
+            return Some(Deadline { at, reason });
         }
-        if let Some(deadline) = self.authentication.deadline() {
-            return Some((deadline, AUTHENTICATION_TIMEOUT));
+        if let Some(at) = self.authentication.deadline() {
+            return Some(Deadline { at, reason: AUTHENTICATION_TIMEOUT });
         }
 
+        // The broker does not read from a muted connection, so its client counts as neither slow nor idle.
         if self.muted_until.is_some() {
             return None;
         }
-        if let Some(started) = self.frame_started {
-            return Some((started + self.frame_timeout(), "timed out reading a request"));
+        if let Some(started_at) = self.frame_started {
+            return Some(Deadline { at: started_at + self.frame_timeout(), reason: "timed out reading a request" });
         }
 
         // A connection that waits for a response is not idle.
         if !self.pending.is_empty() {
             return None;
         }
-        let deadline = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
-        Some((deadline, IDLE_TIMEOUT))
+        let at = idle_deadline(self.last_activity, self.services.config.limits.idle_seconds)?;
+        Some(Deadline { at, reason: IDLE_TIMEOUT })
     }
 
-    /// The time allowed for the frame that is being received. It grows with the received bytes, so a client has to keep up a
-    /// minimum rate. While the broker itself waits for memory, only the maximum applies.
+    /// The time allowed for the frame that is being received. It grows with the received bytes, so a client has to keep
+    /// up a minimum rate. While the broker itself waits for memory, only the maximum applies.
     fn frame_timeout(&self) -> Duration {
-        let max = Duration::from_secs(limits::TRANSFER_SECONDS);
+        let max_timeout = Duration::from_secs(limits::TRANSFER_SECONDS);
         if self.frames.waits_for_memory() {
-            return max;
+            return max_timeout;
         }
-        let seconds = self.frames.received_bytes() as u64 / limits::TRANSFER_BYTES_PER_SECOND;
-        Duration::from_secs(limits::TRANSFER_START_SECONDS + seconds).min(max)
+
+        let extra_seconds = self.frames.received_bytes() as u64 / limits::TRANSFER_BYTES_PER_SECOND;
+        Duration::from_secs(limits::TRANSFER_START_SECONDS + extra_seconds).min(max_timeout)
     }
 
     /// Stops reading and starting requests for a time.

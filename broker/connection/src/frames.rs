@@ -1,7 +1,10 @@
-//! Splits the received bytes into request frames without copying them. The buffer grows with what has arrived, up to the frame limit.
+//! Splits the received bytes into request frames without copying them. The buffer grows as bytes arrive.
 //!
-//! A *frame* is a length followed by one request. A frame is *large* if a small read cannot complete it; its bytes then count
-//! towards the [memory budget](super::memory_budget). A frame above the limit can be discarded as it arrives.
+//! Reads from the socket have two sizes: *small* for a quiet client, and *large* after a read has filled the buffer.
+//!
+//! A *frame* is a length followed by one request. If a small read cannot complete it, it is a *large frame*, whose
+//! bytes count towards the [memory budget](super::memory_budget). A frame above the [`FrameLimit`] can be discarded as
+//! it arrives.
 
 use std::io;
 
@@ -35,6 +38,7 @@ pub(super) struct FrameLimit {
 }
 
 impl FrameLimit {
+    /// The end of the error message, which says where the limit comes from.
     fn origin(self) -> &'static str {
         if self.is_authenticated { " (limits.request_bytes)" } else { " before authentication" }
     }
@@ -54,7 +58,7 @@ pub(super) struct FrameReader {
     pub(super) budget: AddressBudget,
     /// Whether the reader waits for the memory budget, and not for the client.
     waits_for_memory: bool,
-    /// Buffer space for the next read.
+    /// The size of the next read (bytes): small or large.
     read_size: usize,
     /// Bytes of an oversized frame that were discarded.
     discarded: usize,
@@ -109,7 +113,8 @@ impl FrameReader {
         self.buffer.advance(LENGTH_BYTES);
         let bytes = self.buffer.split_to(size).freeze();
         if size > limits::RECEIVE_BUFFER_LARGE && self.buffer.len() < limits::RECEIVE_BUFFER_LARGE {
-            // The next frame gets a new buffer, because this one would keep the memory of the large frame.
+            // The few remaining bytes move to a new buffer. In the old one, they would keep the frame's memory
+            // allocated.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         Ok(Some(RequestFrame { bytes, memory: self.memory.take() }))
@@ -141,46 +146,55 @@ impl FrameReader {
     pub(super) async fn read(&mut self, source: &mut (impl AsyncRead + Unpin), limit: FrameLimit) -> io::Result<usize> {
         let missing_bytes = self.missing_bytes(limit);
         let received_bytes = self.buffer.len();
-        let growth_bytes = if missing_bytes > self.read_size {
-            // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
-            let max_growth_bytes = self.read_size.max(received_bytes);
-            missing_bytes.min(max_growth_bytes)
-        } else {
-            self.read_size
-        };
+        let growth_bytes = self.growth_bytes(missing_bytes);
 
         // Unauthenticated clients do not use the budget. Their frame limit is small enough.
         let is_large_frame = missing_bytes > limits::RECEIVE_BUFFER_SMALL || self.memory.is_some();
         if limit.is_authenticated && is_large_frame {
             let share = self.memory.get_or_insert_default();
+            let frame_bytes_after_read = received_bytes + growth_bytes.min(missing_bytes);
             self.waits_for_memory = true;
-            self.budget.increase(share, received_bytes + growth_bytes.min(missing_bytes)).await;
+            self.budget.increase(share, frame_bytes_after_read).await;
             self.waits_for_memory = false;
         }
 
         self.prepare_buffer(missing_bytes, growth_bytes);
         let free_bytes = self.buffer.capacity() - self.buffer.len();
-        let count = source.read_buf(&mut self.buffer).await?;
+        let read_bytes = source.read_buf(&mut self.buffer).await?;
 
-        // Reads get larger when one fills the buffer, and smaller again after a small request.
-        if count == free_bytes && limit.is_authenticated {
+        let has_filled_buffer = read_bytes == free_bytes;
+        let is_small_new_request = read_bytes < limits::RECEIVE_BUFFER_SMALL / 2 && missing_bytes == 0;
+        if has_filled_buffer && limit.is_authenticated {
             self.read_size = limits::RECEIVE_BUFFER_LARGE;
-        } else if count < limits::RECEIVE_BUFFER_SMALL / 2 && missing_bytes == 0 {
+        } else if is_small_new_request {
             self.read_size = limits::RECEIVE_BUFFER_SMALL;
         }
 
         self.discard_received();
-        Ok(count)
+        Ok(read_bytes)
     }
 
-    /// Reserves `growth_bytes` if the buffer has too little room for the next read of a frame that lacks `missing_bytes`.
+    /// By how much the buffer may grow for the next read of a frame that lacks `missing_bytes`.
+    fn growth_bytes(&self, missing_bytes: usize) -> usize {
+        if missing_bytes <= self.read_size {
+            return self.read_size;
+        }
+
+        // The buffer at most doubles, so that memory follows the received bytes and not the claimed length.
+        let max_growth_bytes = self.read_size.max(self.buffer.len());
+        missing_bytes.min(max_growth_bytes)
+    }
+
+    /// Reserves `growth_bytes` if the buffer has too little room for the next read of a frame that lacks
+    /// `missing_bytes`.
     fn prepare_buffer(&mut self, missing_bytes: usize, growth_bytes: usize) {
         let is_idle = self.buffer.is_empty() && self.read_size == limits::RECEIVE_BUFFER_SMALL;
         if is_idle && self.buffer.capacity() > growth_bytes * MAX_IDLE_BUFFER_FACTOR {
             self.buffer = BytesMut::new();
         }
 
-        // If one read can complete the frame, the rest of the frame has to fit. Otherwise the room for a small read is enough.
+        // If one read can complete the frame, the rest of the frame has to fit. Otherwise the room for a small read is
+        // enough.
         let needed_bytes = if missing_bytes <= self.read_size {
             missing_bytes.max(limits::RECEIVE_BUFFER_SMALL)
         } else {
@@ -198,6 +212,7 @@ impl FrameReader {
         let size = i32::from_be_bytes(*head);
         match usize::try_from(size) {
             Ok(size) if size <= limit.bytes => Ok(Some(size)),
+            // The length is invalid. The other arms only choose the most helpful error.
             _ if head.starts_with(&TLS_HANDSHAKE_START) => {
                 Err(FrameError::NotKafka(": they look like TLS, but this listener has no TLS"))
             }

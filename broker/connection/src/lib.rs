@@ -1,7 +1,8 @@
 //! One client's connection: reads request frames, and sends the responses in the order of the requests.
 //!
-//! One task owns the socket and both directions. In a loop, it starts all requests that have arrived and may start, and then
-//! waits for a response, more bytes or a deadline. Several requests run at once if their [`Pipelining`] classes allow it.
+//! One task owns the socket and both directions. In a loop, it starts all requests that have arrived and may start, and
+//! then waits for a response, more bytes or a deadline. Several requests run at once if their [`Pipelining`] classes
+//! allow it.
 
 mod authentication;
 mod client;
@@ -55,7 +56,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timer's interval without a deadline.
 const IDLE_TIMER_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// What the listener knows about a new connection.
+/// The listener's information about a new connection.
 pub struct ConnectionInfo {
     pub host: IpAddr,
     pub listener: Arc<str>,
@@ -65,7 +66,7 @@ pub struct ConnectionInfo {
     pub sasl: Option<Arc<[lockgate_config::SaslMechanism]>>,
     /// The principal of the client's certificate, or the anonymous one. It is not used with SASL.
     pub principal: Principal,
-    /// Whether the client's certificate is revoked by now.
+    /// Checks whether the client's certificate has been revoked since the handshake.
     pub is_revoked: Option<RevocationCheck>,
     /// The connection's share of the connection limit. The console's connections within the process have none.
     pub slot: Option<ConnectionSlot>,
@@ -73,12 +74,13 @@ pub struct ConnectionInfo {
 
 /// One connection's share of the broker's connection limit.
 pub struct ConnectionSlot {
-    /// Counts the connection, for its principal once that is known.
+    /// Counts the connection towards the limit and, after authentication, towards its principal's connections.
     pub holding: Holding,
-    /// Set if the connection was accepted beyond a limit. It then stays only if its principal has at most this many connections.
+    /// Set if the connection was accepted beyond a limit. It then stays only if its principal has at most this many
+    /// connections.
     pub most_held: Option<u64>,
-    /// The connection came through one address for all brokers, and its TLS server name selects none of them. The flag
-    /// is cleared when that has been reported.
+    /// Whether the TLS server name selects no broker, although all brokers share the address that the client has used.
+    /// The flag is cleared after the warning about it.
     pub names_no_broker: bool,
 }
 
@@ -97,6 +99,18 @@ enum CloseReason {
     Limit,
     #[error("{0}")]
     Timeout(&'static str),
+}
+
+impl CloseReason {
+    /// Whether the close has to be added to the errors in the client's statistics.
+    fn counts_as_client_error(&self) -> bool {
+        match self {
+            Self::Timeout(deadlines::IDLE_TIMEOUT) => false,
+            // A refused batch with acks=0 is counted already, with a better reason.
+            Self::Protocol(ProtocolError::Unacknowledged) => false,
+            _ => true,
+        }
+    }
 }
 
 /// Serves a connection until one side closes it.
@@ -124,18 +138,15 @@ pub async fn serve(
         Err(reason) => {
             let ClientName { principal, client_id, .. } = &connection.client;
             tracing::info!(%host, listener = &*listener, %reason, principal, client_id, "connection closed");
-            // An idle timeout is no error, and a refused batch with acks=0 is counted already, with a better reason.
-            let is_idle = matches!(reason, CloseReason::Timeout(deadlines::IDLE_TIMEOUT));
-            let is_counted = matches!(reason, CloseReason::Protocol(ProtocolError::Unacknowledged));
-            if !is_idle && !is_counted {
-                let no_topic = "";
-                let no_detail = "";
-                connection.activity.count_error(format!("connection closed: {reason}"), no_topic, no_detail);
+            if reason.counts_as_client_error() {
+                // The error concerns no topic, and has no further detail.
+                connection.activity.count_error(format!("connection closed: {reason}"), "", "");
             }
         }
     }
 
-    // The connection's requests are cancelled before its share sessions are closed, so that they acquire no more records.
+    // The connection's requests are cancelled before its share sessions are closed, so that they acquire no more
+    // records.
     connection.pending.clear();
     connection.services.share.close_sessions(&*connection.services, connection.id);
 }
@@ -162,8 +173,8 @@ struct Connection<T> {
     group_order: Arc<Mutex<()>>,
     /// A request that has arrived, but may start only when all pending responses are sent.
     held: Option<HeldRequest>,
-    /// A produce request that waits for its append. No requests are read or started meanwhile, so that batches keep their
-    /// order and back pressure reaches the client.
+    /// A produce request that waits for its append. No requests are read or started meanwhile, so that batches keep
+    /// their order and back pressure reaches the client.
     appending: Option<Appending>,
     /// The response to a produce request that is too large, until its frame is discarded.
     oversized: Option<ThrottledResponse>,
@@ -216,19 +227,18 @@ impl<T: Transport> Connection<T> {
     }
 
     async fn run(&mut self) -> Result<(), CloseReason> {
-        let _open = self.traffic.open();
+        // The metrics count the connection as open for as long as this guard lives.
+        let _open_guard = self.traffic.open();
         self.count_for_principal()?;
 
         let stop = self.stop.clone();
         let mut stop_signal = pin!(stop.cancelled());
-        // Resetting a timer costs more than a read, and every request moves a deadline. So the timer is only reset to earlier
-        // deadlines, and sometimes fires too early.
+        // Resetting a timer costs more than a read, and every request postpones a deadline. So the timer is reset only
+        // when a deadline moves earlier. If it then fires before the current deadline, it is simply set again.
         let mut timer = pin!(sleep_until(Instant::now() + IDLE_TIMER_INTERVAL));
 
         loop {
-            while self.start_next_request().await? {
-                self.check_authentication_deadline()?;
-            }
+            self.start_requests().await?;
 
             if self.stop_deadline.is_none() && stop.is_cancelled() {
                 self.stop_deadline = Some(Instant::now() + STOP_TIMEOUT);
@@ -237,10 +247,10 @@ impl<T: Transport> Connection<T> {
                 return Ok(());
             }
 
-            if let Some(next) = self.next_timer()
-                && next < timer.deadline()
+            if let Some(next_deadline) = self.next_timer()
+                && next_deadline < timer.deadline()
             {
-                timer.as_mut().reset(next);
+                timer.as_mut().reset(next_deadline);
             }
 
             let frame_limit = self.frame_limit();
@@ -254,9 +264,10 @@ impl<T: Transport> Connection<T> {
             tokio::select! {
                 biased;
                 response = next_response(&mut self.pending) => self.finish_request(response).await?,
+                // After the append, the next turn of the loop can start requests again.
                 () = appended(&mut self.appending), if self.appending.is_some() => {}
-                count = self.frames.read(&mut self.transport, frame_limit), if may_read => {
-                    let received_bytes = count?;
+                read_result = self.frames.read(&mut self.transport, frame_limit), if may_read => {
+                    let received_bytes = read_result?;
                     if received_bytes == 0 {
                         // The client has closed the connection.
                         return Ok(());
@@ -294,14 +305,15 @@ impl<T: Transport> Connection<T> {
         FrameLimit { bytes, is_authenticated: session.is_some() }
     }
 
-    /// Makes the connection and its requests count for its principal, once that is known.
+    /// Charges the connection and the memory of its requests to its principal, and registers the client. Does nothing
+    /// before authentication, and for the console's connections. Fails if the principal has too many connections.
     fn count_for_principal(&mut self) -> Result<(), CloseReason> {
         let Some(session) = self.authentication.session() else { return Ok(()) };
         let Some(slot) = self.info.slot.as_mut() else { return Ok(()) };
 
         let principal = session.principal.as_str();
-        let initial_bytes = 0;
-        let memory_holding = self.services.clients.request_memory.take(Some(principal), initial_bytes);
+        // This holding stays empty. Each large request derives its own from it.
+        let memory_holding = self.services.clients.request_memory.take(Some(principal), 0);
         self.frames.budget.principal = Some(memory_holding);
         slot.holding.assign(principal);
 

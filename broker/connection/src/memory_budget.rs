@@ -1,13 +1,15 @@
 //! The memory budget for large requests, from their first bytes until they are answered.
 //!
-//! A request takes memory as its bytes arrive, and not as much as its length claims. It tries three sources in this order:
+//! A request takes memory as its bytes arrive, and not as much as its length claims. It tries three sources in this
+//! order:
 //!
 //! 1. The *pool* is most of the budget. One address gets at most half of it.
 //! 2. The *spare* memory is a tenth on top of the budget, for principals whose requests hold little memory.
-//! 3. The *reserve* is enough for the largest request, and serves one request at a time. So partly received requests never
-//!    block each other.
+//! 3. The *reserve* is enough for the largest request, and serves one request at a time. So partly received requests
+//!    never block each other.
 //!
-//! Each source is a semaphore. Beside them, a [`Holding`] counts the bytes of each request for its principal.
+//! Each source is a semaphore. A [`MemoryShare`] has the permits of one request. It also has a [`Holding`], which adds
+//! the request's bytes to the total of its principal. That total decides whether the principal may use spare memory.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -43,17 +45,43 @@ struct AddressShares {
     prune_at: usize,
 }
 
+impl AddressShares {
+    /// Removes the addresses without connections, each time that the number of addresses has doubled.
+    fn prune_if_due(&mut self) {
+        if self.shares.len() >= self.prune_at {
+            self.shares.retain(|_, semaphore| semaphore.strong_count() > 0);
+            self.prune_at = (self.shares.len() * 2).max(MIN_PRUNE_AT);
+        }
+    }
+
+    /// Returns the semaphore of an address. A new one starts with `units` permits.
+    fn get_or_create(&mut self, address: IpAddr, units: usize) -> Arc<Semaphore> {
+        if let Some(semaphore) = self.shares.get(&address).and_then(Weak::upgrade) {
+            return semaphore;
+        }
+
+        let semaphore = Arc::new(Semaphore::new(units));
+        self.shares.insert(address, Arc::downgrade(&semaphore));
+        semaphore
+    }
+}
+
 impl MemoryBudget {
     /// Creates a budget of `bytes`, which include the reserve for the largest request.
     pub fn new(bytes: usize, max_request_bytes: usize) -> Arc<Self> {
-        let units = (bytes.saturating_sub(max_request_bytes) / UNIT).clamp(1, Semaphore::MAX_PERMITS);
+        let pool_bytes = bytes.saturating_sub(max_request_bytes);
+        let pool_units = (pool_bytes / UNIT).clamp(1, Semaphore::MAX_PERMITS);
+
+        // The spare memory is the amount that `SharedLimit` calls its reserve. It is not the reserve of this module.
         let limit = SharedLimit(bytes as u64);
+        let spare_units = limit.reserve() as usize / UNIT;
+
         Arc::new(Self {
-            spare: Arc::new(Semaphore::new(limit.reserve() as usize / UNIT)),
+            spare: Arc::new(Semaphore::new(spare_units)),
             limit,
-            pool: Arc::new(Semaphore::new(units)),
+            pool: Arc::new(Semaphore::new(pool_units)),
             reserve: Arc::new(Semaphore::new(1)),
-            per_address: units.div_ceil(2),
+            per_address: pool_units.div_ceil(2),
             addresses: Mutex::default(),
         })
     }
@@ -61,17 +89,8 @@ impl MemoryBudget {
     /// The budget for connections of this address.
     pub(super) fn for_address(self: &Arc<Self>, address: IpAddr) -> AddressBudget {
         let mut addresses = self.addresses.lock();
-        if addresses.shares.len() >= addresses.prune_at {
-            addresses.shares.retain(|_, share| share.strong_count() > 0);
-            addresses.prune_at = (addresses.shares.len() * 2).max(MIN_PRUNE_AT);
-        }
-
-        let existing_share = addresses.shares.get(&address).and_then(Weak::upgrade);
-        let address_share = existing_share.unwrap_or_else(|| {
-            let new_share = Arc::new(Semaphore::new(self.per_address));
-            addresses.shares.insert(address, Arc::downgrade(&new_share));
-            new_share
-        });
+        addresses.prune_if_due();
+        let address_share = addresses.get_or_create(address, self.per_address);
         drop(addresses);
 
         AddressBudget { budget: Arc::clone(self), address_share, principal: None }
@@ -81,54 +100,57 @@ impl MemoryBudget {
 /// One connection's access to the budget.
 pub(super) struct AddressBudget {
     budget: Arc<MemoryBudget>,
+    /// Limits how much of the pool all connections of this address have together.
     address_share: Arc<Semaphore>,
-    /// The connection's principal, once that is known. This [`Holding`] stays at 0 bytes: it shows how much the principal
-    /// holds in total, and each request gets a sibling of it for its own bytes.
+    /// The connection's principal, once that is known. This [`Holding`] stays at 0 bytes: it shows how much the
+    /// principal holds in total, and each request gets a sibling of it for its own bytes.
     pub(super) principal: Option<Holding>,
 }
 
 /// The memory of one request, until it is dropped.
 #[derive(Default)]
 pub(super) struct MemoryShare {
-    /// The permits from the pool and from the spare memory together.
+    /// The number of permits from the pool and from the spare memory together.
     units: usize,
     pool: Option<OwnedSemaphorePermit>,
+    /// As many permits as in `pool`, from the semaphore of the client's address.
     address: Option<OwnedSemaphorePermit>,
     reserve: Option<OwnedSemaphorePermit>,
     spare: Option<OwnedSemaphorePermit>,
     holding: Option<Holding>,
 }
 
+/// Memory from the pool, which also counts towards the limit of the client's address.
+struct PoolPermits {
+    address: Option<OwnedSemaphorePermit>,
+    pool: Option<OwnedSemaphorePermit>,
+}
+
 impl AddressBudget {
     /// Increases a share to this many bytes, when they are available. Cancel safe.
     pub(super) async fn increase(&self, share: &mut MemoryShare, bytes: usize) {
         let missing_units = bytes.div_ceil(UNIT).saturating_sub(share.units);
+        // A request that has the reserve never needs more.
         if missing_units == 0 || share.reserve.is_some() {
             return;
         }
 
         let permits = u32::try_from(missing_units).unwrap_or(u32::MAX);
-        let budget = &self.budget;
-        let wait_for_pool = async {
-            let address = Arc::clone(&self.address_share).acquire_many_owned(permits).await;
-            (address, Arc::clone(&budget.pool).acquire_many_owned(permits).await)
-        };
-        // As a future, this runs only if the pool has no room right now.
-        let try_spare = async { self.try_take_spare(missing_units, permits) };
 
-        // The semaphores are never closed, so `ok()` always gives a permit.
+        // The first source that has room wins. If none has, the spare memory drops out, and the request waits for the
+        // pool or the reserve. The semaphores are never closed, so `ok()` always gives a permit.
         tokio::select! {
             biased;
-            (address, pool) = wait_for_pool => {
-                merge(&mut share.address, address.ok());
-                merge(&mut share.pool, pool.ok());
+            PoolPermits { address, pool } = self.wait_for_pool(permits) => {
+                merge(&mut share.address, address);
+                merge(&mut share.pool, pool);
                 share.units += missing_units;
             }
-            Some(spare) = try_spare => {
+            Some(spare) = async { self.try_take_spare(missing_units, permits) } => {
                 merge(&mut share.spare, Some(spare));
                 share.units += missing_units;
             }
-            reserve = Arc::clone(&budget.reserve).acquire_owned() => share.reserve = reserve.ok(),
+            reserve = Arc::clone(&self.budget.reserve).acquire_owned() => share.reserve = reserve.ok(),
         }
 
         if let Some(principal) = &self.principal {
@@ -137,7 +159,13 @@ impl AddressBudget {
         }
     }
 
-    /// Takes spare memory, if enough of it is free and the principal would still hold little.
+    async fn wait_for_pool(&self, permits: u32) -> PoolPermits {
+        let address = Arc::clone(&self.address_share).acquire_many_owned(permits).await.ok();
+        let pool = Arc::clone(&self.budget.pool).acquire_many_owned(permits).await.ok();
+        PoolPermits { address, pool }
+    }
+
+    /// Takes spare memory, if enough of it is free and the principal's total stays within [`SharedLimit::little`].
     fn try_take_spare(&self, missing_units: usize, permits: u32) -> Option<OwnedSemaphorePermit> {
         let principal_bytes = self.principal.as_ref()?.held()?;
         let missing_bytes = (missing_units * UNIT) as u64;

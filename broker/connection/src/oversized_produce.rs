@@ -1,5 +1,5 @@
-//! The response to produce requests above `limits.request_bytes`. With the error, clients split the batch or report the record. If the
-//! broker only closed the connection, they would send the same request again.
+//! The response to produce requests above `limits.request_bytes`. With the error, clients split the batch or report the
+//! record. If the broker only closed the connection, they would send the same request again.
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::ResponseError;
@@ -35,8 +35,8 @@ impl OversizedProduce {
     /// The bytes that are parsed. They are enough for a client id, a transactional id and a topic name of usual length.
     pub(super) const START_BYTES: usize = 2 << 10;
 
-    /// Parses the start of a frame. Returns `None` if no error response can be built: for other requests, for acks=0, and
-    /// for several partitions, because the start names only the first of them.
+    /// Parses the start of a frame. Returns `None` if no error response can be built: for other requests, for acks=0,
+    /// and for several partitions, because the start names only the first of them.
     pub(super) fn parse(start: Bytes) -> Option<Self> {
         let request = EncodedRequest::parse(start).ok()?;
         if request.api.key != ApiKey::Produce {
@@ -48,7 +48,7 @@ impl OversizedProduce {
         let acks = fields.rest.try_get_i16().ok()?;
         let _timeout = fields.rest.try_get_i32().ok()?;
 
-        let topics = fields.read_count()?;
+        let topic_count = fields.read_count()?;
         let topic = TopicProduceResponse::default();
         let topic = if request.version >= TOPIC_IDS {
             topic.with_topic_id(Uuid::from_u128(fields.rest.try_get_u128().ok()?))
@@ -56,15 +56,16 @@ impl OversizedProduce {
             let NullableString::Text(name) = fields.read_string()? else { return None };
             topic.with_name(TopicName(StrBytes::from_string(name)))
         };
-        let partitions = fields.read_count()?;
+        let partition_count = fields.read_count()?;
         let partition = fields.rest.try_get_i32().ok()?;
 
-        if acks == 0 || topics != 1 || partitions != 1 {
+        if acks == 0 || topic_count != 1 || partition_count != 1 {
             return None;
         }
         Some(Self { request, topic, partition })
     }
 
+    /// The MESSAGE_TOO_LARGE response for a request of `size` bytes.
     pub(super) fn response(&self, size: usize, limit: usize) -> Result<EncodedResponse, ProtocolError> {
         let EncodedRequest { version, correlation_id, .. } = self.request;
         let mut partition = PartitionProduceResponse::default()
@@ -83,7 +84,8 @@ impl OversizedProduce {
 }
 
 impl<T: Transport> Connection<T> {
-    /// Takes the next frame; `None` until a complete one has arrived. Produce requests that are too large are discarded.
+    /// Takes the next frame; `None` until a complete one has arrived. Produce requests that are too large are
+    /// discarded.
     pub(super) fn next_frame(&mut self) -> Result<Option<RequestFrame>, CloseReason> {
         if self.frames.is_discarding() {
             return Ok(None);
@@ -100,8 +102,8 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    /// Prepares the error response to a frame of `size` bytes, and starts to discard the frame. Does nothing until the start
-    /// of the frame has arrived. Fails, which closes the connection, if no response can be built.
+    /// Prepares the error response to a frame of `size` bytes, and starts to discard the frame. Does nothing until the
+    /// start of the frame has arrived. Fails, which closes the connection, if no response can be built.
     fn refuse_oversized(&mut self, size: usize, limit: FrameLimit) -> Result<(), CloseReason> {
         let error = FrameError::TooLarge { size, limit };
         let Some(start) = self.frames.first_bytes(OversizedProduce::START_BYTES) else { return Ok(()) };
@@ -129,6 +131,7 @@ enum NullableString {
 /// Reads fields of a request that is not complete. Each method returns `None` if its field is incomplete or invalid.
 struct PartialRequest<'a> {
     rest: &'a [u8],
+    /// Whether the request's version has compact lengths.
     flexible: bool,
 }
 
@@ -148,8 +151,8 @@ impl PartialRequest<'_> {
         if self.flexible { self.read_compact() } else { self.rest.try_get_i32().ok().map(i64::from) }
     }
 
-    /// Reads a compact length or count, which is stored as a varint of the value plus one. Each byte has seven bits of it,
-    /// and the high bit says that another byte follows. Three bytes are enough for lengths within `START_BYTES`.
+    /// Reads a compact length or count, which is stored as a varint of the value plus one. Each byte has seven bits of
+    /// it, and the high bit says that another byte follows. Three bytes are enough for lengths within `START_BYTES`.
     fn read_compact(&mut self) -> Option<i64> {
         let mut value = 0;
         for shift in [0, 7, 14] {

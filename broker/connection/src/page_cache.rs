@@ -15,23 +15,26 @@ const PROBE_STEP: u64 = 128 << 10;
 pub(super) async fn load_into_page_cache(range: &FileRange) -> io::Result<()> {
     let end = range.position + range.len as u64;
     // One byte of each step is checked, and the last byte of the range.
-    let mut probes = (range.position..end).step_by(PROBE_STEP as usize).chain(end.checked_sub(1));
+    let last_position = end.checked_sub(1);
+    let mut probes = (range.position..end).step_by(PROBE_STEP as usize).chain(last_position);
     if probes.all(|position| is_cached(range, position)) {
         return Ok(());
     }
 
     let range = range.clone();
-    run_blocking(move || {
-        let mut scratch = vec![0; range.len.min(PROBE_STEP as usize)];
-        let mut done = 0;
-        while done < range.len {
-            let wanted = (range.len - done).min(scratch.len());
-            range.file.read_exact_at(&mut scratch[..wanted], range.position + done as u64)?;
-            done += wanted;
-        }
-        Ok(())
-    })
-    .await
+    run_blocking(move || read_and_discard(&range)).await
+}
+
+/// Reads a range only so that the kernel caches it.
+fn read_and_discard(range: &FileRange) -> io::Result<()> {
+    let mut scratch = vec![0; range.len.min(PROBE_STEP as usize)];
+    let mut read_len = 0;
+    while read_len < range.len {
+        let chunk_len = (range.len - read_len).min(scratch.len());
+        range.file.read_exact_at(&mut scratch[..chunk_len], range.position + read_len as u64)?;
+        read_len += chunk_len;
+    }
+    Ok(())
 }
 
 /// Reads a range into the first `range.len` bytes of `buffer`, and returns the buffer.
@@ -42,7 +45,7 @@ pub(super) async fn read(range: FileRange, mut buffer: Vec<u8>) -> io::Result<Ve
         match read_cached(&*range.file, &mut buffer[filled..range.len], position) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(count) => filled += count,
-            // Some file systems, and some emulated systems, do not support reads from the cache alone.
+            // The rest is not cached, or the system does not support reads from the cache alone.
             Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS) => {
                 return run_blocking(move || {
                     range.file.read_exact_at(&mut buffer[filled..range.len], position)?;

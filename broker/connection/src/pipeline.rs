@@ -1,15 +1,15 @@
 //! Starts requests in the order in which they came, and sends their responses in the same order.
 //!
-//! A request runs beside earlier ones as far as its [`Pipelining`] class allows. Otherwise it is *held* until all of them are
-//! answered, as in Kafka. From the start of a request until it is answered, its response is *pending*.
+//! A request runs beside earlier ones as far as its [`Pipelining`] class allows. Otherwise it is *held* until all of
+//! them are answered, as in Kafka. From the start of a request until it is answered, its response is *pending*.
 //!
-//! No request starts while one is held, while a produce request is still *appending* its records, or while the connection
-//! is *muted* because the client has exceeded a quota.
+//! No request starts while one is held, while a produce request is still *appending* its records, or while the
+//! connection is *muted* because the client has exceeded a quota.
 
 use std::collections::VecDeque;
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use lockgate_cluster_state::view::ConfirmedLeases;
@@ -33,6 +33,14 @@ use super::{CloseReason, Connection, Transport};
 /// Responses are sent together up to this size.
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
+/// The result of an attempt to start the next request.
+enum StartProgress {
+    /// The attempt has made progress, so another one may succeed at once.
+    Continue,
+    /// No request can start until more bytes arrive, an earlier request advances, or the connection is unmuted.
+    Blocked,
+}
+
 /// A produce request whose records are not appended yet.
 pub(super) struct Appending {
     /// Ready when the records are appended.
@@ -55,7 +63,8 @@ pub(super) struct PendingResponse {
     api: ApiKey,
     /// Whether the request has a share of the memory budget.
     is_large: bool,
-    /// Whether the request's class is [`Pipelining::Read`]. Its `future` is polled only when all earlier responses are ready.
+    /// Whether the request's class is [`Pipelining::Read`]. Its `future` is polled only when all earlier responses are
+    /// ready.
     is_read: bool,
     started: Instant,
 }
@@ -68,32 +77,45 @@ impl PendingResponse {
     /// Takes the response if it is ready, has succeeded, and is small enough to be sent together with others.
     fn take_if_small(&mut self) -> Option<ThrottledResponse> {
         let is_small = matches!(&self.ready, Some(Ok(ready)) if ready.response.len() < MAX_JOINED_BYTES);
-        if is_small { self.ready.take()?.ok() } else { None }
+        if !is_small {
+            return None;
+        }
+        self.ready.take().and_then(Result::ok)
     }
 }
 
 impl<T: Transport> Connection<T> {
-    /// Starts the next request if it has arrived and may start. Returns true when there may be another one.
-    pub(super) async fn start_next_request(&mut self) -> Result<bool, CloseReason> {
+    /// Starts all requests that have arrived and may start.
+    pub(super) async fn start_requests(&mut self) -> Result<(), CloseReason> {
+        while let StartProgress::Continue = self.start_next_request().await? {
+            self.check_authentication_deadline()?;
+        }
+        Ok(())
+    }
+
+    async fn start_next_request(&mut self) -> Result<StartProgress, CloseReason> {
         if self.muted_until.is_some() || self.appending.is_some() {
-            return Ok(false);
+            return Ok(StartProgress::Blocked);
         }
 
         if self.held.is_some() {
             return self.start_held_request().await;
         }
         if self.pending.len() >= limits::PIPELINED_REQUESTS {
-            return Ok(false);
+            return Ok(StartProgress::Blocked);
         }
         if self.is_oversized_response_due() {
             self.push_oversized_response();
-            return Ok(true);
+            return Ok(StartProgress::Continue);
         }
 
         let Some(frame) = self.next_frame()? else {
             self.update_frame_start();
-            // If an oversized frame was discarded at once, the next call answers it.
-            return Ok(self.is_oversized_response_due());
+            // `next_frame` may just have discarded a whole oversized frame, which the next attempt has to answer.
+            if self.is_oversized_response_due() {
+                return Ok(StartProgress::Continue);
+            }
+            return Ok(StartProgress::Blocked);
         };
 
         self.frame_started = None;
@@ -103,18 +125,18 @@ impl<T: Transport> Connection<T> {
         } else {
             self.start_or_hold(frame).await?
         }
-        Ok(true)
+        Ok(StartProgress::Continue)
     }
 
-    /// Starts the held request if all earlier ones are answered. Returns whether it did.
-    async fn start_held_request(&mut self) -> Result<bool, CloseReason> {
+    /// Starts the held request if all earlier ones are answered.
+    async fn start_held_request(&mut self) -> Result<StartProgress, CloseReason> {
         if !self.pending.is_empty() {
-            return Ok(false);
+            return Ok(StartProgress::Blocked);
         }
 
-        let Some(HeldRequest { request, memory }) = self.held.take() else { return Ok(false) };
+        let Some(HeldRequest { request, memory }) = self.held.take() else { return Ok(StartProgress::Blocked) };
         self.start_request(request, memory).await?;
-        Ok(true)
+        Ok(StartProgress::Continue)
     }
 
     /// Whether a produce request was too large, and all its bytes are discarded, so that it can be answered.
@@ -144,6 +166,7 @@ impl<T: Transport> Connection<T> {
 
     /// Handles a frame of the authentication. No other response is pending then.
     async fn authenticate(&mut self, frame: RequestFrame) -> Result<(), CloseReason> {
+        // The last frame ends the exchange and clears its deadline, which still applies to sending the response.
         let deadline = self.authentication.deadline();
         if let Ok(request) = EncodedRequest::parse(frame.bytes.clone()) {
             self.identify(&request);
@@ -154,6 +177,8 @@ impl<T: Transport> Connection<T> {
         self.send_authentication_response(response, deadline).await
     }
 
+    /// Sends a response, and then fails if the authentication has failed. Without a `deadline`, sending may take the
+    /// whole time that is allowed for an authentication.
     async fn send_authentication_response(
         &mut self,
         response: AuthenticationResponse,
@@ -200,6 +225,7 @@ impl<T: Transport> Connection<T> {
         let pipelining = request.api.pipelining;
         // A connection runs only one large request at a time, so that pipelining does not use more memory.
         let is_second_large = is_large && self.pending.iter().any(|pending| pending.is_large);
+        // A commit or heartbeat could change the answer to an earlier OffsetFetch.
         let overtakes_offset_fetch =
             pipelining == Pipelining::Member && self.pending.iter().any(|pending| pending.api == ApiKey::OffsetFetch);
         pipelining.overlaps(self.pipelining) && !is_second_large && !overtakes_offset_fetch
@@ -238,8 +264,7 @@ impl<T: Transport> Connection<T> {
         let api = request.api;
         if api.key == ApiKey::SaslHandshake {
             let response = self.authentication.reauthenticate(&request, &self.info, &self.services)?;
-            let earlier_deadline = None;
-            return self.send_authentication_response(response, earlier_deadline).await;
+            return self.send_authentication_response(response, None).await;
         }
 
         let Some(context) = self.request_context(&request) else { return Ok(()) };
@@ -247,37 +272,57 @@ impl<T: Transport> Connection<T> {
         self.check_server_name(api, &context);
         self.stalled_transaction.observe(&self.services, &request);
 
-        let pending = match api.handler {
-            Handler::Produce => {
-                let ProduceTask { response, throttle_ms, appended } = start_produce(&self.services, &context, request);
-                // The connection is muted before the response is ready, so that requests pipelined behind this one do not
-                // exceed the quota, too.
-                self.mute(throttle_ms);
-                self.appending = appended.map(|appended| Appending { appended, _memory: memory });
-                PendingResponse::new(api.key, response)
-            }
+        let pending_response = match api.handler {
+            Handler::Produce => self.start_produce_request(&context, request, memory),
             Handler::Authentication => {
                 let response = respond_after_authentication(&request, &self.services).map(ThrottledResponse::from);
                 PendingResponse::new(api.key, Box::pin(ready(response)))
             }
-            Handler::Fetch | Handler::ShareFetch | Handler::Service => {
-                let is_large = memory.is_some();
-                let is_read = api.pipelining == Pipelining::Read;
-                let response = if matches!(api.pipelining, Pipelining::Rebalance | Pipelining::Member) {
-                    let order = Arc::clone(&self.group_order);
-                    process_in_order(Arc::clone(&self.services), order, context, request, memory)
-                } else {
-                    process_request(&self.services, context, request, memory)
-                };
-                PendingResponse { is_large, is_read, ..PendingResponse::new(api.key, response) }
-            }
+            Handler::Fetch | Handler::ShareFetch | Handler::Service => self.start_handler(context, request, memory),
         };
-        self.pending.push_back(pending);
+        self.pending.push_back(pending_response);
         Ok(())
     }
 
-    /// Sends the first pending response, together with small ones behind it that are ready, too: one flush often completes several
-    /// requests.
+    fn start_produce_request(
+        &mut self,
+        context: &RequestContext,
+        request: EncodedRequest,
+        memory: Option<MemoryShare>,
+    ) -> PendingResponse {
+        let api = request.api;
+        let ProduceTask { response, throttle_ms, appended } = start_produce(&self.services, context, request);
+
+        // The connection is muted before the response is ready, so that requests pipelined behind this one do not
+        // exceed the quota, too.
+        self.mute(throttle_ms);
+        self.appending = appended.map(|appended| Appending { appended, _memory: memory });
+        PendingResponse::new(api.key, response)
+    }
+
+    /// Starts any request other than Produce and those of the authentication.
+    fn start_handler(
+        &self,
+        context: RequestContext,
+        request: EncodedRequest,
+        memory: Option<MemoryShare>,
+    ) -> PendingResponse {
+        let api = request.api;
+        let is_large = memory.is_some();
+        let is_read = api.pipelining == Pipelining::Read;
+
+        let changes_group = matches!(api.pipelining, Pipelining::Rebalance | Pipelining::Member);
+        let response = if changes_group {
+            let order = Arc::clone(&self.group_order);
+            process_in_order(Arc::clone(&self.services), order, context, request, memory)
+        } else {
+            process_request(&self.services, context, request, memory)
+        };
+        PendingResponse { is_large, is_read, ..PendingResponse::new(api.key, response) }
+    }
+
+    /// Sends the first pending response, together with small ones behind it that are ready, too: one flush often
+    /// completes several requests.
     pub(super) async fn finish_request(
         &mut self,
         response: Result<ThrottledResponse, ProtocolError>,
@@ -333,26 +378,34 @@ pub(super) async fn appended(appending: &mut Option<Appending>) {
     *appending = None;
 }
 
-/// Polls the pending responses, and returns the result of the first one when it is ready. Its entry stays in the queue until
-/// [`Connection::finish_request`]. Cancel safe.
+/// Polls the pending responses, and returns the result of the first one when it is ready. Its entry stays in the queue
+/// until [`Connection::finish_request`]. Cancel safe.
 pub(super) async fn next_response(pending: &mut VecDeque<PendingResponse>) -> Result<ThrottledResponse, ProtocolError> {
     poll_fn(|context| {
-        let mut is_earlier_pending = false;
-        // Later requests are polled too, so that they make progress while their responses wait for their turn.
-        for response in pending.iter_mut().filter(|response| response.ready.is_none()) {
-            if response.is_read && is_earlier_pending {
-                continue;
-            }
-            match response.future.as_mut().poll(context) {
-                Poll::Ready(result) => response.ready = Some(result),
-                Poll::Pending => is_earlier_pending = true,
-            }
-        }
+        poll_responses(pending, context);
 
-        match pending.front_mut().and_then(|first| first.ready.take()) {
+        let first_result = pending.front_mut().and_then(|first| first.ready.take());
+        match first_result {
             Some(response) => Poll::Ready(response),
             None => Poll::Pending,
         }
     })
     .await
+}
+
+/// Polls the responses that are not ready yet, and stores their results. So later requests make progress while their
+/// responses wait for their turn.
+fn poll_responses(responses: &mut VecDeque<PendingResponse>, context: &mut Context<'_>) {
+    let mut is_earlier_request_running = false;
+    for response in responses.iter_mut().filter(|response| response.ready.is_none()) {
+        // A read waits for earlier requests, so that it does not show an older state than their responses.
+        if response.is_read && is_earlier_request_running {
+            continue;
+        }
+
+        match response.future.as_mut().poll(context) {
+            Poll::Ready(result) => response.ready = Some(result),
+            Poll::Pending => is_earlier_request_running = true,
+        }
+    }
 }

@@ -1,4 +1,9 @@
 //! Processes requests within the client's quotas. The connection polls the futures of their responses.
+//!
+//! A client that exceeds a quota gets a *throttle time*, during which its connection is *muted*: it starts no requests.
+//!
+//! A produce request has two phases. First its records are *appended* to the log, which the connection's next request
+//! has to wait for. Then they become durable, while later requests already run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,13 +39,19 @@ pub(super) fn process_request(
     match on_disconnect {
         OnDisconnect::Cancel => Box::pin(response),
         OnDisconnect::Finish => {
-            let change = services.admin.running_changes.spawn(response);
-            Box::pin(async move { change.await.map_err(|error| ProtocolError::Interrupted(error.to_string()))? })
+            let task = services.admin.running_changes.spawn(response);
+            Box::pin(async move {
+                match task.await {
+                    Ok(result) => result,
+                    Err(error) => Err(ProtocolError::Interrupted(error.to_string())),
+                }
+            })
         }
     }
 }
 
-/// Processes a request that changes a group. Those of one connection reach the coordinator in the order in which they lock `order`.
+/// Processes a request that changes a group. The lock `order` makes such requests of one connection reach the
+/// coordinator in their order.
 pub(super) fn process_in_order(
     services: Arc<Services>,
     order: Arc<Mutex<()>>,
@@ -49,10 +60,14 @@ pub(super) fn process_in_order(
     memory: Option<MemoryShare>,
 ) -> ResponseFuture {
     Box::pin(async move {
+        // A coordinator answers only while this broker's leases are valid. Confirming them may have to wait, and
+        // meanwhile the lock keeps later requests from overtaking this one.
         let (order_guard, leases) = join(order.lock(), services.cluster.confirm_leases()).await;
         context.leases = leases;
-        // Once the leases are confirmed, a handler reaches the coordinator without waiting, so the lock can be released. A
-        // handler that runs in a task of its own could still be overtaken, so its request keeps the lock until it is answered.
+
+        // A cancellable handler runs within this future, and now reaches the coordinator without waiting, so it no
+        // longer needs the lock. Other handlers run in a task of their own and could still be overtaken. Their
+        // requests keep the lock until they are answered.
         if request.api.on_disconnect == OnDisconnect::Cancel {
             drop(order_guard);
         }
@@ -74,17 +89,21 @@ async fn process_within_quota(
 
     let api = request.api;
     let version = request.version;
+    // This copy identifies the client afterwards. It is detached, so that it does not keep the request's frame in
+    // memory.
     let mut client_context = context.clone();
     client_context.detach();
+
     let (result, cpu_time) = MeasuredFuture::new(dispatch(Arc::clone(&services), context, request, memory)).await;
-    let mut throttled = result?;
+    let mut reply = result?;
 
     let throttle_ms = services.clients.quotas.charge(QUOTA_KEY, client_context.client(), milliseconds(cpu_time));
-    if throttle_ms > throttled.throttle_ms {
-        set_throttle_time(api, version, &mut throttled.response, throttle_ms);
-        throttled.throttle_ms = throttle_ms;
+    // The handler may have charged another quota. The longer throttle time applies.
+    if throttle_ms > reply.throttle_ms {
+        set_throttle_time(api, version, &mut reply.response, throttle_ms);
+        reply.throttle_ms = throttle_ms;
     }
-    Ok(throttled)
+    Ok(reply)
 }
 
 fn milliseconds(duration: Duration) -> f64 {
@@ -126,9 +145,12 @@ pub(super) fn start_produce(
         Err(error) => return ProduceTask::failed(error),
     };
     drop(request);
+
     let progress = produce(services, context, produce_request);
     // With acks=0, closing the connection is the only way to tell the client of an error.
-    if matches!(&progress, ProduceProgress::Appended(pending) if pending.failed_without_response()) {
+    if let ProduceProgress::Appended(appended_request) = &progress
+        && appended_request.failed_without_response()
+    {
         return ProduceTask::failed(ProtocolError::Unacknowledged);
     }
 
@@ -141,15 +163,17 @@ pub(super) fn start_produce(
     };
     let throttle_ms = bytes_throttle_ms.max(time_throttle_ms);
 
-    let (append_sender, append_receiver) = match &progress {
-        ProduceProgress::Appended(_) => (None, None),
+    match &progress {
+        ProduceProgress::Appended(_) => {
+            let response = Box::pin(finish_produce(progress, None, throttle_ms, version, correlation_id));
+            ProduceTask { response, throttle_ms, appended: None }
+        }
         ProduceProgress::Waiting(_) => {
             let (sender, receiver) = oneshot::channel();
-            (Some(sender), Some(receiver))
+            let response = Box::pin(finish_produce(progress, Some(sender), throttle_ms, version, correlation_id));
+            ProduceTask { response, throttle_ms, appended: Some(receiver) }
         }
-    };
-    let response = Box::pin(finish_produce(progress, append_sender, throttle_ms, version, correlation_id));
-    ProduceTask { response, throttle_ms, appended: append_receiver }
+    }
 }
 
 /// Waits for the response to a started produce request. Dropping `append_sender` signals that the records are appended.
@@ -160,20 +184,21 @@ async fn finish_produce(
     version: i16,
     correlation_id: i32,
 ) -> Result<ThrottledResponse, ProtocolError> {
-    let mut pending = match progress {
-        ProduceProgress::Appended(pending) => pending,
+    let mut appended_request = match progress {
+        ProduceProgress::Appended(appended_request) => appended_request,
         // The task is cancelled only with this future, or when the runtime stops.
         ProduceProgress::Waiting(task) => task.await.map_err(|_| ProtocolError::Unacknowledged)?,
     };
-    if pending.failed_without_response() {
+    if appended_request.failed_without_response() {
         return Err(ProtocolError::Unacknowledged);
     }
     // The records are appended, so the connection may start its next request.
     drop(append_sender);
 
-    pending.set_throttle_time(throttle_ms);
-    let response = match pending.response().await {
+    appended_request.set_throttle_time(throttle_ms);
+    let response = match appended_request.response().await {
         Some(response) => encode(&response, version, correlation_id)?,
+        // A request with acks=0 gets no response.
         None => EncodedResponse::default(),
     };
     // The connection was muted when the request started, so the response does not mute it again.
@@ -191,6 +216,7 @@ pub(super) fn api_versions_response(
         return encode(&api_versions(version, is_supported), version, request.correlation_id);
     }
 
+    // The client may name the cluster and the broker that it means to reach.
     let cluster = &services.cluster;
     let expected = expected_broker(request)?;
     let response = match check_expected_broker(expected, &cluster.id, cluster.membership.id()) {

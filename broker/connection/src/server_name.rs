@@ -1,4 +1,7 @@
-//! Reports clients with a fixed TLS server name. Behind one address, their connections reach any broker instead of the one they mean.
+//! Warns about clients with a fixed TLS server name (SNI).
+//!
+//! If all brokers share one address, the server name selects the broker. A client that always sends the same name
+//! reaches an arbitrary broker instead of the one that it means.
 
 use lockgate_handlers::RequestContext;
 use lockgate_protocol::api::{Api, ApiKey, Relay};
@@ -16,13 +19,15 @@ impl<T> Connection<T> {
         let client_id = context.client_id.as_deref().unwrap_or_default();
         let is_for_one_broker = match api.key {
             ApiKey::Produce | ApiKey::Fetch | ApiKey::JoinGroup => true,
-            // Lockgate's commands stay with their first broker, and have requests for others relayed.
+            // Requests that can be relayed are meant for one broker too. Lockgate's own client is exempt, because it
+            // stays with its first broker on purpose, and has that broker relay them.
             _ => api.relay == Relay::Allowed && client_id != "lockgate",
         };
         if !is_for_one_broker || self.services.cluster.membership.is_single_broker() {
             return;
         }
 
+        // Clearing the flag prevents further warnings for this connection.
         slot.names_no_broker = false;
         self.services.metrics.wrong_server_names.inc();
         // The warning has the same rate limit as the log entries for the client's logins.

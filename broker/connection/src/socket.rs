@@ -1,7 +1,7 @@
 //! A client's socket that wakes its reader only when enough bytes have arrived.
 //!
-//! Otherwise each TLS record wakes the reader, and a frame may have a hundred of them. With librdkafka over TLS, that took most of
-//! the broker's processor time.
+//! Otherwise each TLS record wakes the reader, and a frame may have a hundred of them. With librdkafka over TLS, that
+//! took most of the broker's processor time.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd};
@@ -11,9 +11,11 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Smaller values are not worth a system call (bytes).
+/// The default *low-water mark*, which is the number of received bytes that wakes the reader.
+const WAKE_AT_ANY_BYTE: usize = 1;
+/// A smaller low-water mark is not worth a system call (bytes).
 const MIN_LOW_WATER: usize = 16 << 10;
-/// Larger values would stop the client from sending, because the receive buffer would be full (bytes).
+/// A larger low-water mark would stop the client from sending, because the receive buffer would be full (bytes).
 const MAX_LOW_WATER: usize = 64 << 10;
 
 /// A byte stream that can wait for a number of bytes.
@@ -32,7 +34,7 @@ pub struct TcpSocket {
 
 impl TcpSocket {
     pub fn new(stream: TcpStream) -> Self {
-        Self { stream, low_water: 1 }
+        Self { stream, low_water: WAKE_AT_ANY_BYTE }
     }
 
     pub(super) fn stream(&self) -> &TcpStream {
@@ -42,12 +44,13 @@ impl TcpSocket {
 
 impl Socket for TcpSocket {
     fn expect(&mut self, bytes: usize) {
-        let low_water = if bytes < MIN_LOW_WATER { 1 } else { bytes.min(MAX_LOW_WATER) };
+        let low_water = if bytes < MIN_LOW_WATER { WAKE_AT_ANY_BYTE } else { bytes.min(MAX_LOW_WATER) };
         if low_water == self.low_water {
             return;
         }
 
-        // No wakeup is lost: if enough bytes are there already, setting the option wakes the reader (`tcp_set_rcvlowat`).
+        // No wakeup is lost: if enough bytes are there already, setting the option wakes the reader
+        // (`tcp_set_rcvlowat`).
         let result = set_low_water(&self.stream, low_water);
         if result.is_ok() {
             self.low_water = low_water;
@@ -58,7 +61,8 @@ impl Socket for TcpSocket {
 /// Sets `SO_RCVLOWAT`, for which no dependency has a safe function.
 fn set_low_water(socket: &impl AsFd, bytes: usize) -> io::Result<()> {
     let value = libc::c_int::try_from(bytes).map_err(io::Error::other)?;
-    // SAFETY: the descriptor is open as long as it is borrowed, and the option's value is an int that lives across the call.
+    // SAFETY: the descriptor is open as long as it is borrowed, and the option's value is an int that lives across the
+    // call.
     let status = unsafe {
         libc::setsockopt(
             socket.as_fd().as_raw_fd(),

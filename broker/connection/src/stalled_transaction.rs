@@ -14,7 +14,10 @@ use super::CloseReason;
 
 /// Watches the time between AddOffsetsToTxn and the end of the transaction.
 #[derive(Default)]
-pub(super) struct StalledTransaction(Option<BoxFuture<'static, ()>>);
+pub(super) struct StalledTransaction {
+    /// Completes when the client looks stuck. `None` while no transaction is watched.
+    stall: Option<BoxFuture<'static, ()>>,
+}
 
 impl StalledTransaction {
     /// Starts to watch at AddOffsetsToTxn, and stops at any request which shows that the client has moved on.
@@ -24,18 +27,18 @@ impl StalledTransaction {
                 let Ok(request) = request.decode::<AddOffsetsToTxnRequest>() else { return };
                 let services = Arc::clone(services);
                 let group = request.group_id.to_string();
-                self.0 = Some(Box::pin(async move { services.wait_for_stalled_offset_commit(&group).await }));
+                self.stall = Some(Box::pin(async move { services.wait_for_stalled_offset_commit(&group).await }));
             }
-            // librdkafka sends these while it waits.
+            // librdkafka also sends these while it is stuck, so the watch goes on.
             ApiKey::AddPartitionsToTxn | ApiKey::FindCoordinator | ApiKey::Metadata => {}
-            _ => self.0 = None,
+            _ => self.stall = None,
         }
     }
 
     /// Waits until the transaction has stalled, and returns the reason for closing the connection. Cancel safe.
     pub(super) async fn detected(&mut self) -> CloseReason {
-        match &mut self.0 {
-            Some(stalled) => stalled.await,
+        match &mut self.stall {
+            Some(stall) => stall.await,
             None => pending().await,
         }
         CloseReason::Timeout("a transaction has not committed its offsets since a broker left; the client reconnects")

@@ -1,11 +1,11 @@
 //! TLS on a socket, as a byte stream. Received records are decrypted in place.
 //!
-//! With `tokio-rustls`, rustls copies received bytes into a buffer of its own, 4 KiB at a time, which costs more than decryption. Its
-//! unbuffered interface uses buffers of this module, which take up to 256 KiB per system call.
+//! With `tokio-rustls`, rustls copies received bytes into a buffer of its own, 4 KiB at a time, which costs more than
+//! decryption. Its unbuffered interface uses buffers of this module, which take up to 256 KiB per system call.
 //!
-//! That interface is a state machine without I/O, which [`TlsSocket::process_records`] advances by one step. A step decrypts
-//! from the receive buffer, or writes into the send buffer. The handshake, reads, writes and the shutdown each repeat that
-//! step, and move bytes between the buffers and the socket.
+//! That interface is a state machine without I/O, which [`TlsSocket::process_records`] advances by one step. A step
+//! decrypts from the receive buffer, or writes into the send buffer. The handshake, reads, writes and the shutdown each
+//! repeat that step, and move bytes between the buffers and the socket.
 
 use std::io;
 use std::pin::Pin;
@@ -82,7 +82,7 @@ impl From<EncryptError> for WriteError {
     }
 }
 
-/// What to encrypt when the connection is ready for it.
+/// The data to encrypt when the connection is ready for it.
 enum OutgoingData<'a> {
     Nothing,
     Data(&'a [u8]),
@@ -106,7 +106,8 @@ enum TlsProgress {
 impl<S: Socket> TlsSocket<S> {
     /// Performs the handshake. `buffer` has the bytes that were already read.
     ///
-    /// Errors return the socket. Those of kind `InvalidData` are TLS errors, for which the client has been sent an alert.
+    /// Errors return the socket. Those of kind `InvalidData` are TLS errors, for which the client has been sent an
+    /// alert.
     pub async fn accept(config: Arc<ServerConfig>, socket: S, mut buffer: Vec<u8>) -> Result<Self, (io::Error, S)> {
         let tls = match UnbufferedServerConnection::new(config) {
             Ok(tls) => tls,
@@ -140,17 +141,17 @@ impl<S: Socket> TlsSocket<S> {
             let progress = self.process_without_reader(&OutgoingData::Nothing)?;
             if let TlsProgress::Receive = progress {
                 self.flush().await?;
-                let received =
+                let received_bytes =
                     std::future::poll_fn(|context| self.receive_buffer.poll_fill(&mut self.socket, context)).await?;
-                if received == 0 {
+                if received_bytes == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
             }
         }
 
         self.receive_buffer.max_size = BUFFER_LARGE;
-        // In TLS 1.2 the client waits for the server's last message, so it is sent now. In TLS 1.3 only session tickets are
-        // left. They are sent with the first read, because the client may not be reading yet.
+        // In TLS 1.2 the client waits for the server's last message, so it is sent now. In TLS 1.3 only session tickets
+        // are left. They are sent with the first read, because the client may not be reading yet.
         if self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2) {
             self.queue_pending_messages()?;
             self.flush().await?;
@@ -179,6 +180,17 @@ impl<S: Socket> TlsSocket<S> {
         }
     }
 
+    /// Puts close_notify into the send buffer. After a TLS error, rustls puts its alert there instead, and then returns
+    /// that error again.
+    fn queue_close_notify(&mut self) {
+        loop {
+            match self.process_without_reader(&OutgoingData::CloseNotify) {
+                Ok(TlsProgress::Continue | TlsProgress::PeerClosed) => {}
+                Ok(TlsProgress::Encrypted | TlsProgress::Receive | TlsProgress::Closed) | Err(_) => return,
+            }
+        }
+    }
+
     /// Gives the reader the bytes that were decrypted earlier, as far as they fit.
     fn read_decrypted(&mut self, out: &mut ReadBuf<'_>) {
         let count = self.decrypted.len().min(out.remaining());
@@ -193,8 +205,8 @@ impl<S: Socket> TlsSocket<S> {
 
     /// Receives more ciphertext for a read. Returns the number of bytes, which is 0 if the client has closed its side.
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        // Pending TLS messages, such as key updates, are sent without waiting. A failure is ignored, because the requests
-        // of a client that no longer reads still have to be received.
+        // Pending TLS messages, such as key updates, are sent without waiting. A failure is ignored, because the
+        // requests of a client that no longer reads still have to be received.
         let _ = self.send_buffer.poll_send(&mut self.socket, context);
 
         // Ciphertext is at least as long as its plaintext, so the socket can expect as many bytes as the reader does,
@@ -209,8 +221,8 @@ impl<S: Socket> TlsSocket<S> {
         self.process_records(None, outgoing)
     }
 
-    /// Processes received records once, and encrypts `outgoing` if the connection is ready for it. Decrypted bytes go to
-    /// `out`; those that do not fit are kept in `self.decrypted`.
+    /// Processes received records once, and encrypts `outgoing` if the connection is ready for it. Decrypted bytes go
+    /// to `out`; those that do not fit are kept in `self.decrypted`.
     fn process_records(
         &mut self,
         mut out: Option<&mut ReadBuf<'_>>,
@@ -220,7 +232,7 @@ impl<S: Socket> TlsSocket<S> {
         let UnbufferedStatus { discard: mut processed_bytes, state } =
             tls.process_tls_records(&mut receive_buffer.buffer[receive_buffer.start..receive_buffer.end]);
 
-        let step = match state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {
+        let progress = match state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {
             ConnectionState::ReadTraffic(mut traffic) => {
                 while let Some(record) = traffic.next_record() {
                     let record = record.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -234,7 +246,7 @@ impl<S: Socket> TlsSocket<S> {
                 TlsProgress::Continue
             }
             ConnectionState::TransmitTlsData(transmit) => {
-                // The data is in the send buffer, which is sent in order.
+                // rustls may count the data as sent: it is in the send buffer, so it goes out before any later data.
                 transmit.done();
                 TlsProgress::Continue
             }
@@ -257,7 +269,7 @@ impl<S: Socket> TlsSocket<S> {
         };
 
         receive_buffer.start += processed_bytes;
-        Ok(step)
+        Ok(progress)
     }
 }
 
@@ -280,6 +292,7 @@ impl ReceiveBuffer {
         socket: &mut (impl AsyncRead + Unpin),
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
+        // Move the unprocessed bytes to the front, to make room behind them.
         if self.start > 0 {
             self.buffer.copy_within(self.start..self.end, 0);
             self.end -= self.start;
@@ -307,16 +320,17 @@ impl ReceiveBuffer {
 }
 
 impl SendBuffer {
-    /// Adds the bytes that `write` puts into the buffer. If `write` needs more room, the buffer grows and it is called again.
+    /// Adds the bytes that `write` puts into the buffer. If `write` needs more room, the buffer grows and it is called
+    /// again.
     fn extend(&mut self, mut write: impl FnMut(&mut [u8]) -> Result<usize, WriteError>) -> io::Result<()> {
-        let written = match write(&mut self.buffer[self.end..]) {
-            Err(WriteError::NeedsRoom(required)) => {
-                self.buffer.resize(self.end + required, 0);
-                write(&mut self.buffer[self.end..])
-            }
-            written => written,
-        };
-        self.end += written.map_err(|_| io::Error::other("the connection's keys are used up"))?;
+        let mut result = write(&mut self.buffer[self.end..]);
+        if let Err(WriteError::NeedsRoom(required_bytes)) = result {
+            self.buffer.resize(self.end + required_bytes, 0);
+            result = write(&mut self.buffer[self.end..]);
+        }
+
+        let written_bytes = result.map_err(|_| io::Error::other("the connection's keys are used up"))?;
+        self.end += written_bytes;
         Ok(())
     }
 
@@ -350,17 +364,18 @@ impl<S: Socket> AsyncRead for TlsSocket<S> {
 
         let filled_at_start = out.filled().len();
         while out.remaining() > 0 {
-            let step = match this.process_records(Some(out), &OutgoingData::Nothing) {
-                Ok(step) => step,
+            let progress = match this.process_records(Some(out), &OutgoingData::Nothing) {
+                Ok(progress) => progress,
                 Err(error) => {
                     this.send_alert(context);
                     return Poll::Ready(Err(error));
                 }
             };
-            match step {
+
+            match progress {
                 TlsProgress::Continue | TlsProgress::Encrypted => {}
                 TlsProgress::PeerClosed | TlsProgress::Closed => break,
-                // The reader gets what is decrypted so far, instead of waiting for more.
+                // The reader gets the bytes that are decrypted so far, instead of waiting for more.
                 TlsProgress::Receive if out.filled().len() > filled_at_start => break,
                 TlsProgress::Receive => {
                     let received_bytes = ready!(this.poll_receive(context))?;
@@ -410,12 +425,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        // The loop ends when close_notify is in the send buffer. After a TLS error, rustls first puts its alert there, and then
-        // ends the loop by returning the error again.
-        while let Ok(TlsProgress::Continue | TlsProgress::PeerClosed) =
-            this.process_without_reader(&OutgoingData::CloseNotify)
-        {}
-
+        this.queue_close_notify();
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
         Pin::new(&mut this.socket).poll_shutdown(context)
     }

@@ -1,7 +1,8 @@
 //! The *ballast* is a file of zeros that holds disk space for an emergency.
 //!
-//! Another program may fill the volume. A start, retention and the deletion of a topic then still have to write a little before
-//! they can free anything. The store shortens the ballast to make room for these writes, and refills it when space is free again.
+//! Another program may fill the volume. A start, retention and the deletion of a topic then still have to write a
+//! little before they can free anything. The store shortens the ballast to make room for these writes, and refills it
+//! when space is free again.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,8 +15,8 @@ use super::fs::{FileSystem, Volume};
 
 const BALLAST_FILE: &str = "ballast";
 const BALLAST_BYTES: u64 = 8 << 20;
-/// The ballast is shortened by this many bytes at a time. The step is small, because the other program may take any space that the
-/// store does not use at once.
+/// The ballast is shortened by this many bytes at a time. The step is small, because the other program may take any
+/// space that the store does not use at once.
 const STEP_BYTES: u64 = 512 << 10;
 /// With less free space than this, the volume counts as full.
 const MIN_FREE_BYTES: u64 = STEP_BYTES / 2;
@@ -31,15 +32,21 @@ pub(super) struct Ballast {
 }
 
 impl Ballast {
-    pub(super) fn new(fs: Arc<dyn FileSystem>, volume: Arc<dyn Volume>, data: &Path, reserve_bytes: u64) -> Self {
-        let path = data.join(BALLAST_FILE);
-        let len = Mutex::new(fs.open(&path).and_then(|file| file.size()).unwrap_or(0));
-        Self { fs, volume, path, reserve_bytes, len }
+    pub(super) fn new(
+        fs: Arc<dyn FileSystem>,
+        volume: Arc<dyn Volume>,
+        data_folder: &Path,
+        reserve_bytes: u64,
+    ) -> Self {
+        let path = data_folder.join(BALLAST_FILE);
+        let existing_len = fs.open(&path).and_then(|file| file.size()).unwrap_or(0);
+        Self { fs, volume, path, reserve_bytes, len: Mutex::new(existing_len) }
     }
 
     /// Grows the file to its full size, if the volume has twice that much free space.
     ///
-    /// A store whose reserve is smaller than the ballast keeps no ballast, because client records could take the released space.
+    /// A store whose reserve is smaller than the ballast keeps no ballast, because client records could take the
+    /// released space.
     pub(super) fn fill(&self) {
         let mut len = self.len.lock();
         if *len >= BALLAST_BYTES || self.reserve_bytes < BALLAST_BYTES {
@@ -47,16 +54,21 @@ impl Ballast {
         }
 
         let has_space = self.volume.space().is_ok_and(|space| space.free >= 2 * BALLAST_BYTES);
-        if has_space && let Err(error) = self.write_zeros(&mut len) {
+        if !has_space {
+            return;
+        }
+
+        if let Err(error) = self.write_zeros(&mut len) {
             tracing::warn!(path = %self.path.display(), %error, "ballast file not written");
         }
     }
 
+    /// Appends zeros up to the full size. `len` follows each write, so that it is also up to date after an error.
     fn write_zeros(&self, len: &mut u64) -> io::Result<()> {
         let file = if *len == 0 { self.fs.create(&self.path) } else { self.fs.open(&self.path) }?;
         let zeros = vec![0; STEP_BYTES as usize];
         while *len < BALLAST_BYTES {
-            file.write_at(*len, [&zeros, &[]])?;
+            file.write_bytes_at(*len, &zeros)?;
             *len += STEP_BYTES;
         }
         Ok(())

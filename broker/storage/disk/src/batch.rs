@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::fs::{DataFile, ReadFile, read_exact_at};
+use super::fs::{DataFile, ReadFile, ReadMode, read_exact_at};
 pub(super) use lockgate_log::store::header::{HEADER_LEN, StoredBatchHeader, crc_matches};
 
 /// Largest valid batch (bytes). Limits how much recovery reads into memory because of a damaged length.
@@ -15,8 +15,8 @@ pub(super) struct HeaderScanner<'a> {
     file: &'a dyn DataFile,
     /// Bytes from here on are ignored.
     end: u64,
-    /// Whether reads return `WouldBlock` if the bytes are not in the page cache.
-    cached: bool,
+    /// Whether reads are limited to the page cache.
+    cached: ReadMode,
     /// The bytes of the last read. Only the first `window_len` are valid.
     window: [u8; WINDOW_BYTES],
     /// The position in the file at which `window` starts.
@@ -25,18 +25,18 @@ pub(super) struct HeaderScanner<'a> {
 }
 
 impl<'a> HeaderScanner<'a> {
-    pub(super) fn new(file: &'a dyn DataFile, end: u64, cached: bool) -> Self {
-        Self { file, end, cached, window: [0; WINDOW_BYTES], window_at: 0, window_len: 0 }
+    pub(super) fn new(file: &'a dyn DataFile, end: u64, mode: ReadMode) -> Self {
+        Self { file, end, cached: mode, window: [0; WINDOW_BYTES], window_at: 0, window_len: 0 }
     }
 
-    /// The header at `position`; `None` without a complete and plausible batch.
+    /// Reads the header at `position`. Returns `None` if it is invalid, or if its batch reaches beyond `end`.
     pub(super) fn header(&mut self, position: u64) -> io::Result<Option<StoredBatchHeader>> {
-        if position + HEADER_LEN as u64 > self.end {
+        let header_end = position + HEADER_LEN as u64;
+        if header_end > self.end {
             return Ok(None);
         }
 
-        let is_in_window =
-            position >= self.window_at && position + HEADER_LEN as u64 <= self.window_at + self.window_len as u64;
+        let is_in_window = position >= self.window_at && header_end <= self.window_at + self.window_len as u64;
         if !is_in_window {
             let read_len = (self.end - position).min(WINDOW_BYTES as u64) as usize;
             self.window_len = self.file.read_at(position, &mut self.window[..read_len], self.cached)?;

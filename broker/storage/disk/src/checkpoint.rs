@@ -1,11 +1,12 @@
 //! Checkpoints, trims and the clean close of a partition.
 //!
-//! The *checkpoint* is the position in the `state` file up to which the log is known to be durable. Recovery scans from there.
-//! The same file has the log start offset, and the *state entries* that the layer above stores, such as its producers' state.
-//! A *trim* advances the log start offset, and deletes the segments below it.
+//! The *checkpoint* is the position in the `state` file up to which the log is known to be durable. Recovery scans from
+//! there. The same file has the log start offset, and the *state entries* that the layer above stores, such as its
+//! producers' state. A *trim* advances the log start offset, and deletes the segments below it.
 //!
-//! Everything here blocks, and runs under the partition's `structure` lock. A [`LocalPartition`] is the *handle* of one opening of
-//! a partition. All handles of a partition share that lock, so an old handle cannot change files while a new one is opened.
+//! Everything here blocks, and runs under the partition's `structure` lock. A [`LocalPartition`] is the *handle* of one
+//! opening of a partition. All handles of a partition share that lock, so an old handle cannot change files while a new
+//! one is opened.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +15,8 @@ use lockgate_log::descriptors::are_exhausted;
 use lockgate_log::store::{Offset, StateEntry, StoreError};
 
 use super::fs::FileSystem;
-use super::partition::{CheckpointStatus, IndexedPart, LocalPartition, write_error};
+use super::index::EncodedIndex;
+use super::partition::{IndexedPart, LocalPartition, write_error};
 use super::segment::{INDEX_EXTENSION, LOG_EXTENSION, TIME_INDEX_EXTENSION, file_path};
 use super::state::{LogPosition, PartitionState, read_checksummed, replace_file, write_checksummed};
 use super::{rejected, unknown};
@@ -22,15 +24,15 @@ use super::{rejected, unknown};
 pub(super) const STATE_FILE: &str = "state";
 /// The indexes of the active segment at the last clean stop, with its base offset and the bytes that they cover.
 pub(super) const ACTIVE_INDEX_FILE: &str = "active-index";
-/// At a clean stop, up to this many bytes at the end of a log may lie beyond the stored index and checkpoint. Scanning them at the
-/// next start takes no longer than writing those files now.
+/// At a clean stop, up to this many bytes at the end of a log may lie beyond the stored index and checkpoint. Scanning
+/// them at the next start takes no longer than writing those files now.
 const MAX_LEFT_FOR_START: u64 = 128 << 10;
 
 /// Reads the `state` file, which exists since the partition was created.
 pub(super) fn read_state(fs: &dyn FileSystem, folder: &Path) -> Result<PartitionState, StoreError> {
     let path = folder.join(STATE_FILE);
-    let damaged = |what: String| {
-        StoreError::Corrupt(format!("{}: {what}; restore the file or set the partition aside", path.display()).into())
+    let damaged = |reason: String| {
+        StoreError::Corrupt(format!("{}: {reason}; restore the file or set the partition aside", path.display()).into())
     };
     match read_checksummed(fs, &path) {
         Ok(Some(bytes)) => PartitionState::decode(&bytes).ok_or_else(|| damaged("unknown layout".into())),
@@ -50,8 +52,9 @@ impl LocalPartition {
 
     /// Like [`Self::advance_checkpoint`], for a caller that holds the `structure` lock.
     pub(super) fn advance_checkpoint_locked(&self) -> Result<(), StoreError> {
-        // Every update of the state advances the checkpoint. Nothing else has to change.
-        self.update_state_locked(|_| {})
+        self.check_usable()?;
+        let state = read_state(&*self.shared.fs, self.folder())?;
+        self.write_with_new_checkpoint(state).map_err(|error| self.change_error("writing the checkpoint", &error))
     }
 
     /// Writes the `state` file with the latest checkpoint and the changes by `change`.
@@ -67,10 +70,23 @@ impl LocalPartition {
         self.write_state(state, change).map_err(|error| self.change_error("writing the checkpoint", &error))
     }
 
+    /// Advances the checkpoint in `state`, and stores it.
+    fn write_with_new_checkpoint(&self, mut state: PartitionState) -> io::Result<()> {
+        let old_bytes = state.encode();
+        state.checkpoint = self.checkpoint_mark()?;
+        self.store_if_changed(&state, &old_bytes)
+    }
+
+    /// Advances the checkpoint in `state`, applies `change`, and stores the result.
     fn write_state(&self, mut state: PartitionState, change: impl FnOnce(&mut PartitionState)) -> io::Result<()> {
         let old_bytes = state.encode();
         state.checkpoint = self.checkpoint_mark()?;
         change(&mut state);
+        self.store_if_changed(&state, &old_bytes)
+    }
+
+    /// Writes missing index files, and then the `state` file, unless its content `old_bytes` is the same and durable.
+    fn store_if_changed(&self, state: &PartitionState, old_bytes: &[u8]) -> io::Result<()> {
         self.write_indexes(state.checkpoint.offset)?;
 
         // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
@@ -82,17 +98,14 @@ impl LocalPartition {
         }
 
         let mut status = self.stored.lock();
-        *status = CheckpointStatus {
-            checkpoint: state.checkpoint,
-            state_end: state.state_end,
-            durable: true,
-            indexed: status.indexed,
-        };
+        status.checkpoint = state.checkpoint;
+        status.state_end = state.state_end;
+        status.durable = true;
         Ok(())
     }
 
-    /// Converts the error of an incomplete change of files, and fails the handle unless space or file descriptors ran out.
-    /// After any other error, a later sync could report success although data was lost.
+    /// Converts the error of an incomplete change of files, and fails the handle unless space or file descriptors ran
+    /// out. After any other error, a later sync could report success although data was lost.
     fn change_error(&self, operation: &str, error: &io::Error) -> StoreError {
         match write_error(operation, self.folder(), error) {
             StoreError::Full(text) => StoreError::Full(text),
@@ -104,8 +117,8 @@ impl LocalPartition {
         }
     }
 
-    /// The position for a new checkpoint: the synced end of the log. If another segment starts at that offset, the checkpoint
-    /// moves to the start of that segment, after the segment's file name has been made durable.
+    /// The position for a new checkpoint: the synced end of the log. If another segment starts at that offset, the
+    /// checkpoint moves to the start of that segment, after the segment's file name has been made durable.
     fn checkpoint_mark(&self) -> io::Result<LogPosition> {
         let synced_end = *self.synced.borrow();
         let starts_next_segment = {
@@ -121,23 +134,24 @@ impl LocalPartition {
         Ok(LogPosition { offset: synced_end.offset, base: synced_end.offset, position: 0 })
     }
 
-    /// Writes missing index files of closed segments before `checkpoint`. They have to be durable before the checkpoint is stored,
-    /// because recovery trusts them.
+    /// Writes missing index files of closed segments before `checkpoint`. They have to be durable before the checkpoint
+    /// is stored, because recovery trusts them.
     fn write_indexes(&self, checkpoint: Offset) -> io::Result<()> {
         let closed_segments = self.view.read().closed.clone();
         let mut indexed_segments = Vec::new();
         for segment in closed_segments.iter().filter(|segment| segment.end <= checkpoint) {
             if let Some(index) = segment.unwritten_index() {
-                let (offsets, times) = index.encode();
+                let EncodedIndex { offsets, times } = index.encode();
                 let fs = &*self.shared.fs;
-                replace_file(fs, &file_path(segment.folder(), segment.base, INDEX_EXTENSION), [&offsets, &[]])?;
-                replace_file(fs, &file_path(segment.folder(), segment.base, TIME_INDEX_EXTENSION), [&times, &[]])?;
+                replace_file(fs, &file_path(segment.folder(), segment.base, INDEX_EXTENSION), &offsets)?;
+                replace_file(fs, &file_path(segment.folder(), segment.base, TIME_INDEX_EXTENSION), &times)?;
                 indexed_segments.push(segment);
             }
         }
 
         if !indexed_segments.is_empty() {
             self.sync_folder()?;
+            // The files are durable now, so the segments can drop their indexes from memory.
             for segment in &indexed_segments {
                 segment.index_is_written();
             }
@@ -145,9 +159,10 @@ impl LocalPartition {
         Ok(())
     }
 
-    /// Stores the state entries, which reflect the records below `end`, with a new checkpoint. Entries without a value are dropped.
+    /// Stores the state entries, which reflect the records below `end`, with a new checkpoint. Entries without a value
+    /// are dropped.
     pub(super) fn checkpoint_blocking(&self, end: Offset, mut entries: Vec<StateEntry>) -> Result<(), StoreError> {
-        // Checkpoints recur, so they are also the occasion to take back emergency space that was released on a full volume.
+        // Checkpoints happen regularly, so they also refill the ballast file, which a full volume may have shortened.
         self.shared.ballast.fill();
 
         entries.retain(|entry| !entry.value.is_empty());
@@ -166,14 +181,7 @@ impl LocalPartition {
         }
         debug_assert!(log_start <= self.synced.borrow().offset, "the log start does not pass the flushed end");
 
-        // Only closed segments are deleted. So the active one is closed if all of its records are trimmed.
-        {
-            let mut writer = self.writer.lock();
-            if writer.end == log_start && writer.len > 0 {
-                self.roll_locked(&mut writer)
-                    .map_err(|error| write_error("starting a new segment", self.folder(), &error))?;
-            }
-        }
+        self.roll_if_fully_trimmed(log_start)?;
 
         // This also syncs the folder, so that the name of the last segment is durable before others are removed.
         self.update_state_locked(|state| state.log_start = log_start)?;
@@ -190,9 +198,19 @@ impl LocalPartition {
         Ok(())
     }
 
+    /// Closes the active segment if all of its records are below `log_start`, because only closed segments are deleted.
+    fn roll_if_fully_trimmed(&self, log_start: Offset) -> Result<(), StoreError> {
+        let mut writer = self.writer.lock();
+        if writer.end == log_start && writer.len > 0 {
+            self.roll_locked(&mut writer)
+                .map_err(|error| write_error("starting a new segment", self.folder(), &error))?;
+        }
+        Ok(())
+    }
+
     /// Closes the partition. It stores the index and the checkpoint only if they are far behind the end of the log.
-    /// With very many partitions, reading a little of each at the next start takes much less time than writing files for all
-    /// of them now.
+    /// With very many partitions, reading a little of each at the next start takes much less time than writing files
+    /// for all of them now.
     pub(super) fn close_blocking(&self) -> Result<(), StoreError> {
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
@@ -221,19 +239,19 @@ impl LocalPartition {
         self.view.read().closed.iter().any(|segment| segment.unwritten_index().is_some())
     }
 
+    /// Writes the [`ACTIVE_INDEX_FILE`].
     fn write_active_index(&self) -> io::Result<()> {
-        let (body, indexed) = {
-            let view = self.view.read();
-            let (offsets, times) = view.active.index.encode();
-            let base = view.active.base.to_be_bytes();
-            let len = view.active.len.to_be_bytes();
-            let offsets_len = (offsets.len() as u64).to_be_bytes();
-            let indexed = IndexedPart { base: view.active.base, bytes: view.active.len };
-            ([&base[..], &len, &offsets_len, &offsets, &times].concat(), indexed)
-        };
+        let view = self.view.read();
+        let EncodedIndex { offsets, times } = view.active.index.encode();
+        let indexed_part = IndexedPart { base: view.active.base, bytes: view.active.len };
+        let base = view.active.base.to_be_bytes();
+        let len = view.active.len.to_be_bytes();
+        let offsets_len = (offsets.len() as u64).to_be_bytes();
+        let body = [&base[..], &len, &offsets_len, &offsets, &times].concat();
+        drop(view);
 
         write_checksummed(&*self.shared.fs, &self.folder().join(ACTIVE_INDEX_FILE), &body)?;
-        self.stored.lock().indexed = indexed;
+        self.stored.lock().indexed = indexed_part;
         Ok(())
     }
 }

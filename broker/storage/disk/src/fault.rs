@@ -1,5 +1,10 @@
-//! A simulated disk for tests. It keeps unsynced bytes and names separately, and loses a random part of them in a power
-//! failure. It can also be full, fail or delay syncs, and skip them, to test the tests.
+//! A simulated disk for tests. It can lose power, run out of space, and fail, delay or skip syncs.
+//!
+//! A *node* is a file or a folder. Each has two versions of its content: the *seen* one, which reads return, and the
+//! *durable* one. A change applies to the seen content at once, and is *pending* until a sync applies it to the durable
+//! content too. A power failure keeps a random part of the pending changes, and loses the others.
+//!
+//! Each crash begins a new *generation*. Files and file systems that were opened in an earlier one no longer work.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -14,12 +19,19 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::io::Errno;
 
-use super::fs::{DataFile, FileSystem, ReadFile, Volume};
+use super::fs::{DataFile, FileSystem, ReadFile, ReadMode, Volume};
 
 type NodeId = u64;
 const ROOT: NodeId = 0;
 
-/// Syncs that the disk skips, to test the tests.
+/// The probabilities that a pending change of a file survives a crash. A crash picks one of them for each file.
+const WRITE_SURVIVAL_RATES: [f64; 4] = [0.0, 0.3, 0.7, 1.0];
+/// The probabilities that a pending change of a name survives a crash. A crash picks one of them for the whole disk.
+const NAME_SURVIVAL_RATES: [f64; 4] = [0.0, 0.5, 0.5, 1.0];
+/// The probability that a write which does not survive as a whole leaves its first bytes.
+const TORN_WRITE_RATE: f64 = 0.3;
+
+/// Syncs that the disk skips, to prove that the crash tests would notice a missing sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SkippedSyncs {
     /// Syncs of a file's bytes.
@@ -41,6 +53,7 @@ struct BootedFs {
 
 struct FaultDisk {
     state: Mutex<DiskState>,
+    /// Wakes the syncs that [`FaultFs::hold_syncs`] has delayed.
     released: Condvar,
 }
 
@@ -52,13 +65,16 @@ struct DiskState {
     names: Vec<NameChange>,
     /// The number of crashes so far. Handles of earlier generations fail.
     generation: u64,
+    /// Whether a store has locked the volume.
     locked: bool,
+    /// The size of the disk (bytes).
     total: u64,
     /// Upper limit of the used space. The exact value is only determined when it matters.
     used_at_most: u64,
     skipped_syncs: SkippedSyncs,
     /// Number of syncs that will fail.
     failing_syncs: usize,
+    /// Whether syncs are delayed.
     held: bool,
     waiting_syncs: usize,
     /// Number of operations until the power fails.
@@ -90,8 +106,29 @@ enum FileChange {
 /// Removals and insertions that happen atomically.
 #[derive(Clone)]
 struct NameChange {
-    remove: Vec<(NodeId, String)>,
-    insert: Option<(NodeId, String, NodeId)>,
+    remove: Vec<FolderEntry>,
+    insert: Option<Insertion>,
+}
+
+/// A name in a folder.
+#[derive(Clone)]
+struct FolderEntry {
+    folder: NodeId,
+    name: String,
+}
+
+/// Gives `node` the name in `entry`.
+#[derive(Clone)]
+struct Insertion {
+    entry: FolderEntry,
+    node: NodeId,
+}
+
+/// Which nodes a sync makes durable.
+#[derive(Clone, Copy)]
+enum SyncScope {
+    Volume,
+    Node(NodeId),
 }
 
 impl FileChange {
@@ -140,12 +177,11 @@ impl FileContent {
     }
 
     fn crash(&mut self, random: &mut StdRng) {
-        // Some crashes lose all changes, some none, and most a part of them.
-        let kept = [0.0, 0.3, 0.7, 1.0][random.random_range(0..4)];
+        let survival_rate = WRITE_SURVIVAL_RATES[random.random_range(0..WRITE_SURVIVAL_RATES.len())];
         for change in std::mem::take(&mut self.pending) {
-            if random.random_bool(kept) {
+            if random.random_bool(survival_rate) {
                 change.apply(&mut self.durable);
-            } else if random.random_bool(0.3) {
+            } else if random.random_bool(TORN_WRITE_RATE) {
                 change.torn(random).apply(&mut self.durable);
             }
         }
@@ -155,19 +191,22 @@ impl FileContent {
 
 impl NameChange {
     fn touches(&self, folder: NodeId) -> bool {
-        self.remove.iter().any(|(of, _)| *of == folder) || self.insert.as_ref().is_some_and(|(of, ..)| *of == folder)
+        self.remove.iter().any(|entry| entry.folder == folder)
+            || self.insert.as_ref().is_some_and(|insertion| insertion.entry.folder == folder)
     }
 
+    /// Applies the change to the durable content of its folders.
     fn apply(self, nodes: &mut HashMap<NodeId, NodeContent>) {
-        for (folder, name) in self.remove {
+        for FolderEntry { folder, name } in self.remove {
             if let Some(NodeContent::Folder { durable, .. }) = nodes.get_mut(&folder) {
                 durable.remove(&name);
             }
         }
-        if let Some((folder, name, node)) = self.insert
-            && let Some(NodeContent::Folder { durable, .. }) = nodes.get_mut(&folder)
+
+        if let Some(Insertion { entry, node }) = self.insert
+            && let Some(NodeContent::Folder { durable, .. }) = nodes.get_mut(&entry.folder)
         {
-            durable.insert(name, node);
+            durable.insert(entry.name, node);
         }
     }
 }
@@ -189,6 +228,7 @@ impl DiskState {
         }
     }
 
+    /// The seen content of a folder.
     fn seen(&mut self, folder: NodeId) -> io::Result<&mut BTreeMap<String, NodeId>> {
         match self.nodes.get_mut(&folder) {
             Some(NodeContent::Folder { seen, .. }) => Ok(seen),
@@ -214,48 +254,95 @@ impl DiskState {
         Ok(node)
     }
 
-    /// The folder of a path, and its last name.
-    fn parent_and_name(&mut self, path: &Path) -> io::Result<(NodeId, String)> {
-        let name = path.file_name().ok_or_else(not_found)?.to_string_lossy().into_owned();
-        Ok((self.find(path.parent().ok_or_else(not_found)?)?, name))
+    /// Like [`Self::find`], but fails for a folder.
+    fn find_file(&mut self, path: &Path) -> io::Result<NodeId> {
+        let node = self.find(path)?;
+        self.file(node).map(|_| node)
     }
 
-    fn add(&mut self, folder: NodeId, name: String, content: NodeContent) -> io::Result<NodeId> {
+    /// The folder of a path, and its last name.
+    fn parent_and_name(&mut self, path: &Path) -> io::Result<FolderEntry> {
+        let name = path.file_name().ok_or_else(not_found)?.to_string_lossy().into_owned();
+        let parent = path.parent().ok_or_else(not_found)?;
+        Ok(FolderEntry { folder: self.find(parent)?, name })
+    }
+
+    fn add(&mut self, entry: FolderEntry, content: NodeContent) -> io::Result<NodeId> {
         let node = self.next_node;
         self.next_node += 1;
         self.nodes.insert(node, content);
-        self.seen(folder)?.insert(name.clone(), node);
-        self.names.push(NameChange { remove: vec![], insert: Some((folder, name, node)) });
+        self.seen(entry.folder)?.insert(entry.name.clone(), node);
+        self.names.push(NameChange { remove: vec![], insert: Some(Insertion { entry, node }) });
         Ok(node)
     }
 
+    /// The total size of the files that are in a folder. Removed files do not count.
     fn used(&self) -> u64 {
-        let named = self.nodes.values().flat_map(|content| match content {
-            NodeContent::Folder { seen, .. } => seen.values().copied().collect(),
-            NodeContent::File(_) => vec![],
-        });
-        let size = |node: NodeId| match self.nodes.get(&node) {
-            Some(NodeContent::File(file)) => file.seen.len() as u64,
-            _ => 0,
-        };
-        named.map(size).sum()
+        let mut used_bytes = 0;
+        for content in self.nodes.values() {
+            let NodeContent::Folder { seen, .. } = content else { continue };
+            for child in seen.values() {
+                if let Some(NodeContent::File(file)) = self.nodes.get(child) {
+                    used_bytes += file.seen.len() as u64;
+                }
+            }
+        }
+        used_bytes
     }
 
-    fn sync_names(&mut self, folder: Option<NodeId>) {
+    /// Counts `growth_bytes` as used space, and returns how many of them do not fit on the disk.
+    fn claim_space(&mut self, growth_bytes: u64) -> u64 {
+        if self.used_at_most + growth_bytes > self.total {
+            self.used_at_most = self.used();
+        }
+
+        let free_bytes = self.total.saturating_sub(self.used_at_most);
+        self.used_at_most += growth_bytes;
+        growth_bytes.saturating_sub(free_bytes)
+    }
+
+    /// The number of pending changes of each file in `scope`.
+    fn pending_counts(&self, scope: SyncScope) -> Vec<(NodeId, usize)> {
+        let nodes = match scope {
+            SyncScope::Volume => self.nodes.keys().copied().collect(),
+            SyncScope::Node(node) => vec![node],
+        };
+
+        let mut counts = Vec::new();
+        for node in nodes {
+            if let Some(NodeContent::File(file)) = self.nodes.get(&node) {
+                counts.push((node, file.pending.len()));
+            }
+        }
+        counts
+    }
+
+    /// Invalidates all handles, frees the lock, and ends delayed syncs, failing syncs and a power cut.
+    fn begin_generation(&mut self) {
+        self.generation += 1;
+        self.locked = false;
+        self.held = false;
+        self.operations_left = None;
+        self.failing_syncs = 0;
+    }
+
+    /// Makes the pending changes of names in `scope` durable.
+    fn sync_names(&mut self, scope: SyncScope) {
         if self.skipped_syncs.skip_folder_sync {
             return;
         }
+
         let changes = std::mem::take(&mut self.names);
         for change in changes {
-            if folder.is_none_or(|folder| change.touches(folder)) {
-                change.apply(&mut self.nodes)
-            } else {
-                self.names.push(change)
-            }
+            let is_in_scope = match scope {
+                SyncScope::Volume => true,
+                SyncScope::Node(folder) => change.touches(folder),
+            };
+            if is_in_scope { change.apply(&mut self.nodes) } else { self.names.push(change) }
         }
     }
 
-    /// Whether this sync has to fail.
+    /// Uses up one of the failures that [`FaultFs::fail_syncs`] has ordered. Returns false if none is left.
     fn fails(&mut self) -> bool {
         let fails = self.failing_syncs > 0;
         self.failing_syncs = self.failing_syncs.saturating_sub(1);
@@ -264,15 +351,15 @@ impl DiskState {
 
     /// Removes files and folders without a name.
     fn sweep(&mut self) {
-        let mut reached = HashSet::from([ROOT]);
-        let mut next = vec![ROOT];
-        while let Some(node) = next.pop() {
+        let mut reachable_nodes = HashSet::from([ROOT]);
+        let mut unvisited_nodes = vec![ROOT];
+        while let Some(node) = unvisited_nodes.pop() {
             if let Some(NodeContent::Folder { seen, .. }) = self.nodes.get(&node) {
-                next.extend(seen.values());
-                reached.extend(seen.values());
+                unvisited_nodes.extend(seen.values());
+                reachable_nodes.extend(seen.values());
             }
         }
-        self.nodes.retain(|node, _| reached.contains(node));
+        self.nodes.retain(|node, _| reachable_nodes.contains(node));
     }
 }
 
@@ -307,7 +394,7 @@ impl FaultFs {
         self.0.state.lock().skipped_syncs = skipped_syncs;
     }
 
-    /// Changes the size of the disk. Writes fail if less space than the used one is left.
+    /// Changes the size of the disk. With a size below the used space, no file can grow.
     pub fn set_total(&self, total: u64) {
         self.0.state.lock().total = total;
     }
@@ -344,17 +431,16 @@ impl FaultFs {
         let mut random = StdRng::seed_from_u64(seed);
         let mut guard = self.0.state.lock();
         let state = &mut *guard;
-        state.generation += 1;
-        state.locked = false;
-        state.held = false;
-        state.operations_left = None;
-        state.failing_syncs = 0;
-        let kept = [0.0, 0.5, 0.5, 1.0][random.random_range(0..4)];
+        state.begin_generation();
+
+        let survival_rate = NAME_SURVIVAL_RATES[random.random_range(0..NAME_SURVIVAL_RATES.len())];
         for change in std::mem::take(&mut state.names) {
-            if random.random_bool(kept) {
+            if random.random_bool(survival_rate) {
                 change.apply(&mut state.nodes);
             }
         }
+
+        // The nodes are sorted, so that the same seed gives the same result.
         let mut nodes: Vec<_> = state.nodes.keys().copied().collect();
         nodes.sort_unstable();
         for node in nodes {
@@ -371,11 +457,7 @@ impl FaultFs {
     /// Kills the process: all handles fail and the lock is free, but the page cache is kept.
     pub fn kill(&self) {
         let mut state = self.0.state.lock();
-        state.generation += 1;
-        state.locked = false;
-        state.held = false;
-        state.operations_left = None;
-        state.failing_syncs = 0;
+        state.begin_generation();
         self.0.released.notify_all();
     }
 
@@ -416,14 +498,17 @@ impl BootedFs {
 
 impl FileSystem for BootedFs {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        if path.parent().is_some_and(|parent| !parent.as_os_str().is_empty()) {
-            self.create_dir(path.parent().unwrap_or(path))?;
+        if let Some(parent) = path.parent()
+            && !parent.as_os_str().is_empty()
+        {
+            self.create_dir(parent)?;
         }
+
         let mut state = self.lock()?;
         state.count_operation()?;
         if state.find(path).is_err() {
-            let (folder, name) = state.parent_and_name(path)?;
-            state.add(folder, name, NodeContent::Folder { seen: BTreeMap::new(), durable: BTreeMap::new() })?;
+            let entry = state.parent_and_name(path)?;
+            state.add(entry, NodeContent::Folder { seen: BTreeMap::new(), durable: BTreeMap::new() })?;
         }
         Ok(())
     }
@@ -437,14 +522,15 @@ impl FileSystem for BootedFs {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
         let mut state = self.lock_to_open()?;
         state.count_operation()?;
+
         let node = match state.find(path) {
             Ok(node) => {
                 state.file(node)?.change(FileChange::Len(0));
                 node
             }
             Err(_) => {
-                let (folder, name) = state.parent_and_name(path)?;
-                state.add(folder, name, NodeContent::File(FileContent::default()))?
+                let entry = state.parent_and_name(path)?;
+                state.add(entry, NodeContent::File(FileContent::default()))?
             }
         };
         Ok(self.open_node(node))
@@ -452,15 +538,13 @@ impl FileSystem for BootedFs {
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
         let mut state = self.lock_to_open()?;
-        let node = state.find(path)?;
-        state.file(node)?;
+        let node = state.find_file(path)?;
         Ok(self.open_node(node))
     }
 
     fn open_durable(&self, path: &Path) -> io::Result<Arc<dyn DataFile>> {
         let mut state = self.lock_to_open()?;
-        let node = state.find(path)?;
-        state.file(node)?;
+        let node = state.find_file(path)?;
         let disk = self.disk.clone();
         let generation = self.generation;
         Ok(Arc::new(DurableFaultFile(FaultFile { disk, node, generation })))
@@ -470,21 +554,24 @@ impl FileSystem for BootedFs {
         let mut state = self.lock()?;
         state.count_operation()?;
         let node = state.find(from)?;
-        let from = state.parent_and_name(from)?;
-        let to = state.parent_and_name(to)?;
-        state.seen(from.0)?.remove(&from.1);
-        state.seen(to.0)?.insert(to.1.clone(), node);
-        state.names.push(NameChange { remove: vec![from], insert: Some((to.0, to.1, node)) });
+        let old_entry = state.parent_and_name(from)?;
+        let new_entry = state.parent_and_name(to)?;
+
+        state.seen(old_entry.folder)?.remove(&old_entry.name);
+        state.seen(new_entry.folder)?.insert(new_entry.name.clone(), node);
+        state.names.push(NameChange { remove: vec![old_entry], insert: Some(Insertion { entry: new_entry, node }) });
         Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = self.lock()?;
         state.count_operation()?;
+
+        // Removing a missing file is an error.
         state.find(path)?;
-        let (folder, name) = state.parent_and_name(path)?;
-        state.seen(folder)?.remove(&name);
-        state.names.push(NameChange { remove: vec![(folder, name)], insert: None });
+        let entry = state.parent_and_name(path)?;
+        state.seen(entry.folder)?.remove(&entry.name);
+        state.names.push(NameChange { remove: vec![entry], insert: None });
         Ok(())
     }
 
@@ -500,7 +587,7 @@ impl FileSystem for BootedFs {
         let mut state = self.lock_to_open()?;
         state.count_operation()?;
         let node = state.find(path)?;
-        state.sync_names(Some(node));
+        state.sync_names(SyncScope::Node(node));
         Ok(())
     }
 
@@ -510,25 +597,21 @@ impl FileSystem for BootedFs {
 
     fn lock_volume(&self, _data: &Path) -> io::Result<Arc<dyn Volume>> {
         let mut state = self.lock()?;
-        if std::mem::replace(&mut state.locked, true) {
+        if state.locked {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+        state.locked = true;
         Ok(Arc::new(FaultVolume { disk: self.disk.clone(), generation: self.generation }))
     }
 }
 
 impl FaultDisk {
     /// Syncs one file or all. Waits while syncs are delayed. Only changes before the call become durable.
-    fn sync(&self, generation: u64, only: Option<NodeId>) -> io::Result<()> {
+    fn sync(&self, generation: u64, scope: SyncScope) -> io::Result<()> {
         let mut guard = self.state.lock();
         check(&guard, generation)?;
-        let all = || guard.nodes.keys().copied().collect();
-        let chosen = only.map_or_else(all, |node| vec![node]);
-        let pending = |node: NodeId| match guard.nodes.get(&node) {
-            Some(NodeContent::File(file)) => Some((node, file.pending.len())),
-            _ => None,
-        };
-        let begun: Vec<_> = chosen.into_iter().filter_map(pending).collect();
+        let pending_counts = guard.pending_counts(scope);
+
         guard.waiting_syncs += 1;
         while guard.held && guard.generation == generation {
             self.released.wait(&mut guard);
@@ -536,22 +619,26 @@ impl FaultDisk {
         guard.waiting_syncs -= 1;
         check(&guard, generation)?;
         guard.count_operation()?;
-        let fails = guard.fails();
-        let skips = guard.skipped_syncs.skip_data_sync;
-        for (node, count) in begun {
-            match guard.file(node) {
-                Ok(file) if fails => file.pending.clear(),
-                Ok(file) if !skips => file.sync(count),
-                _ => {}
+
+        let must_fail = guard.fails();
+        let is_skipped = guard.skipped_syncs.skip_data_sync;
+        for (node, change_count) in pending_counts {
+            let Ok(file) = guard.file(node) else { continue };
+            if must_fail {
+                file.pending.clear();
+            } else if !is_skipped {
+                file.sync(change_count);
             }
         }
-        if fails {
+
+        if must_fail {
             return Err(io::Error::other("the disk failed to sync"));
         }
         Ok(())
     }
 }
 
+/// Fails if there was a crash since a handle of this `generation` was opened.
 fn check(state: &DiskState, generation: u64) -> io::Result<()> {
     if state.generation != generation {
         return Err(io::Error::other("the power was cut"));
@@ -566,8 +653,8 @@ struct FaultVolume {
 
 impl Volume for FaultVolume {
     fn sync(&self) -> io::Result<()> {
-        self.disk.sync(self.generation, None)?;
-        self.disk.state.lock().sync_names(None);
+        self.disk.sync(self.generation, SyncScope::Volume)?;
+        self.disk.state.lock().sync_names(SyncScope::Volume);
         Ok(())
     }
 
@@ -597,6 +684,7 @@ struct FaultFile {
 }
 
 impl FaultFile {
+    /// Runs `work` with the locked disk and this file's node. Fails after a crash.
     fn with<T>(&self, work: impl FnOnce(&mut DiskState, NodeId) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.state.lock();
         check(&state, self.generation)?;
@@ -609,7 +697,7 @@ impl ReadFile for FaultFile {
         self.with(|state, node| Ok(state.file(node)?.seen.len() as u64))
     }
 
-    fn read_at(&self, position: u64, buffer: &mut [u8], _cached: bool) -> io::Result<usize> {
+    fn read_at(&self, position: u64, buffer: &mut [u8], _mode: ReadMode) -> io::Result<usize> {
         self.with(|state, node| {
             let bytes = state.file(node)?.seen.get(position as usize..).unwrap_or(&[]);
             let len = buffer.len().min(bytes.len());
@@ -624,19 +712,17 @@ impl DataFile for FaultFile {
         self.with(|state, node| {
             state.count_operation()?;
             let mut bytes = parts.concat();
-            let grows = (position + bytes.len() as u64).saturating_sub(state.file(node)?.seen.len() as u64);
-            if state.used_at_most + grows > state.total {
-                state.used_at_most = state.used();
-            }
-            state.used_at_most += grows;
-            let free = (state.total + grows).saturating_sub(state.used_at_most);
-            let short = grows.saturating_sub(free).min(bytes.len() as u64);
-            bytes.truncate(bytes.len() - short as usize);
+            let file_len = state.file(node)?.seen.len() as u64;
+            let growth_bytes = (position + bytes.len() as u64).saturating_sub(file_len);
+
+            // A full disk still writes the bytes that fit.
+            let excess_bytes = state.claim_space(growth_bytes).min(bytes.len() as u64);
+            bytes.truncate(bytes.len() - excess_bytes as usize);
             state.file(node)?.change(FileChange::Write(position, bytes));
-            match short {
-                0 => Ok(()),
-                _ => Err(io::ErrorKind::StorageFull.into()),
+            if excess_bytes > 0 {
+                return Err(io::ErrorKind::StorageFull.into());
             }
+            Ok(())
         })
     }
 
@@ -649,7 +735,7 @@ impl DataFile for FaultFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.disk.sync(self.generation, Some(self.node))
+        self.disk.sync(self.generation, SyncScope::Node(self.node))
     }
 
     fn drop_cache(&self, _position: u64) -> io::Result<()> {
@@ -661,7 +747,7 @@ impl DataFile for FaultFile {
 
     fn byte_source(&self, position: u64, len: usize) -> io::Result<ByteSource> {
         let mut bytes = vec![0; len];
-        match self.read_at(position, &mut bytes, false)? {
+        match self.read_at(position, &mut bytes, ReadMode::Blocking)? {
             read if read == len => Ok(ByteSource::Memory(Bytes::from(bytes))),
             _ => Err(io::ErrorKind::UnexpectedEof.into()),
         }
@@ -676,8 +762,8 @@ impl ReadFile for DurableFaultFile {
         self.0.size()
     }
 
-    fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize> {
-        self.0.read_at(position, buffer, cached)
+    fn read_at(&self, position: u64, buffer: &mut [u8], mode: ReadMode) -> io::Result<usize> {
+        self.0.read_at(position, buffer, mode)
     }
 }
 

@@ -1,20 +1,21 @@
 //! Group commit: one flush at a time makes the appends of all partitions durable.
 //!
-//! An append only writes to the page cache, and queues its partition with [`Flusher::request`]. A *round* then flushes all queued
-//! partitions, and appends that arrive meanwhile wait for the next round. A round has these steps:
+//! An append only writes to the page cache, and queues its partition with [`Flusher::request`]. A *round* then flushes
+//! all queued partitions, and appends that arrive meanwhile wait for the next round. A round has these steps:
 //!
 //! 1. Take each partition's [`FlushWork`], which includes the current end of its log.
 //! 2. Copy small appends to the write-ahead log, with one write for all partitions.
 //! 3. Sync the files of the other partitions: in parallel if they are few, or else with one sync of the whole volume.
 //!
-//! As soon as a partition's bytes are durable, its *durable end* advances to the end that step 1 took, and producers are answered.
-//! That end has to be taken before the flush starts, because the flush may miss later appends.
+//! As soon as a partition's bytes are durable, its *durable end* advances to the end that step 1 took, and producers
+//! are answered. That end has to be taken before the flush starts, because the flush may miss later appends.
 //!
 //! # Threads
 //!
 //! - The *flusher thread* runs rounds when they are due.
-//! - If rounds are brief, a producer's async worker runs the round itself (*inline*), because the hand-over to the flusher thread
-//!   and back would take as long. [`super::worker_calls`] keeps other requests going if that worker stalls.
+//! - If rounds are brief, a producer's async worker runs the round itself (*inline*), because the hand-over to the
+//!   flusher thread and back would take as long. [`super::worker_calls`] keeps other requests going if that worker
+//!   stalls.
 //! - The *checkpoint thread* writes index files and a checkpoint for partitions that have closed a segment.
 
 use std::io;
@@ -32,16 +33,17 @@ use super::fs::DataFile;
 use super::partition::{LocalPartition, LoggedFile};
 use super::state::LogPosition;
 
-/// Maximum time without a flush for records that no producer waits for (acks=0). Consumers see records only after their flush,
-/// so a longer time adds to their latency. With a much shorter time, a stream of such appends would keep the disk flushing.
+/// Maximum time without a flush for records that no producer waits for (acks=0). Consumers see records only after their
+/// flush, so a longer time adds to their latency. With a much shorter time, a stream of such appends would keep the
+/// disk flushing.
 const SOON_DELAY: Duration = Duration::from_millis(10);
 /// Maximum time without a flush when the page cache counts as durable. It limits only what a power failure can lose.
 const BACKGROUND_DELAY: Duration = Duration::from_secs(1);
 /// From this number of changed partitions on, one syncfs is cheaper than a flush for each.
 const MIN_PARTITIONS_FOR_VOLUME_SYNC: usize = 17;
 
-/// Rounds run inline only while their average duration is below this. An inline round blocks an async worker, so it should cost no
-/// more than it saves: two hand-overs between threads, which take about this long on a busy machine.
+/// Rounds run inline only while their average duration is below this. An inline round blocks an async worker, so it
+/// should cost no more than it saves: two hand-overs between threads, which take about this long on a busy machine.
 const BRIEF_FLUSH: Duration = Duration::from_millis(1);
 /// From this average duration of a round on, the disk counts as slow.
 const SLOW_FLUSH: Duration = Duration::from_millis(5);
@@ -55,17 +57,19 @@ const MAX_INLINE_PARTITIONS: usize = 64;
 pub(super) enum FlushUrgency {
     /// No flush is requested.
     None,
-    /// No round is scheduled yet: the producer starts one with [`Flusher::flush_now`] when it has appended all its batches.
+    /// No round is scheduled yet: the producer starts one with [`Flusher::flush_now`] when it has appended all its
+    /// batches.
     Awaited,
     /// Within [`BACKGROUND_DELAY`].
     Background,
     /// Within [`SOON_DELAY`].
     Soon,
-    /// At once, and by a sync of the partition's own files instead of the write-ahead log. A trim or a checkpoint waits for this.
+    /// At once, and by a sync of the partition's own files instead of the write-ahead log. A trim or a checkpoint waits
+    /// for this.
     Files,
 }
 
-/// What a flush of one partition includes.
+/// The files of one partition that a round has to flush, and the range of the log that becomes durable.
 pub(super) struct FlushWork {
     /// The segment files that were written since the previous flush.
     pub(super) files: Vec<Arc<dyn DataFile>>,
@@ -86,7 +90,8 @@ pub(super) struct FlushWork {
 }
 
 impl FlushWork {
-    /// Whether there is nothing to flush. That happens if a partition was queued again just before the previous round took its work.
+    /// Whether there is nothing to flush. That happens if a partition was queued again just before the previous round
+    /// took its work.
     fn is_done(&self) -> bool {
         let needs_flush = !self.files.is_empty() || self.folder || self.rolled || self.sync;
         !needs_flush
@@ -139,7 +144,8 @@ pub(super) struct Flusher {
 }
 
 impl Flusher {
-    /// Requests a flush of a partition. `newly_queued` is false if the partition is already queued, and only the urgency is new.
+    /// Requests a flush of a partition. `newly_queued` is false if the partition is already queued, and only the
+    /// urgency is new.
     pub(super) fn request(&self, partition: &Arc<LocalPartition>, newly_queued: bool, urgency: FlushUrgency) {
         let now = Instant::now();
         let due = match urgency {
@@ -174,7 +180,7 @@ impl Flusher {
         }
     }
 
-    /// Makes the next round due now. It may still wait for more producers.
+    /// Makes the next round due now. [`FlushBatching`] may still delay it briefly, so that more producers share it.
     fn set_due_now(&self, queue: &mut FlushQueue) {
         let now = Instant::now();
         let is_already_due = queue.due.is_some_and(|due| due <= now);
@@ -195,8 +201,8 @@ impl Flusher {
         let mut queue = self.queue.lock();
         queue.batching.add_request();
 
-        // The queue can be empty if another thread has marked the partition as queued, but has not yet added it. An inline round
-        // would miss that partition, so this case is left to the flusher thread.
+        // A partition sets its `queued` flag before it calls `request`, so the queue can be empty while another thread
+        // is between these two steps. An inline round would miss that partition, so the flusher thread takes this case.
         let has_few_partitions = (1..=MAX_INLINE_PARTITIONS).contains(&queue.dirty.len());
         let is_idle = !queue.flushing && !queue.stopped;
         let runs_inline = is_idle && has_few_partitions && self.can_flush_inline();
@@ -212,7 +218,8 @@ impl Flusher {
         self.end_round();
     }
 
-    /// Whether rounds are brief, and the runtime is multi-threaded, so that other threads can serve requests during the round.
+    /// Whether rounds are brief, and the runtime is multi-threaded, so that other threads can serve requests during the
+    /// round.
     fn can_flush_inline(&self) -> bool {
         self.average_round() < BRIEF_FLUSH
             && Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
@@ -339,7 +346,8 @@ impl Flusher {
         }
     }
 
-    /// Completes `flushes` with one sync of the whole volume.
+    /// Completes `flushes` with one sync of the whole volume. `round_partitions` also includes the partitions that the
+    /// write-ahead log has served in this round: a failed sync may have lost their bytes too.
     fn flush_volume(
         &self,
         shared: &StoreContext,

@@ -55,20 +55,7 @@ impl<T> FlushWorkers<T> {
 
     /// Runs a worker thread.
     pub(super) fn run(&self, work: impl Fn(T)) {
-        loop {
-            let mut queue = self.queue.lock();
-            let task = loop {
-                if queue.stopped {
-                    return;
-                }
-                match queue.waiting.pop() {
-                    Some(task) => break task,
-                    None => self.wake.wait(&mut queue),
-                }
-            };
-            queue.working += 1;
-            drop(queue);
-
+        while let Some(task) = self.wait_and_take() {
             work(task);
             self.finish_task();
         }
@@ -78,6 +65,19 @@ impl<T> FlushWorkers<T> {
     pub(super) fn stop(&self) {
         self.queue.lock().stopped = true;
         self.wake.notify_all();
+    }
+
+    /// Like [`Self::take`], but waits until there is a task. Returns `None` after `stop`.
+    fn wait_and_take(&self) -> Option<T> {
+        let mut queue = self.queue.lock();
+        while !queue.stopped {
+            if let Some(task) = queue.waiting.pop() {
+                queue.working += 1;
+                return Some(task);
+            }
+            self.wake.wait(&mut queue);
+        }
+        None
     }
 
     /// Takes a waiting task, and counts it as running until `finish_task`.

@@ -1,7 +1,8 @@
 //! Folders of the store and its partitions: creating, preparing, opening, moving and deleting them.
 //!
-//! Preparing and opening also assign *leader epochs*. Each opening of a partition needs a larger epoch than the one before. One
-//! file has the latest epoch of all partitions. It is raised at each start, and when a partition that already had it is reopened.
+//! Preparing and opening also assign *leader epochs*. Each opening of a partition needs a larger epoch than the one
+//! before. One file has the latest epoch of all partitions. It is raised at each start, and when a partition that
+//! already had it is reopened.
 //!
 //! In this file, `data` is the path of the data folder, and a *handle* is the [`LocalPartition`] of one opening.
 
@@ -19,17 +20,20 @@ use super::partition::{LocalPartition, write_error};
 use super::recovery::{FileTrust, first_append_ms, recover};
 use super::segment::{LOG_EXTENSION, base_of, file_path};
 use super::state::{PartitionState, overwrite_checksummed, read_checksummed, write_checksummed};
-use super::wal::{release_segments, replay};
+use super::wal::{ReplayScope, release_segments, replay};
 use super::{
     CLEAN_SHUTDOWN_FILE, LEADER_EPOCH_FILE, NEW_EXTENSION, PARTITIONS_FOLDER, PartitionEntry, StoreContext,
     is_temporary_folder, rejected, unknown,
 };
 
-/// 2026-01-01, in seconds since 1970. After a restart, the leader epoch is at least the number of seconds since then. So a data
-/// folder that was restored from a backup does not repeat the epochs that were used after the backup.
+/// 2026-01-01, in seconds since 1970. After a restart, the leader epoch is at least the number of seconds since then.
+/// So a data folder that was restored from a backup does not repeat the epochs that were used after the backup.
 const EPOCH_ORIGIN_S: i64 = 1_767_225_600;
-/// The largest epoch that is taken from the clock. A clock that is wrongly far ahead would otherwise use up the range of epochs.
+/// The largest epoch that is taken from the clock. A clock that is wrongly far ahead would otherwise use up the range
+/// of epochs.
 const MAX_CLOCK_EPOCH: i64 = 1 << 30;
+/// The byte that follows the number in the epoch file if [`StoredEpoch::needs_wal`] is set.
+const NEEDS_WAL_MARK: u8 = 1;
 
 /// The latest leader epoch of all partitions.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +44,8 @@ pub(super) struct StoredEpoch {
 }
 
 impl StoredEpoch {
-    /// Writes the file durably. With `needs_wal` it is one byte longer, so releases that do not know the write-ahead log
-    /// refuse the data folder instead of losing records.
+    /// Writes the file durably. With `needs_wal` it is one byte longer, so releases that do not know the write-ahead
+    /// log refuse the data folder instead of losing records.
     fn write(self, fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
         write_checksummed(fs, &data.join(LEADER_EPOCH_FILE), &self.encode())?;
         fs.sync_dir(data)
@@ -50,7 +54,7 @@ impl StoredEpoch {
     fn encode(self) -> Vec<u8> {
         let mut bytes = self.number.to_be_bytes().to_vec();
         if self.needs_wal {
-            bytes.push(1);
+            bytes.push(NEEDS_WAL_MARK);
         }
         bytes
     }
@@ -59,25 +63,29 @@ impl StoredEpoch {
         let (number, rest) = bytes.split_first_chunk()?;
         let needs_wal = match rest {
             [] => false,
-            [1] => true,
+            [NEEDS_WAL_MARK] => true,
             _ => return None,
         };
         Some(Self { number: i32::from_be_bytes(*number), needs_wal })
     }
 }
 
-/// The leader epoch for this start, or `None` on overflow. `previous_epoch` is 0 at the first start, which ignores the clock.
+/// The leader epoch for this start, or `None` on overflow. `previous_epoch` is 0 at the first start, which ignores the
+/// clock.
 fn next_epoch(previous_epoch: i32, now_ms: i64) -> Option<i32> {
     let incremented_epoch = previous_epoch.checked_add(1)?;
 
     let clock_epoch = now_ms / 1_000 - EPOCH_ORIGIN_S;
     let is_restart = previous_epoch > 0;
     let is_clock_plausible = (0..=MAX_CLOCK_EPOCH).contains(&clock_epoch);
-    let min_epoch = if is_restart && is_clock_plausible { clock_epoch as i32 } else { 0 };
-    Some(incremented_epoch.max(min_epoch))
+    if is_restart && is_clock_plausible {
+        Some(incremented_epoch.max(clock_epoch as i32))
+    } else {
+        Some(incremented_epoch)
+    }
 }
 
-/// What a start has found in the data folder.
+/// The result of [`prepare_data_folder`].
 pub(super) struct PreparedFolder {
     /// Whether the last stop was clean.
     pub(super) started_clean: bool,
@@ -95,7 +103,8 @@ pub(super) fn prepare_data_folder(
     let failed = |error: io::Error| unknown(format_args!("the data folder {}: {error}", data.display()));
     let names = fs.read_dir(data).map_err(failed)?;
     let started_clean = names.iter().any(|name| name == CLEAN_SHUTDOWN_FILE);
-    // The first start creates the epoch file and then the folder of partitions. So the file may be missing only if that folder is.
+    // The first start creates the epoch file and then the folder of partitions. So the file may be missing only if that
+    // folder is.
     let is_first_start = !names.iter().any(|name| name == PARTITIONS_FOLDER);
 
     let file = data.join(LEADER_EPOCH_FILE);
@@ -113,8 +122,7 @@ pub(super) fn prepare_data_folder(
     if started_clean {
         fs.remove_file(&data.join(CLEAN_SHUTDOWN_FILE)).map_err(failed)?;
     } else {
-        let partition_filter = None;
-        replay(fs, data, partition_filter)?;
+        replay(fs, data, ReplayScope::AllPartitions)?;
         // A killed process leaves bytes and names in the page cache. They become durable here, before recovery depends
         // on them.
         volume.sync().map_err(failed)?;
@@ -140,8 +148,8 @@ fn replace_epoch(
     let epoch = StoredEpoch { number, needs_wal: false };
     let Err(error) = epoch.write(fs, data) else { return Ok(epoch) };
 
-    // The start has tried to free space (see `ballast`), but none may have been left, or only root may use it.
-    // Overwriting needs no space, provided that the previous file is still there.
+    // The volume can be full although the ballast file was shortened: the ballast may be used up, or the freed blocks
+    // may be reserved for root. Overwriting needs no space, provided that the previous file is still there.
     let file = data.join(LEADER_EPOCH_FILE);
     let may_overwrite = error.kind() == io::ErrorKind::StorageFull
         && read_checksummed(fs, &file).is_ok_and(|bytes| bytes == Some(previous_epoch.encode()));
@@ -221,7 +229,8 @@ fn is_found(folder: &Path, listing: io::Result<Vec<String>>) -> Result<bool, Sto
 }
 
 impl StoreContext {
-    /// Returns a leader epoch that is larger than `previous_epoch`. If necessary, it first raises the stored epoch, durably.
+    /// Returns a leader epoch that is larger than `previous_epoch`. If necessary, it first raises the stored epoch,
+    /// durably.
     fn epoch_above(&self, previous_epoch: i32) -> Result<i32, StoreError> {
         let mut epoch = self.leader_epoch.lock();
         if previous_epoch >= epoch.number {
@@ -238,8 +247,18 @@ impl StoreContext {
         Ok(next)
     }
 
+    /// Records durably that the data folder depends on the write-ahead log.
+    pub(super) fn mark_wal_needed(&self) -> io::Result<()> {
+        self.note_wal(true)
+    }
+
+    /// Records durably that the partitions' own files have all records.
+    pub(super) fn mark_wal_unneeded(&self) -> io::Result<()> {
+        self.note_wal(false)
+    }
+
     /// Stores [`StoredEpoch::needs_wal`] durably.
-    pub(super) fn note_wal(&self, needs_wal: bool) -> io::Result<()> {
+    fn note_wal(&self, needs_wal: bool) -> io::Result<()> {
         let mut epoch = self.leader_epoch.lock();
         if epoch.needs_wal != needs_wal {
             let next = StoredEpoch { needs_wal, ..*epoch };
@@ -250,7 +269,7 @@ impl StoreContext {
     }
 }
 
-/// Opens a partition and ends the earlier handle.
+/// Opens a partition: fences its previous handle, assigns a new leader epoch, and recovers its files.
 pub(super) fn open_partition(
     id: PartitionId,
     shared: Arc<StoreContext>,
@@ -263,17 +282,16 @@ pub(super) fn open_partition(
         return Err(StoreError::NotFound);
     }
 
-    let (trust, previous_epoch) = {
-        let mut last_opening = entry.opened.lock();
-        let trust = match last_opening.handle.take() {
-            Some(handle) => fence(&handle),
-            None if last_opening.is_broken() => FileTrust::Nothing,
-            // In the other cases, this process opens the partition for the first time.
-            None if shared.started_clean => FileTrust::Clean,
-            None => FileTrust::Synced,
-        };
-        (trust, last_opening.leader_epoch)
+    let mut last_opening = entry.opened.lock();
+    let trust = match last_opening.handle.take() {
+        Some(handle) => fence(&handle),
+        None if last_opening.is_broken() => FileTrust::Nothing,
+        // In the other cases, this process opens the partition for the first time.
+        None if shared.started_clean => FileTrust::Clean,
+        None => FileTrust::Synced,
     };
+    let previous_epoch = last_opening.leader_epoch;
+    drop(last_opening);
 
     let leader_epoch = shared.epoch_above(previous_epoch)?;
     debug_assert!(
@@ -283,11 +301,13 @@ pub(super) fn open_partition(
     entry.opened.lock().leader_epoch = leader_epoch;
 
     if trust == FileTrust::Nothing {
-        // Records may be durable only in the write-ahead log.
+        // The files may have lost records that the write-ahead log still has. Wait for its running write, and replay
+        // it.
         shared.wal.finish_write();
-        replay(&*shared.fs, &shared.data, Some(id))?;
+        replay(&*shared.fs, &shared.data, ReplayScope::Partition(id))?;
     }
     let (recovered_log, state) = recover(&*shared.fs, &folder, trust)?;
+    // The recovered files are durable, so the write-ahead log no longer has to keep this partition's entries.
     shared.wal.forget(id);
 
     let loaded_log = LoadedLog {
@@ -303,7 +323,7 @@ pub(super) fn open_partition(
     Ok((handle, loaded_log))
 }
 
-/// Ends a handle, and returns how far its files can be trusted.
+/// Makes a handle refuse all further writes, and returns how far its files can be trusted.
 fn fence(handle: &LocalPartition) -> FileTrust {
     // A cleanly closed handle is unusable too, but none of its writes has failed.
     let has_failed = handle.check_usable().is_err() && !handle.is_closed();

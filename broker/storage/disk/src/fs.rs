@@ -30,8 +30,8 @@ pub trait FileSystem: Send + Sync + 'static {
     /// Creates an empty file, or truncates an existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DataFile>>;
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DataFile>>;
-    /// Opens a preallocated file whose writes are durable when they return, and overwrites its first block with zeros. Positions,
-    /// lengths and addresses of writes have to be multiples of 4096.
+    /// Opens a preallocated file whose writes are durable when they return, and overwrites its first block with zeros.
+    /// Positions, lengths and addresses of writes have to be multiples of 4096.
     fn open_durable(&self, path: &Path) -> io::Result<Arc<dyn DataFile>>;
     /// Opens a file to read it from the disk, without filling the page cache.
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn ReadFile>> {
@@ -61,19 +61,31 @@ pub trait Volume: Send + Sync + 'static {
     fn unlock(&self);
 }
 
+/// Whether a read may wait for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadMode {
+    /// Waits for the disk if necessary.
+    Blocking,
+    /// Fails with `WouldBlock` if the bytes are not in the page cache, so that an async worker can try the read.
+    CacheOnly,
+}
+
 /// A file that is open for reading.
 pub trait ReadFile: Send + Sync {
     /// Length in bytes.
     fn size(&self) -> io::Result<u64>;
-    /// Reads up to `buffer.len()` bytes; fewer only at the end of the file. With `cached`, returns `WouldBlock` if the
-    /// bytes are not in the page cache.
-    fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize>;
+    /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
+    fn read_at(&self, position: u64, buffer: &mut [u8], mode: ReadMode) -> io::Result<usize>;
 }
 
 /// A file that is open for reading and writing.
 pub trait DataFile: ReadFile + 'static {
     /// Writes both parts, one after the other, from `position` on.
     fn write_at(&self, position: u64, parts: [&[u8]; 2]) -> io::Result<()>;
+    /// Writes a single slice at `position`.
+    fn write_bytes_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(position, [bytes, &[]])
+    }
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Makes bytes and length durable.
     fn sync_data(&self) -> io::Result<()>;
@@ -85,7 +97,7 @@ pub trait DataFile: ReadFile + 'static {
 
 /// Fills the buffer, or returns `UnexpectedEof`.
 pub(super) fn read_exact_at(file: &dyn ReadFile, position: u64, buffer: &mut [u8]) -> io::Result<()> {
-    match file.read_at(position, buffer, false)? {
+    match file.read_at(position, buffer, ReadMode::Blocking)? {
         read if read == buffer.len() => Ok(()),
         _ => Err(io::ErrorKind::UnexpectedEof.into()),
     }
@@ -102,6 +114,7 @@ pub(super) fn read_whole(file: &dyn DataFile, limit: u64) -> io::Result<Vec<u8>>
     Ok(bytes)
 }
 
+/// One block at an address that direct writes accept.
 #[repr(align(4096))]
 struct AlignedBlock([u8; 4096]);
 
@@ -165,16 +178,17 @@ impl FileSystem for RealFs {
     }
 }
 
-/// Opens a file with `O_DSYNC` and `flags`. Writes zeros to its first block, to find out whether writes work with these flags.
+/// Opens a file with `O_DSYNC` and `flags`. Writes zeros to its first block, to find out whether writes work with these
+/// flags.
 fn open_with_dsync(path: &Path, flags: OFlags) -> io::Result<Arc<dyn DataFile>> {
     static ZEROS: AlignedBlock = AlignedBlock([0; 4096]);
 
-    // The flag comes from libc, because on Linux rustix's `OFlags::DSYNC` is really `O_SYNC`. With that, each write would wait for
-    // the file system's journal.
+    // The flag comes from libc, because on Linux rustix's `OFlags::DSYNC` is really `O_SYNC`. With that, each write
+    // would wait for the file system's journal.
     let flags = flags.bits() as i32 | libc::O_DSYNC;
     let file = OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?;
     let file = RealFile(Arc::new(file.into()));
-    file.write_at(0, [&ZEROS.0, &[]])?;
+    file.write_bytes_at(0, &ZEROS.0)?;
     Ok(Arc::new(file))
 }
 
@@ -216,23 +230,26 @@ impl ReadFile for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
-    fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize> {
-        let mut done = 0;
-        while done < buffer.len() {
-            let at = position + done as u64;
-            let rest = &mut buffer[done..];
-            let read =
-                if cached { linux::read_cached(&*self.0, rest, at) } else { rustix::io::pread(&*self.0, rest, at) };
-            match read {
+    fn read_at(&self, position: u64, buffer: &mut [u8], mode: ReadMode) -> io::Result<usize> {
+        let mut filled_len = 0;
+        while filled_len < buffer.len() {
+            let read_position = position + filled_len as u64;
+            let rest = &mut buffer[filled_len..];
+            let result = match mode {
+                ReadMode::CacheOnly => linux::read_cached(&*self.0, rest, read_position),
+                ReadMode::Blocking => rustix::io::pread(&*self.0, rest, read_position),
+            };
+
+            match result {
                 Ok(0) => break,
-                Ok(read) => done += read,
+                Ok(read_len) => filled_len += read_len,
                 Err(Errno::INTR) => {}
                 // Some file systems, and some emulated systems, do not support reads from the cache alone.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Err(io::ErrorKind::WouldBlock.into()),
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(done)
+        Ok(filled_len)
     }
 }
 
@@ -266,9 +283,9 @@ impl DataFile for RealFile {
     }
 
     fn drop_cache(&self, position: u64) -> io::Result<()> {
-        // The kernel drops only whole pages.
-        let position = position - position % LARGEST_PAGE;
-        Ok(linux::drop_pages(&*self.0, position, None)?)
+        // The kernel drops only whole pages. Without a length, it drops them up to the end of the file.
+        let page_start = position - position % LARGEST_PAGE;
+        Ok(linux::drop_pages(&*self.0, page_start, None)?)
     }
 
     fn byte_source(&self, position: u64, len: usize) -> io::Result<ByteSource> {

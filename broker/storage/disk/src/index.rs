@@ -9,7 +9,7 @@ use std::sync::Arc;
 use lockgate_log::store::Offset;
 
 use super::batch::StoredBatchHeader;
-use super::fs::{DataFile, read_whole};
+use super::fs::{DataFile, ReadMode, read_whole};
 
 /// Bytes of records per index entry, like Kafka's `index.interval.bytes`.
 const INTERVAL_BYTES: u64 = 4096;
@@ -42,6 +42,14 @@ impl TimeEntry {
         output.extend_from_slice(&self.timestamp.to_be_bytes());
         output.extend_from_slice(&self.relative.to_be_bytes());
     }
+}
+
+/// The content of a segment's index files.
+pub(super) struct EncodedIndex {
+    /// The `.index` file.
+    pub(super) offsets: Vec<u8>,
+    /// The `.timeindex` file.
+    pub(super) times: Vec<u8>,
 }
 
 /// The indexes of a segment in memory.
@@ -92,9 +100,9 @@ impl SegmentIndex {
         }
     }
 
-    /// The last entry for which `before` holds. It has to hold for all entries before that one, too.
-    pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool) -> Option<OffsetEntry> {
-        let matching_count = self.offsets.partition_point(|entry| before(*entry));
+    /// Finds the last entry that `matches` by binary search. All matching entries have to come before all others.
+    pub(super) fn floor(&self, matches: impl Fn(OffsetEntry) -> bool) -> Option<OffsetEntry> {
+        let matching_count = self.offsets.partition_point(|entry| matches(*entry));
         self.offsets[..matching_count].last().copied()
     }
 
@@ -111,8 +119,7 @@ impl SegmentIndex {
         self.base + i64::from(relative_offset)
     }
 
-    /// Content of the `.index` and `.timeindex` files.
-    pub(super) fn encode(&self) -> (Vec<u8>, Vec<u8>) {
+    pub(super) fn encode(&self) -> EncodedIndex {
         let mut offsets = Vec::with_capacity(self.offsets.len() * OFFSET_ENTRY_LEN);
         for entry in &self.offsets {
             offsets.extend_from_slice(&entry.relative.to_be_bytes());
@@ -123,11 +130,11 @@ impl SegmentIndex {
         for entry in &self.times {
             entry.encode(&mut times);
         }
-        // The last entry has the segment's largest timestamp.
+        // `newest_timestamp` takes the segment's largest timestamp from the last entry, so it must not be missing.
         if self.lacks_time_entry() {
             self.max.encode(&mut times);
         }
-        (offsets, times)
+        EncodedIndex { offsets, times }
     }
 
     /// Reads the result of [`SegmentIndex::encode`]. `None` if entries are out of order or beyond `len` bytes.
@@ -182,7 +189,8 @@ pub(super) struct IndexFiles {
 }
 
 impl IndexFiles {
-    /// Opens and checks the index files. Returns `None` if they do not match a segment of `len` bytes; then they are rebuilt.
+    /// Opens and checks the index files. Returns `None` if they do not match a segment of `len` bytes; then they are
+    /// rebuilt.
     pub(super) fn open(
         base: Offset,
         offsets: Arc<dyn DataFile>,
@@ -191,48 +199,58 @@ impl IndexFiles {
     ) -> io::Result<Option<Self>> {
         let offset_bytes = read_whole(&*offsets, MAX_FILE_BYTES)?;
         let time_bytes = read_whole(&*times, MAX_FILE_BYTES)?;
-        Ok(SegmentIndex::decode(base, &offset_bytes, &time_bytes, len).map(|index| Self {
-            base,
-            offsets,
-            offset_entries: index.offsets.len(),
-            times,
-            time_entries: index.times.len(),
-        }))
+        let Some(index) = SegmentIndex::decode(base, &offset_bytes, &time_bytes, len) else { return Ok(None) };
+        Ok(Some(Self { base, offsets, offset_entries: index.offsets.len(), times, time_entries: index.times.len() }))
     }
 
-    fn offset_entry(&self, at: usize, cached: bool) -> io::Result<OffsetEntry> {
+    fn offset_entry(&self, number: usize, mode: ReadMode) -> io::Result<OffsetEntry> {
         let mut bytes = [0; OFFSET_ENTRY_LEN];
-        read_entry(&*self.offsets, at * OFFSET_ENTRY_LEN, &mut bytes, cached)?;
+        read_entry(&*self.offsets, number * OFFSET_ENTRY_LEN, &mut bytes, mode)?;
         Ok(offset_entry(&bytes))
     }
 
-    fn time_entry(&self, at: usize) -> io::Result<TimeEntry> {
+    fn time_entry(&self, number: usize) -> io::Result<TimeEntry> {
         let mut bytes = [0; TIME_ENTRY_LEN];
-        let cached_only = false;
-        read_entry(&*self.times, at * TIME_ENTRY_LEN, &mut bytes, cached_only)?;
+        read_entry(&*self.times, number * TIME_ENTRY_LEN, &mut bytes, ReadMode::Blocking)?;
         Ok(time_entry(&bytes))
     }
 
-    /// Like [`SegmentIndex::floor`]. With `cached`, returns `WouldBlock` instead of waiting for the disk.
-    pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool, cached: bool) -> io::Result<Option<OffsetEntry>> {
-        let read = |at: usize| self.offset_entry(at, cached);
-        let count = partition_point(self.offset_entries, |at| Ok(before(read(at)?)))?;
-        if count == 0 { Ok(None) } else { read(count - 1).map(Some) }
+    /// Like [`SegmentIndex::floor`].
+    pub(super) fn floor(
+        &self,
+        matches: impl Fn(OffsetEntry) -> bool,
+        mode: ReadMode,
+    ) -> io::Result<Option<OffsetEntry>> {
+        let matching_count = partition_point(self.offset_entries, |number| {
+            let entry = self.offset_entry(number, mode)?;
+            Ok(matches(entry))
+        })?;
+        if matching_count == 0 {
+            return Ok(None);
+        }
+        self.offset_entry(matching_count - 1, mode).map(Some)
     }
 
     /// Like [`SegmentIndex::next_after`].
     pub(super) fn next_after(&self, position: u64) -> io::Result<Option<OffsetEntry>> {
-        let cached_only = false;
-        let read = |at: usize| self.offset_entry(at, cached_only);
-        let count = partition_point(self.offset_entries, |at| Ok(u64::from(read(at)?.position) <= position))?;
-        if count < self.offset_entries { read(count).map(Some) } else { Ok(None) }
+        let next_number = partition_point(self.offset_entries, |number| {
+            let entry = self.offset_entry(number, ReadMode::Blocking)?;
+            Ok(u64::from(entry.position) <= position)
+        })?;
+        if next_number >= self.offset_entries {
+            return Ok(None);
+        }
+        self.offset_entry(next_number, ReadMode::Blocking).map(Some)
     }
 
     /// Like [`SegmentIndex::time_floor`].
     pub(super) fn time_floor(&self, timestamp: i64) -> io::Result<Offset> {
-        let count = partition_point(self.time_entries, |at| Ok(self.time_entry(at)?.timestamp < timestamp))?;
-        let relative = if count == 0 { 0 } else { self.time_entry(count - 1)?.relative };
-        Ok(self.base + i64::from(relative))
+        let earlier_count = partition_point(self.time_entries, |number| {
+            let entry = self.time_entry(number)?;
+            Ok(entry.timestamp < timestamp)
+        })?;
+        let relative_offset = if earlier_count == 0 { 0 } else { self.time_entry(earlier_count - 1)?.relative };
+        Ok(self.base + i64::from(relative_offset))
     }
 }
 
@@ -245,25 +263,24 @@ pub(super) fn newest_timestamp(times: &dyn DataFile) -> io::Result<i64> {
 
     let Some(last_position) = len.checked_sub(TIME_ENTRY_LEN as u64) else { return Ok(NO_TIMESTAMP) };
     let mut bytes = [0; TIME_ENTRY_LEN];
-    let cached_only = false;
-    read_entry(times, last_position as usize, &mut bytes, cached_only)?;
+    read_entry(times, last_position as usize, &mut bytes, ReadMode::Blocking)?;
     Ok(time_entry(&bytes).timestamp)
 }
 
-fn read_entry(file: &dyn DataFile, position: usize, bytes: &mut [u8], cached: bool) -> io::Result<()> {
-    match file.read_at(position as u64, bytes, cached)? {
+fn read_entry(file: &dyn DataFile, position: usize, bytes: &mut [u8], mode: ReadMode) -> io::Result<()> {
+    match file.read_at(position as u64, bytes, mode)? {
         read if read == bytes.len() => Ok(()),
         _ => Err(io::ErrorKind::UnexpectedEof.into()),
     }
 }
 
-/// Number of leading entries for which `before` holds.
-fn partition_point(count: usize, before: impl Fn(usize) -> io::Result<bool>) -> io::Result<usize> {
+/// Like [`slice::partition_point`] for the entry numbers `0..count`, with a predicate that can fail.
+fn partition_point(count: usize, matches: impl Fn(usize) -> io::Result<bool>) -> io::Result<usize> {
     let mut low = 0;
     let mut high = count;
     while low < high {
         let middle = low + (high - low) / 2;
-        if before(middle)? {
+        if matches(middle)? {
             low = middle + 1;
         } else {
             high = middle;

@@ -10,14 +10,14 @@
 //!     <base offset>.log        record batches, verbatim
 //!     <base offset>.index      sparse offset index of a closed segment; can be rebuilt
 //!     <base offset>.timeindex  sparse time index of a closed segment; can be rebuilt
-//!     <base offset>.<end>.cut  what recovery cut from the end
+//!     <base offset>.<end>.cut  the bytes that recovery cut from the end
 //!     state                    log start, checkpoint, and the caller's state
 //! <data>/strays/               partitions that the catalog does not know
 //! <data>/scrub                 progress of the check of closed segments; can be deleted
 //! ```
 //!
-//! [`LocalStore`] creates, opens and deletes partitions. Each opening recovers the partition's files, and returns a new *handle*
-//! for appends and reads. The previous handle of that partition stops working.
+//! [`LocalStore`] creates, opens and deletes partitions. Each opening recovers the partition's files, and returns a new
+//! *handle* for appends and reads. The previous handle of that partition stops working.
 
 mod ballast;
 mod batch;
@@ -121,7 +121,7 @@ pub struct LocalSettings {
     pub reserve_bytes: u64,
 }
 
-/// What the store, its partitions and its threads share.
+/// The state that the store, its partitions and its threads share.
 struct StoreContext {
     /// The path of the data folder.
     data: PathBuf,
@@ -152,14 +152,15 @@ struct PartitionEntry {
 #[derive(Default)]
 struct LastOpening {
     handle: Option<Arc<LocalPartition>>,
-    /// Leader epoch of the last opening by this process; 0 before.
+    /// The leader epoch of the last opening by this process. Epochs start at 1, so 0 means that there was no opening.
     leader_epoch: i32,
 }
 
 impl LastOpening {
     /// Whether the last opening failed or its handle was lost, so that the files may be incomplete.
     fn is_broken(&self) -> bool {
-        self.leader_epoch > 0 && self.handle.is_none()
+        let was_opened = self.leader_epoch > 0;
+        was_opened && self.handle.is_none()
     }
 }
 
@@ -212,7 +213,7 @@ impl LocalStore {
     /// Opens the store with these sizes of the write-ahead log, or by default with those for this volume.
     fn open_with_wal(
         settings: LocalSettings,
-        wal: Option<WalSettings>,
+        wal_override: Option<WalSettings>,
         fs: Arc<dyn FileSystem>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, StoreError> {
@@ -234,8 +235,8 @@ impl LocalStore {
             prepare_data_folder(&*fs, &*volume, &path, clock.now_ms())?;
         ballast.fill();
 
-        let wal = match (durability, wal) {
-            (Durability::Fsync, Some(wal)) => Some(wal),
+        let wal_settings = match (durability, wal_override) {
+            (Durability::Fsync, Some(wal_settings)) => Some(wal_settings),
             (Durability::Fsync, None) => Some(WalSettings::for_volume(volume.space().map_err(failed)?.total)),
             (Durability::PageCache, _) => None,
         };
@@ -251,7 +252,7 @@ impl LocalStore {
             worker_calls: WorkerCalls::default(),
             segment_cache: OpenSegmentCache::default(),
             leader_epoch: Mutex::new(leader_epoch),
-            wal: WriteAheadLog::new(wal, &path),
+            wal: WriteAheadLog::new(wal_settings, &path),
             started_clean,
         });
 
@@ -271,8 +272,10 @@ impl LocalStore {
         let scrubber = self.scrubber.get_or_init(|| Arc::new(Scrubber::new(&self.shared, bytes_per_second))).clone();
         let shared = self.shared.clone();
         let table = self.table.clone();
-        let thread = thread::Builder::new().name("scrub".into());
-        self.threads.lock().push(thread.spawn(move || scrubber.run(&shared, &table, pause))?);
+        let builder = thread::Builder::new().name("scrub".into());
+        let mut threads = self.threads.lock();
+        let thread = builder.spawn(move || scrubber.run(&shared, &table, pause))?;
+        threads.push(thread);
         Ok(())
     }
 
@@ -296,8 +299,8 @@ impl LocalStore {
 
     /// Forgets a partition whose folder is gone.
     fn forget(&self, id: PartitionId) {
-        // This may block for as long as a disk write: it needs the write-ahead log's lock, which a flush holds while it waits for
-        // an append. So it runs through `worker_calls`.
+        // This needs the write-ahead log's lock, whose holder may be waiting for a write to the disk. `worker_calls`
+        // keeps the runtime responsive meanwhile.
         self.shared.worker_calls.call(|| self.shared.wal.forget(id));
         self.table.lock().remove(&id);
     }
@@ -309,23 +312,29 @@ impl LocalStore {
 }
 
 fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandle<()>>> {
-    let start = |name: &'static str, run: fn(&StoreContext)| {
-        let shared = shared.clone();
-        thread::Builder::new().name(name.into()).spawn(move || run_essential(name, || run(&shared)))
-    };
-
     let mut threads = vec![
-        start("flush", |shared| shared.flusher.run(shared))?,
-        start("checkpoint", |shared| shared.flusher.run_checkpoints())?,
-        start("wal", |shared| shared.wal.run(shared))?,
-        start("worker-calls", |shared| shared.worker_calls.run())?,
+        start_thread(shared, "flush", |shared| shared.flusher.run(shared))?,
+        start_thread(shared, "checkpoint", |shared| shared.flusher.run_checkpoints())?,
+        start_thread(shared, "wal", |shared| shared.wal.run(shared))?,
+        start_thread(shared, "worker-calls", |shared| shared.worker_calls.run())?,
     ];
     for _ in 0..FLUSH_WORKERS {
-        let worker =
-            start("flush-worker", |shared| shared.flusher.workers.run(|flush| shared.flusher.flush_one(flush)))?;
-        threads.push(worker);
+        threads.push(start_thread(shared, "flush-worker", run_flush_worker)?);
     }
     Ok(threads)
+}
+
+fn start_thread(
+    shared: &Arc<StoreContext>,
+    name: &'static str,
+    run: fn(&StoreContext),
+) -> io::Result<thread::JoinHandle<()>> {
+    let shared = shared.clone();
+    thread::Builder::new().name(name.into()).spawn(move || run_essential(name, || run(&shared)))
+}
+
+fn run_flush_worker(shared: &StoreContext) {
+    shared.flusher.workers.run(|flush| shared.flusher.flush_one(flush));
 }
 
 /// Creates the folder `strays` in `data`, and returns an unused path in it for this partition.
@@ -338,7 +347,29 @@ fn prepare_stray_place(fs: &dyn FileSystem, data: &Path, strays: &Path, id: Part
     Ok(strays.join(free_name.expect("one of infinitely many names is unused")))
 }
 
-/// Deletes a partition's folder in `partitions`. The folder is renamed first, so that a crash leaves no incomplete partition.
+/// Moves a partition's folder into the folder `strays`, and returns its new path.
+fn move_to_strays(
+    fs: &dyn FileSystem,
+    data: &Path,
+    id: PartitionId,
+    entry: &PartitionEntry,
+    folder: &Path,
+) -> Result<PathBuf, StoreError> {
+    // A replay of the write-ahead log would not find the moved folder, so its files have to be synced first.
+    let handle = entry.opened.lock().handle.clone();
+    if let Some(handle) = &handle {
+        handle.sync_logged();
+    }
+
+    let strays = data.join(STRAYS_FOLDER);
+    let new_path = prepare_stray_place(fs, data, &strays, id)
+        .map_err(|error| unknown(format_args!("{}: {error}", strays.display())))?;
+    move_folder(fs, entry, folder, &new_path, &strays, &data.join(PARTITIONS_FOLDER))?;
+    Ok(new_path)
+}
+
+/// Deletes a partition's folder in `partitions`. The folder is renamed first, so that a crash leaves no incomplete
+/// partition.
 fn delete_partition_folder(
     shared: &StoreContext,
     entry: &PartitionEntry,
@@ -363,26 +394,22 @@ fn delete_partition_folder(
 /// Closes all open partitions concurrently. Returns the first reason why the shutdown is not clean, if there is one.
 async fn close_partitions(entries: &[Arc<PartitionEntry>]) -> Result<(), StoreError> {
     let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
-    // After a failed opening, the next start has to check the partition.
-    let mut result = if entries.iter().any(|entry| entry.opened.lock().is_broken()) {
-        Err(unknown("a partition could not be opened, so the shutdown is not clean"))
-    } else {
-        Ok(())
-    };
+    let has_broken_partition = entries.iter().any(|entry| entry.opened.lock().is_broken());
 
     let open_handles = handles.iter().filter(|handle| !handle.is_closed());
     let close_results = futures_util::future::join_all(open_handles.map(|handle| handle.close())).await;
-    for close_result in close_results {
-        result = result.and(close_result);
+
+    // The next start checks a broken partition only if this shutdown does not count as clean.
+    if has_broken_partition {
+        return Err(unknown("a partition could not be opened, so the shutdown is not clean"));
     }
-    result
+    close_results.into_iter().collect()
 }
 
 /// Tells the next start that the partitions' files are complete.
 fn mark_clean_shutdown(shared: &StoreContext) -> Result<(), StoreError> {
     let data = &shared.data;
-    let needs_wal = false;
-    shared.note_wal(needs_wal).map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
+    shared.mark_wal_unneeded().map_err(|error| unknown(format_args!("{}: {error}", data.display())))?;
 
     let marker = data.join(CLEAN_SHUTDOWN_FILE);
     let failed = |error: io::Error| unknown(format_args!("{}: {error}", marker.display()));
@@ -465,26 +492,12 @@ impl Store for LocalStore {
         let fs = self.shared.fs.clone();
         let entry = self.entry(id);
         let folder = self.folder(id);
-        let partitions = self.partitions();
-        let strays = self.shared.data.join(STRAYS_FOLDER);
         let data = self.shared.data.clone();
 
         async move {
-            let place = run_blocking(move || {
-                // A replay of the write-ahead log would not find the moved folder, so its files have to be synced first.
-                let handle = entry.opened.lock().handle.clone();
-                if let Some(handle) = &handle {
-                    handle.sync_logged();
-                }
-
-                let place = prepare_stray_place(&*fs, &data, &strays, id)
-                    .map_err(|error| unknown(format_args!("{}: {error}", strays.display())))?;
-                move_folder(&*fs, &entry, &folder, &place, &strays, &partitions)?;
-                Ok(place.display().to_string())
-            })
-            .await?;
+            let new_path = run_blocking(move || move_to_strays(&*fs, &data, id, &entry, &folder)).await?;
             self.forget(id);
-            Ok(place)
+            Ok(new_path.display().to_string())
         }
         .boxed()
     }

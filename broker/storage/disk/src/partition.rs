@@ -1,14 +1,14 @@
 //! The handle of an open partition, which the log uses to append and read. Changes of files other than appends are in
 //! [`super::checkpoint`] and [`super::replace`].
 //!
-//! The log is a list of segment files, each named by its *base*, the offset at which it starts. Batches are appended to the last,
-//! *active* segment. To *roll* is to close the active segment and start a new one.
+//! The log is a list of segment files, each named by its *base*, the offset at which it starts. Batches are appended to
+//! the last, *active* segment. To *roll* is to close the active segment and start a new one.
 //!
 //! An appended batch passes three ends, each of which is the offset after a last record:
 //!
 //! 1. The *log end*: the batch is in the page cache of the active segment's file.
-//! 2. The *durable end*: the batch may be acknowledged. A round of [`super::flush`] has synced the file, or has copied the batch to
-//!    the write-ahead log. With [`Durability::PageCache`], the append itself advances this end.
+//! 2. The *durable end*: the batch may be acknowledged. A round of [`super::flush`] has synced the file, or has copied
+//!    the batch to the write-ahead log. With [`Durability::PageCache`], the append itself advances this end.
 //! 3. The *synced end*: the segment's own file is synced. Trims, checkpoints and compaction wait for this end.
 //!
 //! A handle *fails* when the outcome of a write is unknown, and also when the partition is closed, deleted or reopened.
@@ -36,15 +36,15 @@ use tokio::sync::watch;
 
 use super::batch::{MAX_BATCH_BYTES, StoredBatchHeader};
 use super::flush::{FlushUrgency, FlushWork};
-use super::fs::DataFile;
+use super::fs::{DataFile, ReadMode};
 use super::index::SegmentIndex;
 use super::reading::read_error;
 use super::segment::{LOG_EXTENSION, LocalSegment, MAX_SEGMENT_BYTES, SearchResult, file_path};
 use super::state::LogPosition;
 use super::{Durability, PartitionEntry, StoreContext, rejected, run_blocking, unknown};
 
-/// Positions of this number of newest batches are in memory, so that consumers at the end of the log need no read of
-/// headers.
+/// The number of newest batches whose positions are kept in memory. Consumers at the end of the log are then served
+/// without reading batch headers from the file.
 const MAX_RECENT_BATCHES: usize = 64;
 
 pub(super) struct LocalPartition {
@@ -52,7 +52,7 @@ pub(super) struct LocalPartition {
     weak_self: Weak<LocalPartition>,
     pub(super) id: PartitionId,
     pub(super) shared: Arc<StoreContext>,
-    /// What all handles of this partition share.
+    /// The state that all handles of this partition share.
     pub(super) entry: Arc<PartitionEntry>,
     folder: PathBuf,
     /// Where both are needed, this lock is taken before `view`.
@@ -62,18 +62,19 @@ pub(super) struct LocalPartition {
     pub(super) synced: watch::Sender<LogPosition>,
     /// The durable end, and the reason if the handle has failed.
     pub(super) durable: watch::Sender<DurableEnd>,
-    /// What the checkpoint files contain. It changes only under the lock [`PartitionEntry::structure`].
+    /// A summary of the checkpoint files. It changes only under the lock [`PartitionEntry::structure`].
     pub(super) stored: Mutex<CheckpointStatus>,
-    /// Allows one sync of this partition's files at a time, until its result is recorded. Of two concurrent syncs, the kernel
-    /// would report an error to only one, and the other would take lost bytes for durable.
+    /// Allows one sync of this partition's files at a time, until its result is recorded. Of two concurrent syncs, the
+    /// kernel would report an error to only one, and the other would take lost bytes for durable.
     pub(super) syncing: Mutex<()>,
     /// Whether [`PartitionStore::close`] has succeeded.
     closed: AtomicBool,
-    /// The [`FlushUrgency`] of the pending flush request, as a number. It is `FlushUrgency::None` if there is no request.
+    /// The [`FlushUrgency`] of the pending flush request, as a number. It is `FlushUrgency::None` if there is no
+    /// request.
     queued: AtomicU8,
 }
 
-/// What the `state` and `active-index` files contain.
+/// A summary of the `state` and `active-index` files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CheckpointStatus {
     /// The position from which recovery scans the log.
@@ -214,10 +215,10 @@ impl ActiveSegment {
             next_offset = header.last_offset + 1;
         }
 
-        Some(match len {
-            0 => SearchResult::Nothing,
-            len => SearchResult::Batches { position, len: len as usize, next_offset },
-        })
+        if len == 0 {
+            return Some(SearchResult::Nothing);
+        }
+        Some(SearchResult::Batches { position, len: len as usize, next_offset })
     }
 
     /// The size of the batches from `offset` on, counted from the last index entry at or before it.
@@ -342,7 +343,7 @@ impl LocalPartition {
         }
     }
 
-    /// Takes what the next flush has to include. Later appends request another flush.
+    /// Hands the unflushed changes over to a flush, and clears the pending request. Later appends request another one.
     pub(super) fn take_flush_work(&self) -> FlushWork {
         let urgency = self.queued.swap(FlushUrgency::None as u8, Ordering::AcqRel);
         let mut writer = self.writer.lock();
@@ -432,8 +433,8 @@ impl LocalPartition {
         Ok(())
     }
 
-    /// Writes a batch to the page cache. On a full volume, only the catalog may use the emergency space of [`super::ballast`],
-    /// which it needs to record the deletion of a topic. Other partitions would use that space up.
+    /// Writes a batch to the page cache. On a full volume, only the catalog may use the emergency space of
+    /// [`super::ballast`], which it needs to record the deletion of a topic. Other partitions would use that space up.
     fn write_batch(&self, batch: &NewBatch<'_>) -> Result<(), StoreError> {
         if self.id == CATALOG_PARTITION {
             self.shared.ballast.with_room(|| self.append_locked(&mut self.writer.lock(), batch))
@@ -446,13 +447,7 @@ impl LocalPartition {
     fn append_locked(&self, writer: &mut LogWriter, batch: &NewBatch<'_>) -> Result<(), StoreError> {
         writer.check_open()?;
         let size: u64 = batch.parts.iter().map(|part| part.len() as u64).sum();
-        let continues_log = batch.base_offset == writer.end && (writer.end..Offset::MAX).contains(&batch.last_offset);
-        if !continues_log || size > MAX_BATCH_BYTES {
-            return Err(rejected(format_args!(
-                "a batch of {size} bytes at {}..={} cannot follow the log end {}",
-                batch.base_offset, batch.last_offset, writer.end
-            )));
-        }
+        writer.check_batch(batch, size)?;
         // The reserve of free space is kept for internal partitions.
         if !writer.options.internal {
             self.shared.reserve.check(&*self.shared.volume, size)?;
@@ -474,14 +469,7 @@ impl LocalPartition {
         }
 
         let NewBatch { base_offset, last_offset, max_timestamp, .. } = *batch;
-        writer.first_append_ms.get_or_insert(now);
-        writer.len += size;
-        writer.end = last_offset + 1;
-        if !writer.dirty {
-            writer.dirty = true;
-            let file = writer.file.clone();
-            writer.unsynced.push(file);
-        }
+        writer.record_append(size, last_offset, now);
 
         let mut view = self.view.write();
         view.active.add(StoredBatchHeader { base_offset, last_offset, max_timestamp, size });
@@ -489,7 +477,7 @@ impl LocalPartition {
         Ok(())
     }
 
-    /// Cuts off what a failed write may have left of its batch, and returns the error for the append.
+    /// Cuts a partly written batch off the file, and returns the error for the append.
     /// If the file cannot be cut, the writer becomes unusable.
     fn undo_failed_append(&self, writer: &mut LogWriter, error: &io::Error) -> StoreError {
         match writer.file.set_len(writer.len) {
@@ -517,6 +505,32 @@ impl LogWriter {
             return Err(rejected("the partition is being closed"));
         }
         Ok(())
+    }
+
+    /// Fails unless the batch starts at the log end, and has a valid last offset and `size`.
+    fn check_batch(&self, batch: &NewBatch<'_>, size: u64) -> Result<(), StoreError> {
+        let starts_at_log_end = batch.base_offset == self.end;
+        // `Offset::MAX` is excluded, because the log end after the batch would overflow.
+        let has_valid_last_offset = (self.end..Offset::MAX).contains(&batch.last_offset);
+        if starts_at_log_end && has_valid_last_offset && size <= MAX_BATCH_BYTES {
+            return Ok(());
+        }
+
+        Err(rejected(format_args!(
+            "a batch of {size} bytes at {}..={} cannot follow the log end {}",
+            batch.base_offset, batch.last_offset, self.end
+        )))
+    }
+
+    /// Advances the log end past a written batch, and adds the active file to the next flush.
+    fn record_append(&mut self, size: u64, last_offset: Offset, now_ms: i64) {
+        self.first_append_ms.get_or_insert(now_ms);
+        self.len += size;
+        self.end = last_offset + 1;
+        if !self.dirty {
+            self.dirty = true;
+            self.unsynced.push(self.file.clone());
+        }
     }
 
     /// Decides whether a batch of `size` bytes should go to a new segment. It does not roll.
@@ -588,12 +602,10 @@ impl PartitionStore for LocalPartition {
 
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>> {
         // The first attempt uses only the page cache, so that it does not block this async worker.
-        let cached_only = true;
-        match self.try_read(&read, cached_only) {
+        match self.try_read(&read, ReadMode::CacheOnly) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let partition = self.to_arc();
-                let cached_only = false;
-                run_blocking(move || partition.try_read(&read, cached_only).map_err(read_error)).boxed()
+                run_blocking(move || partition.try_read(&read, ReadMode::Blocking).map_err(read_error)).boxed()
             }
             result => ready(result.map_err(read_error)).boxed(),
         }
@@ -604,7 +616,8 @@ impl PartitionStore for LocalPartition {
         run_blocking(move || partition.seek_blocking(timestamp).map_err(read_error)).boxed()
     }
 
-    /// Estimates the size of the batches that are newer than the stored state entries. Closed segments count as a whole.
+    /// Estimates the size of the batches that are newer than the stored state entries. Closed segments count as a
+    /// whole.
     fn replay_bytes(&self) -> u64 {
         let state_end = self.stored.lock().state_end;
         let view = self.view.read();

@@ -1,9 +1,8 @@
 //! Finds batches in an open partition by offset and by time.
 //!
-//! A read by offset picks a segment, and looks up two byte positions in its sparse index: the `start`, at or before the first
-//! wanted batch, and the `hint`, near the last one. [`locate`] then reads batch headers from there to find the exact range.
-//!
-//! With `cached`, a function returns `WouldBlock` instead of waiting for the disk.
+//! A read by offset picks a segment, and looks up two byte positions in its sparse index: the `start`, at or before the
+//! first wanted batch, and the `hint`, near the last one. [`locate`] then reads batch headers from there to find the
+//! exact range.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use lockgate_log::descriptors::are_exhausted;
 use lockgate_log::store::{BatchSlice, Offset, ReadRange, StoreError};
 use parking_lot::RwLockReadGuard;
 
-use super::fs::DataFile;
+use super::fs::{DataFile, ReadMode};
 use super::index::OffsetEntry;
 use super::partition::{LocalPartition, LogView};
 use super::segment::{LocalSegment, SearchResult, SearchSpan, damage_error, locate};
@@ -28,7 +27,7 @@ pub(super) fn read_error(error: io::Error) -> StoreError {
     }
 }
 
-/// What a search has found in one segment.
+/// The result of a search in one segment.
 struct SegmentSearch {
     file: Arc<dyn DataFile>,
     found: SearchResult,
@@ -36,11 +35,16 @@ struct SegmentSearch {
     end: Offset,
 }
 
-/// Whether a read that begins at the byte `start` reaches this index entry. The last such entry is a hint: the headers
-/// before it need not be read.
+/// Whether the batches between the byte `start` and this index entry fit into the read's size and range of offsets.
+/// The last such entry is the hint. `base` is the base offset of the segment.
 fn is_within_limits(entry: OffsetEntry, read: &ReadRange, base: Offset, start: u64) -> bool {
-    u64::from(entry.position) <= start.saturating_add(read.max_bytes as u64)
-        && base + i64::from(entry.relative) <= read.until
+    let max_position = start.saturating_add(read.max_bytes as u64);
+    u64::from(entry.position) <= max_position && base + i64::from(entry.relative) <= read.until
+}
+
+/// The byte to which an index entry points. Without an entry, it is the start of the segment.
+fn position_of(entry: Option<OffsetEntry>) -> u64 {
+    entry.map_or(0, |entry| u64::from(entry.position))
 }
 
 /// Searches the active segment for the batches from the offset `from` on.
@@ -48,7 +52,7 @@ fn search_active(
     view: RwLockReadGuard<'_, LogView>,
     read: &ReadRange,
     from: Offset,
-    cached: bool,
+    mode: ReadMode,
 ) -> io::Result<SegmentSearch> {
     let active = &view.active;
     let end = view.end;
@@ -59,19 +63,19 @@ fn search_active(
 
     let base = active.base;
     let len = active.len;
-    let position_of = |entry: Option<OffsetEntry>| entry.map_or(0, |entry| u64::from(entry.position));
     let start = position_of(active.index.floor(|entry| base + i64::from(entry.relative) <= from));
     let hint = position_of(active.index.floor(|entry| is_within_limits(entry, read, base, start)));
 
     // Appends must not wait while the file is read.
     drop(view);
-    let found = locate(&SearchSpan { file: &*file, len, end, start, hint }, read, from, cached)?;
+    let span = SearchSpan { file: &*file, len, end, start, hint };
+    let found = locate(&span, read, from, mode)?;
     Ok(SegmentSearch { file, found, end })
 }
 
 impl LocalPartition {
-    /// Finds batches. With `cached`, returns `WouldBlock` if this needs a read from the disk.
-    pub(super) fn try_read(&self, read: &ReadRange, cached: bool) -> io::Result<BatchSlice> {
+    /// Finds the batches for a read. They all come from one segment.
+    pub(super) fn try_read(&self, read: &ReadRange, mode: ReadMode) -> io::Result<BatchSlice> {
         let mut from = read.from;
         loop {
             let view = self.view.read();
@@ -81,14 +85,14 @@ impl LocalPartition {
             }
 
             let SegmentSearch { file, found, end } = if from >= view.active.base {
-                search_active(view, read, from, cached)?
+                search_active(view, read, from, mode)?
             } else {
                 let segment_index = view.closed.partition_point(|segment| segment.end <= from);
                 let Some(segment) = view.closed.get(segment_index).cloned() else {
                     return Err(damage_error(format_args!("no segment holds offset {from}")));
                 };
                 drop(view);
-                self.search_closed(&segment, read, from, cached)?
+                self.search_closed(&segment, read, from, mode)?
             };
 
             match found {
@@ -96,7 +100,8 @@ impl LocalPartition {
                     return Ok(BatchSlice { pieces: vec![file.byte_source(position, len)?], next_offset });
                 }
                 SearchResult::Nothing => return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from }),
-                // This segment has no batch from `from` on, so the search continues in the next one.
+                // This segment has no batch from `from` on, so the search continues in the next one. It advances by at
+                // least one offset, so that the loop always ends.
                 SearchResult::Past => from = end.max(from + 1),
             }
         }
@@ -107,34 +112,35 @@ impl LocalPartition {
         segment: &LocalSegment,
         read: &ReadRange,
         from: Offset,
-        cached: bool,
+        mode: ReadMode,
     ) -> io::Result<SegmentSearch> {
-        let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached)?;
+        let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, mode)?;
         let LocalSegment { base, len, end, .. } = *segment;
-        let start = open_segment.floor(|entry| base + i64::from(entry.relative) <= from, cached)?;
-        let hint = open_segment.floor(|entry| is_within_limits(entry, read, base, start), cached)?;
+        let start = open_segment.floor(|entry| base + i64::from(entry.relative) <= from, mode)?;
+        let hint = open_segment.floor(|entry| is_within_limits(entry, read, base, start), mode)?;
 
-        let found = locate(&SearchSpan { file: &*open_segment.file, len, end, start, hint }, read, from, cached)?;
+        let span = SearchSpan { file: &*open_segment.file, len, end, start, hint };
+        let found = locate(&span, read, from, mode)?;
         Ok(SegmentSearch { file: open_segment.file.clone(), found, end })
     }
 
     /// The offset at which a search for the first record at or after `timestamp` starts, if there is such a record.
     pub(super) fn seek_blocking(&self, timestamp: i64) -> io::Result<Option<Offset>> {
-        let (log_start, closed_segments, offset_in_active) = {
-            let view = self.view.read();
-            let index = &view.active.index;
-            let offset_in_active =
-                if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
-            (view.log_start, view.closed.clone(), offset_in_active)
-        };
+        let view = self.view.read();
+        let index = &view.active.index;
+        let offset_in_active =
+            if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
+        let log_start = view.log_start;
+        let closed_segments = view.closed.clone();
+        drop(view);
 
+        // The oldest match counts, so the active segment is used only if no closed one has such a record.
         let segment =
             closed_segments.iter().find(|segment| segment.max_timestamp >= timestamp && segment.end > log_start);
         let offset = match segment {
             None => offset_in_active,
             Some(segment) => {
-                let cached_only = false;
-                let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, cached_only)?;
+                let open_segment = segment.open(&*self.shared.fs, &self.shared.segment_cache, ReadMode::Blocking)?;
                 Some(open_segment.time_floor(timestamp)?)
             }
         };

@@ -1,12 +1,13 @@
 //! Recovery of a partition when it is opened: completes an interrupted replacement, checks the log after the
 //! checkpoint, and cuts incomplete batches at its end.
 //!
-//! The *checkpoint* is a stored position up to which the log is known to be durable. A segment is named by its *base*, the
-//! offset at which it starts. Bytes that are cut off the log are kept in `.cut` files for investigation.
+//! The *checkpoint* is a stored position up to which the log is known to be durable. A segment is named by its *base*,
+//! the offset at which it starts. Bytes that are cut off the log are kept in `.cut` files for investigation.
 //!
 //! Invariant: the recovered log is durable before it is returned.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use lockgate_log::store::{Offset, StoreError};
 
 use super::batch::{BatchScanner, HeaderScanner};
 use super::checkpoint::{ACTIVE_INDEX_FILE, read_state, remove_segment};
-use super::fs::{DataFile, FileSystem, read_exact_at};
+use super::fs::{DataFile, FileSystem, ReadMode, read_exact_at};
 use super::index::SegmentIndex;
 use super::partition::{ActiveSegment, CheckpointStatus, IndexedPart, RecoveredLog};
 use super::replace::{SWAP_FILE, finish_swap, remove_cleaned};
@@ -75,6 +76,12 @@ struct ScannedSegment {
     file: Arc<dyn DataFile>,
 }
 
+/// An index of the first `indexed_bytes` of a segment.
+struct PartialIndex {
+    index: SegmentIndex,
+    indexed_bytes: u64,
+}
+
 /// Recovers the partition in `folder`.
 pub(super) fn recover(
     fs: &dyn FileSystem,
@@ -124,37 +131,38 @@ impl PartitionRecovery<'_> {
         self.remove_old_cuts(names);
 
         let checkpoint = self.state.checkpoint;
-        let Some(checkpoint_index) = bases.iter().position(|base| *base == checkpoint.base) else {
+        let Some(checkpoint_segment) = bases.iter().position(|base| *base == checkpoint.base) else {
             return Err(damage_error(format_args!(
                 "segment {}, which has the checkpoint, is missing",
                 checkpoint.base
             )));
         };
 
-        // The segments before the checkpoint's need no scan. Each ends where the next begins.
-        let mut closed = Vec::new();
-        for pair in bases[..=checkpoint_index].windows(2) {
+        // The segments before the one with the checkpoint need no scan. Each ends where the next begins.
+        let mut closed_segments = Vec::new();
+        for pair in bases[..=checkpoint_segment].windows(2) {
             let base = pair[0];
             let end = pair[1];
-            closed.push(Arc::new(LocalSegment::load(self.fs, self.folder, base, end)?));
+            closed_segments.push(Arc::new(LocalSegment::load(self.fs, self.folder, base, end)?));
         }
 
         // Later segments are kept for as long as each continues the one before it.
         let mut last_segment = self.scan_from_checkpoint()?;
-        let mut later_bases = bases[checkpoint_index + 1..].iter().peekable();
+        let mut later_bases = bases[checkpoint_segment + 1..].iter().peekable();
         while let Some(&base) = later_bases.next_if(|base| **base == last_segment.end) {
             let start = LogPosition { offset: base, base, position: 0 };
             let next_segment = self.scan(start, SegmentIndex::new(base))?;
             let closed_segment =
                 LocalSegment::closed(self.folder, last_segment.end, last_segment.len, Arc::new(last_segment.index));
-            closed.push(Arc::new(closed_segment));
+            closed_segments.push(Arc::new(closed_segment));
             last_segment = next_segment;
         }
 
+        // The remaining segments do not continue the log.
         for base in later_bases {
             self.set_segment_aside(*base)?;
         }
-        self.finish(closed, last_segment)
+        self.finish(closed_segments, last_segment)
     }
 
     /// The base offsets of the segments among these file names, oldest first.
@@ -195,8 +203,8 @@ impl PartitionRecovery<'_> {
         }
     }
 
-    /// Opens a segment's file. Unless the stop was clean, it drops the cached pages from `position` on, so that the scan sees what
-    /// the disk really has.
+    /// Opens a segment's file. Unless the stop was clean, it drops the cached pages from `position` on, so that the
+    /// scan sees what the disk really has.
     fn open(&self, base: Offset, position: u64) -> io::Result<Arc<dyn DataFile>> {
         let file = self.fs.open(&file_path(self.folder, base, LOG_EXTENSION))?;
         if self.trust.needs_sync() {
@@ -222,9 +230,9 @@ impl PartitionRecovery<'_> {
         }
 
         // Start with the stored index, if there is one, and index the remaining batches up to the checkpoint.
-        let (mut index, indexed_bytes) = self
+        let PartialIndex { mut index, indexed_bytes } = self
             .active_index(checkpoint.base, checkpoint.position)
-            .unwrap_or_else(|| (SegmentIndex::new(checkpoint.base), 0));
+            .unwrap_or_else(|| PartialIndex { index: SegmentIndex::new(checkpoint.base), indexed_bytes: 0 });
         self.indexed = IndexedPart { base: checkpoint.base, bytes: indexed_bytes };
         extend_index(&mut index, &*file, indexed_bytes, checkpoint.position)?;
 
@@ -256,73 +264,80 @@ impl PartitionRecovery<'_> {
         Ok(())
     }
 
-    /// Keeps consecutive complete batches from `start` on, and cuts the rest of the segment. `index` covers the part before `start`.
+    /// Keeps consecutive complete batches from `start` on, and cuts the rest of the segment. `index` covers the part
+    /// before `start`.
     fn scan(&mut self, start: LogPosition, mut index: SegmentIndex) -> io::Result<ScannedSegment> {
         let base = start.base;
         let file = self.open(base, start.position)?;
-        let len = file.size()?;
+        let file_len = file.size()?;
 
         let mut position = start.position;
-        let mut end = start.offset;
-        let mut scanner = BatchScanner::new(&*file, len);
+        let mut end_offset = start.offset;
+        let mut scanner = BatchScanner::new(&*file, file_len);
         while let Some((header, bytes)) = scanner.batch(position)? {
-            if header.base_offset != end {
+            if header.base_offset != end_offset {
                 break;
             }
             if self.trust == FileTrust::Nothing {
-                // Writing the same bytes again marks their pages as dirty, so that the sync below writes them to the disk.
-                file.write_at(position, [bytes, &[]])?;
+                // Writing the same bytes again marks their pages as dirty, so that the sync below writes them to the
+                // disk.
+                file.write_bytes_at(position, bytes)?;
             }
             index.add(&header, position);
             position += header.size;
-            end = header.last_offset + 1;
+            end_offset = header.last_offset + 1;
         }
 
-        let has_invalid_tail = position < len;
+        let has_invalid_tail = position < file_len;
         if has_invalid_tail && self.trust == FileTrust::Clean {
             return Err(damage_error(format_args!(
                 "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
             )));
         }
         if has_invalid_tail {
-            self.save_cut_tail(&*file, base, end, position, len);
+            self.save_cut_tail(&*file, base, end_offset, position..file_len);
             file.set_len(position)?;
             self.changed = true;
         }
         if has_invalid_tail || self.trust.needs_sync() {
             file.sync_data()?;
         }
-        Ok(ScannedSegment { index, end, len: position, file })
+        Ok(ScannedSegment { index, end: end_offset, len: position, file })
     }
 
-    /// Copies the bytes `from..len` of a segment to a `.cut` file, which is named by the segment's `base` and new `end` offset.
-    /// If that fails, they are cut without a copy.
-    fn save_cut_tail(&self, file: &dyn DataFile, base: Offset, end: Offset, from: u64, len: u64) {
+    /// Copies the bytes `tail` of a segment to a `.cut` file, whose name has the segment's `base` and new `end` offset.
+    /// A failure is only logged, because recovery does not need the copy.
+    fn save_cut_tail(&self, file: &dyn DataFile, base: Offset, end: Offset, tail: Range<u64>) {
         let path = file_path(self.folder, base, &format!("{end:020}.cut"));
         tracing::warn!(
-            segment = %file_path(self.folder, base, LOG_EXTENSION).display(), end, bytes = len - from, kept = %path.display(),
+            segment = %file_path(self.folder, base, LOG_EXTENSION).display(),
+            end,
+            bytes = tail.end - tail.start,
+            kept = %path.display(),
             "incomplete end of the log cut"
         );
 
-        if let Err(error) = self.copy_tail(file, from, len, &path) {
+        if let Err(error) = self.copy_tail(file, tail, &path) {
             tracing::warn!(kept = %path.display(), %error, "cut end of the log not kept");
         }
     }
 
-    fn copy_tail(&self, file: &dyn DataFile, from: u64, len: u64, to: &Path) -> io::Result<()> {
-        let cut = self.fs.create(to)?;
-        let mut buffer = vec![0; (len - from).min(COPY_BYTES) as usize];
-        let mut position = from;
-        while position < len {
-            let piece = &mut buffer[..(len - position).min(COPY_BYTES) as usize];
+    fn copy_tail(&self, file: &dyn DataFile, tail: Range<u64>, to: &Path) -> io::Result<()> {
+        let cut_file = self.fs.create(to)?;
+        let mut buffer = vec![0; (tail.end - tail.start).min(COPY_BYTES) as usize];
+
+        let mut position = tail.start;
+        while position < tail.end {
+            let piece_len = (tail.end - position).min(COPY_BYTES);
+            let piece = &mut buffer[..piece_len as usize];
             read_exact_at(file, position, piece)?;
-            cut.write_at(position - from, [piece, &[]])?;
-            position += piece.len() as u64;
+            cut_file.write_bytes_at(position - tail.start, piece)?;
+            position += piece_len;
         }
-        cut.sync_data()
+        cut_file.sync_data()
     }
 
-    /// Removes a segment from the log that does not follow the recovered end. Its records are kept in a separate file.
+    /// Takes a segment out of the log: renames it to a `.cut` file, or deletes it if it is empty.
     fn set_segment_aside(&mut self, base: Offset) -> io::Result<()> {
         let path = file_path(self.folder, base, LOG_EXTENSION);
         let empty = self.fs.open(&path)?.size()? == 0;
@@ -331,10 +346,9 @@ impl PartitionRecovery<'_> {
         if empty { self.fs.remove_file(&path) } else { self.fs.rename(&path, &file_path(self.folder, base, "cut")) }
     }
 
-    /// Reads the index of the active segment that the last clean stop has stored, and the number of bytes that it
-    /// covers.
-    fn active_index(&self, base: Offset, checkpoint_position: u64) -> Option<(SegmentIndex, u64)> {
-        // After any failure, the index is built again from the log.
+    /// Reads the index of the active segment that the last clean stop has stored. Returns `None` if it is missing or
+    /// damaged, belongs to another segment, or reaches beyond the checkpoint.
+    fn active_index(&self, base: Offset, checkpoint_position: u64) -> Option<PartialIndex> {
         let Ok(Some(bytes)) = read_checksummed(self.fs, &self.folder.join(ACTIVE_INDEX_FILE)) else { return None };
         let mut rest = &bytes[..];
         let stored_base = rest.try_get_i64().ok()?;
@@ -346,7 +360,7 @@ impl PartitionRecovery<'_> {
 
         let (offsets, times) = rest.split_at_checked(offsets_len)?;
         let index = SegmentIndex::decode(base, offsets, times, indexed_bytes)?;
-        Some((index, indexed_bytes))
+        Some(PartialIndex { index, indexed_bytes })
     }
 
     /// Makes `last` the active segment, and syncs the folder if necessary.
@@ -357,8 +371,9 @@ impl PartitionRecovery<'_> {
         if end < log_start {
             // The log start is beyond the recovered end, so the log continues there without records.
             let file = self.fs.create(&file_path(self.folder, log_start, LOG_EXTENSION))?;
-            let old = std::mem::replace(&mut active, ActiveSegment::new(file, 0, SegmentIndex::new(log_start)));
-            closed.push(Arc::new(LocalSegment::closed(self.folder, log_start, old.len, Arc::new(old.index))));
+            let segment = LocalSegment::closed(self.folder, log_start, active.len, Arc::new(active.index));
+            closed.push(Arc::new(segment));
+            active = ActiveSegment::new(file, 0, SegmentIndex::new(log_start));
             end = log_start;
             self.changed = true;
         }
@@ -374,9 +389,9 @@ impl PartitionRecovery<'_> {
 }
 
 /// Time of the first append to the active segment, estimated by the timestamp of its first batch.
+/// Returns `None` if the segment is empty or cannot be read.
 pub(super) fn first_append_ms(active: &ActiveSegment, now_ms: i64) -> Option<i64> {
-    let cached_only = false;
-    let mut scanner = HeaderScanner::new(&*active.file, active.len, cached_only);
+    let mut scanner = HeaderScanner::new(&*active.file, active.len, ReadMode::Blocking);
     let Ok(Some(header)) = scanner.header(0) else { return None };
     let is_plausible = (0..=now_ms).contains(&header.max_timestamp);
     Some(if is_plausible { header.max_timestamp } else { now_ms })

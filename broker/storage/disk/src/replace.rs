@@ -1,7 +1,7 @@
 //! Replacing closed segments by compacted ones.
 //!
-//! The new segments are written beside the old ones. Then the `swap` file commits the replacement: after a crash, recovery
-//! completes it if that file exists, and removes the new segments otherwise.
+//! The new segments are written beside the old ones. Then the `swap` file commits the replacement: after a crash,
+//! recovery completes it if that file exists, and removes the new segments otherwise.
 
 use std::io;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use lockgate_log::store::{Offset, StoreError};
 use super::batch::{StoredBatchHeader, crc_matches};
 use super::checkpoint::remove_if_exists;
 use super::fs::{DataFile, FileSystem};
-use super::index::SegmentIndex;
+use super::index::{EncodedIndex, SegmentIndex};
 use super::partition::{LocalPartition, write_error};
 use super::segment::{
     INDEX_EXTENSION, LOG_EXTENSION, LocalSegment, MAX_SEGMENT_BYTES, TIME_INDEX_EXTENSION, file_path,
@@ -69,14 +69,16 @@ impl LocalPartition {
         }
 
         let mut view = self.view.write();
-        let first = view.closed.partition_point(|segment| segment.base < offsets.start);
-        view.closed.splice(first..first + old_segments.len(), new_segments.into_iter().map(Arc::new));
+        let first_index = view.closed.partition_point(|segment| segment.base < offsets.start);
+        let old_indexes = first_index..first_index + old_segments.len();
+        view.closed.splice(old_indexes, new_segments.into_iter().map(Arc::new));
         Ok(())
     }
 
     /// Commits a replacement by writing the `swap` file, and then carries it out.
     fn commit_swap(&self, swap: &SegmentSwap) -> io::Result<()> {
         let fs = &*self.shared.fs;
+        // The names of the new segments have to be durable before the `swap` file refers to them.
         self.sync_folder()?;
         write_checksummed(fs, &self.folder().join(SWAP_FILE), &swap.encode())?;
         self.sync_folder()?;
@@ -94,25 +96,18 @@ impl LocalPartition {
         let mut next_offset = offsets.start;
         for batch in batches {
             let batch = batch?;
-            let header = StoredBatchHeader::parse(&batch)
-                .filter(|header| header.size == batch.len() as u64 && crc_matches(&batch))
-                .filter(|header| header.base_offset >= next_offset && header.last_offset < offsets.end)
-                .ok_or_else(|| {
-                    rejected(format_args!("a batch for {offsets:?} is damaged or out of order, after {next_offset}"))
-                })?;
+            let Some(header) = valid_header(&batch, next_offset..offsets.end) else {
+                return Err(rejected(format_args!(
+                    "a batch for {offsets:?} is damaged or out of order, after {next_offset}"
+                )));
+            };
             next_offset = header.last_offset + 1;
 
-            let is_full = current.len + header.size > max_segment_bytes;
-            // The index stores offsets relative to the segment's base, in 32 bits.
-            let overflows_index = header.last_offset - current.base > i64::from(i32::MAX);
-            if current.len > 0 && (is_full || overflows_index) {
+            if !current.has_room_for(&header, max_segment_bytes) {
                 replacements.push(current);
                 current = ReplacementSegment::start(fs, self.folder(), header.base_offset).map_err(io_error)?;
             }
-
-            current.file.write_at(current.len, [&batch, &[]]).map_err(io_error)?;
-            current.index.add(&header, current.len);
-            current.len += header.size;
+            current.append(&header, &batch).map_err(io_error)?;
         }
         replacements.push(current);
 
@@ -123,11 +118,20 @@ impl LocalPartition {
             replacement.finish(fs, self.folder()).map_err(io_error)?;
             let segment =
                 LocalSegment::closed(self.folder(), end, replacement.len, Arc::new(replacement.index.clone()));
+            // `finish` has written the index files, so the segment can drop its index from memory.
             segment.index_is_written();
             segments.push(segment);
         }
         Ok(segments)
     }
+}
+
+/// Parses a batch's header. Returns `None` if the batch is damaged, or has offsets outside of `allowed_offsets`.
+fn valid_header(batch: &[u8], allowed_offsets: Range<Offset>) -> Option<StoredBatchHeader> {
+    let header = StoredBatchHeader::parse(batch)?;
+    let is_intact = header.size == batch.len() as u64 && crc_matches(batch);
+    let is_in_range = header.base_offset >= allowed_offsets.start && header.last_offset < allowed_offsets.end;
+    if is_intact && is_in_range { Some(header) } else { None }
 }
 
 /// A new segment that is being written.
@@ -144,13 +148,28 @@ impl ReplacementSegment {
         Ok(Self { base, file, len: 0, index: SegmentIndex::new(base) })
     }
 
+    /// Whether the batch still fits into this segment. An empty segment takes any batch.
+    fn has_room_for(&self, header: &StoredBatchHeader, max_bytes: u64) -> bool {
+        let fits_file = self.len + header.size <= max_bytes;
+        // The index stores offsets relative to the segment's base, in 32 bits.
+        let fits_index = header.last_offset - self.base <= i64::from(i32::MAX);
+        self.len == 0 || (fits_file && fits_index)
+    }
+
+    fn append(&mut self, header: &StoredBatchHeader, batch: &[u8]) -> io::Result<()> {
+        self.file.write_bytes_at(self.len, batch)?;
+        self.index.add(header, self.len);
+        self.len += header.size;
+        Ok(())
+    }
+
     /// Syncs the segment's file, and writes its index files.
     fn finish(&self, fs: &dyn FileSystem, folder: &Path) -> io::Result<()> {
         self.file.sync_data()?;
-        let (offsets, times) = self.index.encode();
+        let EncodedIndex { offsets, times } = self.index.encode();
         for (extension, bytes) in [(INDEX_EXTENSION, offsets), (TIME_INDEX_EXTENSION, times)] {
             let file = fs.create(&file_path(folder, self.base, extension).with_added_extension(CLEANED_EXTENSION))?;
-            file.write_at(0, [&bytes, &[]])?;
+            file.write_bytes_at(0, &bytes)?;
             file.sync_data()?;
         }
         Ok(())
@@ -161,7 +180,8 @@ impl ReplacementSegment {
 pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap) -> io::Result<()> {
     for base in &swap.remove {
         for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
-            // The rename below replaces such a log file. After a crash it may already be the new one, so it must stay.
+            // A new segment with the same base takes over this file name by the rename below. After a crash, that
+            // rename may be done already, and removing the file would delete the new segment.
             let is_replaced_by_rename = extension == LOG_EXTENSION && swap.put.contains(base);
             if !is_replaced_by_rename {
                 remove_if_exists(fs, &file_path(folder, *base, extension))?;
@@ -190,7 +210,7 @@ pub(super) fn finish_swap(fs: &dyn FileSystem, folder: &Path, swap: &SegmentSwap
 pub(super) fn remove_cleaned(fs: &dyn FileSystem, folder: &Path) {
     let names = fs.read_dir(folder).unwrap_or_default();
     for name in names.iter().filter(|name| name.ends_with(CLEANED_EXTENSION)) {
-        // Files that are left only use space until the next opening.
+        // An error is ignored: the file only takes space, and the next opening tries again.
         _ = fs.remove_file(&folder.join(name));
     }
 }

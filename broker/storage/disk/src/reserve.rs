@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 
 use super::fs::Volume;
 
-/// Free space is read again after this time, or after this number of written bytes, which is small compared with a
-/// useful reserve.
+/// The free space is read again after this time.
 const MAX_AGE: Duration = Duration::from_secs(1);
+/// The free space is read again after this many written bytes, which are few compared with a useful reserve.
 const MAX_WRITTEN: u64 = 16 << 20;
 /// Minimum time between two log messages about a full volume.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -38,7 +38,8 @@ impl SpaceReading {
     fn is_fresh(&self, reserve_bytes: u64, size: u64) -> bool {
         // A reading serves for at most half of the usable space, so readings become more frequent near the reserve.
         let usable_bytes = self.free.saturating_sub(reserve_bytes);
-        self.written + size <= MAX_WRITTEN.min(usable_bytes / 2) && self.at.elapsed() < MAX_AGE
+        let max_written_bytes = MAX_WRITTEN.min(usable_bytes / 2);
+        self.written + size <= max_written_bytes && self.at.elapsed() < MAX_AGE
     }
 }
 

@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
 use super::batch::BatchScanner;
-use super::fs::ReadFile;
+use super::fs::{ReadFile, ReadMode};
 use super::segment::{LOG_EXTENSION, LocalSegment, file_path};
 use super::state::{DamagedSegment, ScrubRound, SegmentId, read_checksummed, write_checksummed};
 use super::{PartitionTable, SCRUB_FILE, StoreContext};
@@ -97,7 +97,7 @@ impl Scrubber {
         self.wake.notify_all();
     }
 
-    /// Bytes read by this process, and the number of damaged segments that are still stored.
+    /// The bytes that this process has checked, and the number of damaged segments that still exist.
     pub(super) fn status(&self, table: &PartitionTable) -> ScrubStatus {
         let damaged = self.round.lock().damaged.clone();
         let damaged_segments = damaged.iter().filter(|damage| is_stored(table, damage)).count();
@@ -135,14 +135,15 @@ impl Scrubber {
         Ok(())
     }
 
+    /// Checks the remaining segments of the current round, or waits for the next round and checks all.
     fn run_round(&self, shared: &StoreContext, table: &PartitionTable) -> Result<(), ScrubStopped> {
-        let (first_id, first_base) = self.next_segment(shared, table)?;
-        let mut ids: Vec<_> = table.lock().keys().copied().filter(|id| *id >= first_id).collect();
+        let (resume_partition, resume_offset) = self.next_segment(shared, table)?;
+        let mut ids: Vec<_> = table.lock().keys().copied().filter(|id| *id >= resume_partition).collect();
         ids.sort_unstable();
 
         for id in ids {
-            let from = if id == first_id { first_base } else { 0 };
-            for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= from) {
+            let min_base = if id == resume_partition { resume_offset } else { 0 };
+            for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= min_base) {
                 self.scrub_segment(shared, table, id, segment)?;
                 self.round.lock().next = Some((id, segment.end));
                 if self.stored_at.lock().elapsed() >= PROGRESS_INTERVAL {
@@ -156,23 +157,24 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Returns the segment where the current round continues. If that round is complete, waits until a new one is due, and starts it.
+    /// Returns the segment where the current round continues. If that round is complete, waits until a new one is due,
+    /// and starts it.
     fn next_segment(&self, shared: &StoreContext, table: &PartitionTable) -> Result<SegmentId, ScrubStopped> {
         loop {
             let now = shared.clock.now_ms();
-            {
-                let mut round = self.round.lock();
-                // A negative difference means that the clock was set back, and does not delay the next round.
-                let is_recent = (0..ROUND_INTERVAL_MS).contains(&now.saturating_sub(round.began_ms));
-                if round.next.is_none() && !is_recent {
-                    round.damaged.retain(|damage| is_stored(table, damage));
-                    round.began_ms = now;
-                    round.next = Some(FIRST_SEGMENT);
-                }
-                if let Some(next) = round.next {
-                    return Ok(next);
-                }
+            let mut round = self.round.lock();
+            if let Some(next_segment) = round.next {
+                return Ok(next_segment);
             }
+
+            if is_next_round_due(&round, now) {
+                round.damaged.retain(|damage| is_stored(table, damage));
+                round.began_ms = now;
+                round.next = Some(FIRST_SEGMENT);
+                return Ok(FIRST_SEGMENT);
+            }
+
+            drop(round);
             self.wait(DUE_CHECK_INTERVAL)?;
         }
     }
@@ -204,7 +206,8 @@ impl Scrubber {
         }
     }
 
-    /// Adds a segment to the list of damaged segments and logs the damage, unless it is listed already or the list is full.
+    /// Adds a segment to the list of damaged segments and logs the damage, unless it is listed already or the list is
+    /// full.
     fn record_damage(
         &self,
         shared: &StoreContext,
@@ -240,26 +243,28 @@ impl Scrubber {
     /// Reads and checks a whole segment.
     fn read_segment(&self, shared: &StoreContext, segment: &LocalSegment) -> Result<ScrubResult, ScrubStopped> {
         let mut position = 0;
-        let mut from = segment.base;
+        let mut next_offset = segment.base;
 
         let file = match shared.fs.open_uncached(&file_path(segment.folder(), segment.base, LOG_EXTENSION)) {
             Ok(file) => ThrottledFile { file, scrubber: self },
-            Err(error) => return Ok(ScrubResult::from_error(&error, from, position)),
+            Err(error) => return Ok(ScrubResult::from_error(&error, next_offset, position)),
         };
 
         let mut scanner = BatchScanner::new(&file, segment.len);
         while position < segment.len {
             match scanner.batch(position) {
-                Ok(Some((header, _))) if header.base_offset >= from && header.last_offset < segment.end => {
+                Ok(Some((header, _))) if header.base_offset >= next_offset && header.last_offset < segment.end => {
                     position += header.size;
-                    from = header.last_offset + 1;
+                    next_offset = header.last_offset + 1;
                 }
                 // The batch is incomplete or damaged, or its offsets are out of order.
                 Ok(_) => {
-                    return Ok(ScrubResult::from_error(&io::Error::other("no valid record batch"), from, position));
+                    let reason = "no valid record batch".to_owned();
+                    return Ok(ScrubResult::Damaged(BadBatch { from: next_offset, position, reason }));
                 }
+                // `ThrottledFile` fails its reads when the store is closed. That is no damage.
                 Err(_) if *self.stopped.lock() => return Err(ScrubStopped),
-                Err(error) => return Ok(ScrubResult::from_error(&error, from, position)),
+                Err(error) => return Ok(ScrubResult::from_error(&error, next_offset, position)),
             }
         }
         Ok(ScrubResult::Intact)
@@ -267,8 +272,7 @@ impl Scrubber {
 
     /// First offset after a damaged batch at which the index has an entry, so that reads can continue there.
     fn next_readable_offset(&self, shared: &StoreContext, segment: &LocalSegment, position: u64) -> Offset {
-        let cached_only = false;
-        let Ok(open_segment) = segment.open(&*shared.fs, &shared.segment_cache, cached_only) else {
+        let Ok(open_segment) = segment.open(&*shared.fs, &shared.segment_cache, ReadMode::Blocking) else {
             return segment.end;
         };
         match open_segment.next_after(position) {
@@ -299,6 +303,12 @@ impl Scrubber {
     }
 }
 
+fn is_next_round_due(last_round: &ScrubRound, now_ms: i64) -> bool {
+    let elapsed_ms = now_ms.saturating_sub(last_round.began_ms);
+    let was_clock_set_back = elapsed_ms < 0;
+    was_clock_set_back || elapsed_ms >= ROUND_INTERVAL_MS
+}
+
 /// Closed segments of a partition; none if it is not open.
 fn closed_segments(table: &PartitionTable, id: PartitionId) -> Vec<Arc<LocalSegment>> {
     let entry = table.lock().get(&id).cloned();
@@ -306,8 +316,8 @@ fn closed_segments(table: &PartitionTable, id: PartitionId) -> Vec<Arc<LocalSegm
     handle.map(|handle| handle.view.read().closed.clone()).unwrap_or_default()
 }
 
-/// Whether a damaged segment is still part of its partition. True for a partition that is not open, because it does not
-/// change.
+/// Whether a damaged segment is still part of its partition. A partition that is not open cannot lose segments, so the
+/// result is true for it.
 fn is_stored(table: &PartitionTable, damage: &DamagedSegment) -> bool {
     let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
     let Some(handle) = entry.opened.lock().handle.clone() else { return true };
@@ -335,8 +345,8 @@ impl ReadFile for ThrottledFile<'_> {
         self.file.size()
     }
 
-    fn read_at(&self, position: u64, buffer: &mut [u8], cached: bool) -> io::Result<usize> {
-        let read_len = self.file.read_at(position, buffer, cached)?;
+    fn read_at(&self, position: u64, buffer: &mut [u8], mode: ReadMode) -> io::Result<usize> {
+        let read_len = self.file.read_at(position, buffer, mode)?;
         self.scrubber.read.fetch_add(read_len as u64, Ordering::Relaxed);
 
         let counted_bytes = (read_len as u64).max(MIN_COUNTED_BYTES);

@@ -1,6 +1,7 @@
 //! Closed segments, and the search for batches in a segment.
 //!
-//! A *position* is a byte in a segment's file. With `cached`, a function returns `WouldBlock` instead of waiting for the disk.
+//! A *closed* segment takes no more appends. Its files are opened at the first read, and the [`OpenSegmentCache`] keeps
+//! them open for further reads. A *position* is a byte in a segment's file, and its *base* is its first offset.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,13 +13,14 @@ use lockgate_log::store::{Offset, ReadRange};
 use parking_lot::Mutex;
 
 use super::batch::{HeaderScanner, StoredBatchHeader};
-use super::fs::{DataFile, FileSystem};
+use super::fs::{DataFile, FileSystem, ReadMode};
 use super::index::{IndexFiles, OffsetEntry, SegmentIndex, newest_timestamp};
 
 /// Closed segments that are kept open for reads, in the whole store. Each needs three file descriptors, so there are
 /// fewer if the process may open few files.
 const MAX_OPEN_SEGMENTS: u64 = 128;
-/// One segment is kept open for every this many file descriptors that the process may have. So they use under 5% of them.
+/// One segment is kept open for every this many file descriptors that the process may have. So they use under 5% of
+/// them.
 const DESCRIPTOR_LIMIT_PER_OPEN_SEGMENT: u64 = 64;
 
 /// Maximum size of a segment: index files have signed positions of 32 bits, like Kafka's.
@@ -107,20 +109,22 @@ impl LocalSegment {
         Ok(Self { base, end, len, max_timestamp, folder: folder.to_owned(), memory, opened })
     }
 
-    /// Opens the files for reads. With `cached`, returns `WouldBlock` unless they are open already.
+    /// Opens the files for reads. With [`ReadMode::CacheOnly`], returns `WouldBlock` unless they are open already.
     pub(super) fn open(
         &self,
         fs: &dyn FileSystem,
         cache: &OpenSegmentCache,
-        cached: bool,
+        mode: ReadMode,
     ) -> io::Result<Arc<OpenSegment>> {
-        // Another reader may hold the lock while it waits for the disk, so a `cached` call must not wait for the lock.
-        let mut weak_segment =
-            if cached { self.opened.try_lock().ok_or(io::ErrorKind::WouldBlock)? } else { self.opened.lock() };
+        let mut weak_segment = match mode {
+            ReadMode::Blocking => self.opened.lock(),
+            // Another reader may hold the lock while it waits for the disk.
+            ReadMode::CacheOnly => self.opened.try_lock().ok_or(io::ErrorKind::WouldBlock)?,
+        };
         if let Some(open_segment) = weak_segment.upgrade() {
             return Ok(open_segment);
         }
-        if cached {
+        if mode == ReadMode::CacheOnly {
             return Err(io::ErrorKind::WouldBlock.into());
         }
 
@@ -132,7 +136,8 @@ impl LocalSegment {
         Ok(open_segment)
     }
 
-    /// Returns the index in memory, or else the index files. If these are unusable, it rebuilds the index and keeps it in memory.
+    /// Returns the index in memory, or else the index files. If these are unusable, it rebuilds the index and keeps it
+    /// in memory.
     fn load_index(&self, fs: &dyn FileSystem, log_file: &dyn DataFile) -> io::Result<IndexSource> {
         if let Some(index) = self.unwritten_index() {
             return Ok(IndexSource::Memory(index));
@@ -162,11 +167,11 @@ impl LocalSegment {
 }
 
 impl OpenSegment {
-    /// The position of the last index entry for which `before` holds, or 0 if there is none.
-    pub(super) fn floor(&self, before: impl Fn(OffsetEntry) -> bool, cached: bool) -> io::Result<u64> {
+    /// The position of the last index entry that `matches`. Without such an entry, it is the start of the segment.
+    pub(super) fn floor(&self, matches: impl Fn(OffsetEntry) -> bool, mode: ReadMode) -> io::Result<u64> {
         let entry = match &self.index {
-            IndexSource::Memory(index) => index.floor(before),
-            IndexSource::Files(files) => files.floor(before, cached)?,
+            IndexSource::Memory(index) => index.floor(matches),
+            IndexSource::Files(files) => files.floor(matches, mode)?,
         };
         Ok(entry.map_or(0, |entry| u64::from(entry.position)))
     }
@@ -208,8 +213,7 @@ pub(super) fn extend_index(
     mut position: u64,
     len: u64,
 ) -> io::Result<()> {
-    let cached_only = false;
-    let mut scanner = HeaderScanner::new(file, len, cached_only);
+    let mut scanner = HeaderScanner::new(file, len, ReadMode::Blocking);
     while position < len {
         let Some(header) = scanner.header(position)? else {
             return Err(damage_error(format_args!("no batch at byte {position} of segment {}", index.base())));
@@ -234,12 +238,13 @@ impl Default for OpenSegmentCache {
 }
 
 impl OpenSegmentCache {
-    fn keep(&self, open: Arc<OpenSegment>) {
+    /// Adds a segment, and evicts the oldest one if the cache is full.
+    fn keep(&self, segment: Arc<OpenSegment>) {
         let mut cache = self.cache.lock();
         if cache.len() >= self.limit {
             cache.pop_front();
         }
-        cache.push_back(open);
+        cache.push_back(segment);
     }
 }
 
@@ -251,18 +256,16 @@ pub(super) struct SearchSpan<'a> {
     pub(super) end: Offset,
     /// Start of a batch at or before the requested offset.
     pub(super) start: u64,
-    /// Start of a batch that the read is certain to reach, so that the headers before it can be skipped; 0 if the index has none.
+    /// Start of a batch that the read is certain to reach, so that the headers before it can be skipped; 0 if the index
+    /// has none.
     pub(super) hint: u64,
 }
 
 /// Result of [`locate`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SearchResult {
-    Batches {
-        position: u64,
-        len: usize,
-        next_offset: Offset,
-    },
+    /// The read gets `len` bytes from `position` on, and the next read starts at `next_offset`.
+    Batches { position: u64, len: usize, next_offset: Offset },
     /// The next batch is too large, or not before the end of the requested range.
     Nothing,
     /// All batches are before the requested offset.
@@ -275,20 +278,27 @@ impl SearchResult {
     }
 }
 
+/// Reads the header at a position where a batch has to start.
+fn header_at(scanner: &mut HeaderScanner<'_>, position: u64) -> io::Result<StoredBatchHeader> {
+    scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
+}
+
 /// Finds the byte range of the whole batches that a read gets from this segment, from the offset `from` on.
-pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cached: bool) -> io::Result<SearchResult> {
-    let mut scanner = HeaderScanner::new(span.file, span.len, cached);
-    let mut header_at = |position: u64| -> io::Result<StoredBatchHeader> {
-        scanner.header(position)?.ok_or_else(|| damage_error(format_args!("expected a batch at byte {position}")))
-    };
+pub(super) fn locate(
+    span: &SearchSpan<'_>,
+    read: &ReadRange,
+    from: Offset,
+    mode: ReadMode,
+) -> io::Result<SearchResult> {
+    let mut scanner = HeaderScanner::new(span.file, span.len, mode);
 
     // Skip the batches that end before `from`.
     let mut position = span.start;
-    let first = loop {
+    let first_batch = loop {
         if position >= span.len {
             return Ok(SearchResult::Past);
         }
-        let header = header_at(position)?;
+        let header = header_at(&mut scanner, position)?;
         if header.last_offset >= from {
             break header;
         }
@@ -296,8 +306,8 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
     };
 
     let max_end_position = position.saturating_add(read.max_bytes as u64);
-    let is_too_large = position + first.size > max_end_position && !read.at_least_one;
-    if first.last_offset >= read.until || is_too_large {
+    let is_too_large = position + first_batch.size > max_end_position && !read.at_least_one;
+    if first_batch.last_offset >= read.until || is_too_large {
         return Ok(SearchResult::Nothing);
     }
 
@@ -307,10 +317,10 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
     }
 
     // Jump ahead to the hint, and from there add batches until one exceeds the read's size or range.
-    let mut end_position = (position + first.size).max(span.hint);
-    let mut next_offset = first.last_offset + 1;
+    let mut end_position = (position + first_batch.size).max(span.hint);
+    let mut next_offset = first_batch.last_offset + 1;
     while end_position < span.len {
-        let header = header_at(end_position)?;
+        let header = header_at(&mut scanner, end_position)?;
         if end_position + header.size > max_end_position || header.last_offset >= read.until {
             return Ok(SearchResult::batches(position, end_position, header.base_offset));
         }
@@ -318,7 +328,8 @@ pub(super) fn locate(span: &SearchSpan<'_>, read: &ReadRange, from: Offset, cach
         next_offset = header.last_offset + 1;
     }
 
-    // After the last batch of the file, the next read starts at the next segment. Compaction may have left a gap before that one.
+    // After the last batch of the file, the next read starts at the next segment. Compaction may have left a gap before
+    // that one.
     if end_position == span.len {
         next_offset = next_offset.max(span.end);
     }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use lockgate_log::store::{Offset, PartitionId, StateEntry};
 use uuid::Uuid;
 
-use super::fs::{FileSystem, read_whole};
+use super::fs::{DataFile, FileSystem, read_whole};
 
-/// Largest valid file (bytes), with the state of very many producers. Limits the memory for a damaged file.
+/// Largest valid file (bytes). It is enough for very many producers, and limits the memory that a damaged file takes.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 const MAGIC: &[u8; 4] = b"LGS1";
 /// A file begins with [`MAGIC`] and the CRC-32C of its body.
@@ -34,7 +34,7 @@ pub(super) struct PartitionState {
     pub(super) checkpoint: LogPosition,
     /// `entries` reflect the records below this offset.
     pub(super) state_end: Offset,
-    /// What the layer above stores with the partition, such as its producers' state.
+    /// The data that the layer above stores with the partition, such as its producers' state.
     pub(super) entries: Vec<StateEntry>,
 }
 
@@ -111,7 +111,8 @@ impl<'a> FieldReader<'a> {
     }
 
     fn offsets(&mut self) -> Option<Vec<Offset>> {
-        (0..self.len()?).map(|_| self.i64()).collect()
+        let count = self.len()?;
+        (0..count).map(|_| self.i64()).collect()
     }
 }
 
@@ -218,18 +219,28 @@ impl SegmentSwap {
     }
 }
 
-/// Replaces a file atomically by the concatenation of `parts`. The caller syncs the folder to make that durable.
-pub(super) fn replace_file(fs: &dyn FileSystem, path: &Path, parts: [&[u8]; 2]) -> io::Result<()> {
+/// Replaces a file's content atomically. The caller syncs the folder to make that durable.
+pub(super) fn replace_file(fs: &dyn FileSystem, path: &Path, content: &[u8]) -> io::Result<()> {
+    write_and_rename(fs, path, |file| file.write_bytes_at(0, content))
+}
+
+/// Lets `write` fill a temporary file, syncs that file, and renames it to `path`.
+fn write_and_rename(
+    fs: &dyn FileSystem,
+    path: &Path,
+    write: impl FnOnce(&dyn DataFile) -> io::Result<()>,
+) -> io::Result<()> {
     let temporary_path = path.with_added_extension("tmp");
     let file = fs.create(&temporary_path)?;
-    file.write_at(0, parts)?;
+    write(&*file)?;
     file.sync_data()?;
     fs.rename(&temporary_path, path)
 }
 
 /// Replaces a file like [`replace_file`], and adds a checksum for [`read_checksummed`].
 pub(super) fn write_checksummed(fs: &dyn FileSystem, path: &Path, body: &[u8]) -> io::Result<()> {
-    replace_file(fs, path, [&head_of(body), body])
+    let head = head_of(body);
+    write_and_rename(fs, path, |file| file.write_at(0, [&head, body]))
 }
 
 /// Overwrites a file with a body of the same length, which needs no free space. Atomic only within one sector.

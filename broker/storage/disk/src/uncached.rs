@@ -3,6 +3,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-use super::fs::ReadFile;
+use super::fs::{ReadFile, ReadMode};
 
 /// Alignment of direct reads, in the file and in memory (bytes). At least the block size of common disks.
 const BLOCK_BYTES: usize = 4096;
@@ -55,43 +56,51 @@ impl UncachedFile {
         Ok(())
     }
 
-    /// Reads the blocks that contain the requested range.
+    /// Reads the whole blocks around the requested range, copies that range to `buffer`, and returns its length.
     fn read_direct(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let offset_in_block = (position % BLOCK_BYTES as u64) as usize;
         let aligned_len = (offset_in_block + buffer.len()).next_multiple_of(BLOCK_BYTES);
 
-        // The buffer has one block to spare, so that an aligned part of it is large enough.
+        // `blocks` may start at any address. With one block to spare, it has `aligned_len` bytes from an aligned one
+        // on.
         let mut blocks = self.blocks.lock();
-        let len = blocks.len().max(aligned_len + BLOCK_BYTES);
-        blocks.resize(len, 0);
+        let needed_len = aligned_len + BLOCK_BYTES;
+        if blocks.len() < needed_len {
+            blocks.resize(needed_len, 0);
+        }
         let aligned_start = blocks.as_ptr().align_offset(BLOCK_BYTES);
-        let aligned = &mut blocks[aligned_start..aligned_start + aligned_len];
+        let aligned_blocks = &mut blocks[aligned_start..aligned_start + aligned_len];
 
-        let read_len = read_whole_blocks(&self.file, position - offset_in_block as u64, aligned)?;
+        let first_block_position = position - offset_in_block as u64;
+        let read_len = read_whole_blocks(&self.file, first_block_position, aligned_blocks)?;
+
+        // The file may end inside the requested range, or before it.
         let copied_len = read_len.saturating_sub(offset_in_block).min(buffer.len());
-        buffer[..copied_len].copy_from_slice(&aligned[offset_in_block..offset_in_block + copied_len]);
+        buffer[..copied_len].copy_from_slice(&aligned_blocks[offset_in_block..offset_in_block + copied_len]);
         Ok(copied_len)
     }
 
+    /// Reads once, and then drops the pages that this read has added to the page cache.
     fn read_through_cache(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         // Probe with one byte. Pages that were cached before may be in use by clients, and are not dropped.
         let was_cached = linux::read_cached(&self.file, &mut [0], position).is_ok();
-        let read = self.file.read_at(buffer, position)?;
-        if !was_cached && let Some(len) = std::num::NonZeroU64::new(read as u64) {
+        let read_len = self.file.read_at(buffer, position)?;
+        if !was_cached && let Some(len) = NonZeroU64::new(read_len as u64) {
             linux::drop_pages(&self.file, position, Some(len))?;
         }
-        Ok(read)
+        Ok(read_len)
     }
 }
 
-/// Fills `blocks`, and returns the number of bytes read. It stops early at the end of the file, which may be within a block.
+/// Fills `blocks`, and returns the number of bytes read. It stops early at the end of the file, which may be within a
+/// block.
 fn read_whole_blocks(file: &File, position: u64, blocks: &mut [u8]) -> io::Result<usize> {
-    let mut done = 0;
-    while done < blocks.len() {
-        match file.read_at(&mut blocks[done..], position + done as u64) {
-            Ok(read) => {
-                done += read;
-                let is_end_of_file = read == 0 || !read.is_multiple_of(BLOCK_BYTES);
+    let mut filled_len = 0;
+    while filled_len < blocks.len() {
+        match file.read_at(&mut blocks[filled_len..], position + filled_len as u64) {
+            Ok(read_len) => {
+                filled_len += read_len;
+                let is_end_of_file = read_len == 0 || !read_len.is_multiple_of(BLOCK_BYTES);
                 if is_end_of_file {
                     break;
                 }
@@ -100,7 +109,7 @@ fn read_whole_blocks(file: &File, position: u64, blocks: &mut [u8]) -> io::Resul
             Err(error) => return Err(error),
         }
     }
-    Ok(done)
+    Ok(filled_len)
 }
 
 impl ReadFile for UncachedFile {
@@ -108,23 +117,23 @@ impl ReadFile for UncachedFile {
         Ok(self.file.metadata()?.len())
     }
 
-    fn read_at(&self, position: u64, buffer: &mut [u8], _cached: bool) -> io::Result<usize> {
+    fn read_at(&self, position: u64, buffer: &mut [u8], _mode: ReadMode) -> io::Result<usize> {
         if self.direct.load(Ordering::Relaxed) {
             match self.read_direct(position, buffer) {
                 // The disk has larger blocks, or the file system opens files for direct reads without supporting them.
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => self.use_cache()?,
-                read => return read,
+                result => return result,
             }
         }
 
-        let mut done = 0;
-        while done < buffer.len() {
-            match self.read_through_cache(position + done as u64, &mut buffer[done..])? {
+        let mut filled_len = 0;
+        while filled_len < buffer.len() {
+            match self.read_through_cache(position + filled_len as u64, &mut buffer[filled_len..])? {
                 0 => break,
-                read => done += read,
+                read_len => filled_len += read_len,
             }
         }
-        Ok(done)
+        Ok(filled_len)
     }
 }
 
@@ -153,11 +162,11 @@ mod tests {
                 (3 * BLOCK_BYTES, 100),
             ] {
                 let mut buffer = vec![0; len];
-                let read = file.read_at(position as u64, &mut buffer, false).expect("read");
+                let read = file.read_at(position as u64, &mut buffer, ReadMode::Blocking).expect("read");
                 let there = &bytes[position..bytes.len().min(position + len)];
                 assert_eq!(&buffer[..read], there, "{len} bytes at {position}, direct: {direct}");
             }
-            assert_eq!(file.read_at(1 << 20, &mut [0], false).expect("read"), 0, "past the end");
+            assert_eq!(file.read_at(1 << 20, &mut [0], ReadMode::Blocking).expect("read"), 0, "past the end");
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Keeps the runtime responsive while async workers append and flush.
 //!
-//! These calls usually take less time than a hand-over to another thread, but any of them may stall for seconds. So:
+//! A *call* is such a piece of blocking work. It runs on the worker itself, because it usually takes less time than a
+//! hand-over to another thread. But any call may stall for seconds, so there are two safeguards:
 //!
 //! - The last free worker hands its other tasks to another thread before such a call.
-//! - A *watchdog* thread regularly wakes a free worker while calls are running. Only one of Tokio's workers waits for sockets and
-//!   timers. If that one stalls in a call, the others would sleep on, and not notice new requests.
+//! - A *watchdog* thread regularly wakes a free worker while calls are running. Only one of Tokio's workers waits for
+//!   sockets and timers. If that one stalls in a call, the others would sleep on, and not notice new requests.
 
 use std::time::Duration;
 
@@ -52,9 +53,10 @@ impl WorkerCalls {
 
     /// Counts a call as running and returns true, unless the call would leave no worker free.
     fn occupy_worker(&self, runtime: Handle) -> bool {
-        let workers = runtime.metrics().num_workers();
+        let worker_count = runtime.metrics().num_workers();
         let mut state = self.state.lock();
-        if state.running + 1 >= workers {
+        let is_last_free_worker = state.running + 1 >= worker_count;
+        if is_last_free_worker {
             return false;
         }
 
@@ -83,7 +85,8 @@ impl WorkerCalls {
             if state.running > 0
                 && let Some(runtime) = &state.runtime
             {
-                // The empty task wakes a free worker, which then takes over the queued tasks, the sockets and the timers.
+                // The empty task wakes a free worker, which then takes over the queued tasks, the sockets and the
+                // timers.
                 runtime.spawn(async {});
             }
         }

@@ -1,4 +1,5 @@
-//! Entries of the write-ahead log: what one round of flushes made durable, in blocks that can be written without the page cache.
+//! The format of the write-ahead log's entries. An *entry* has the appends of one group commit. It is padded to whole
+//! blocks, so that it can be written without the page cache.
 //!
 //! An entry has one *extent* for each of its partitions: the newly appended bytes, and their place in a segment file.
 //!
@@ -6,13 +7,14 @@
 //! | --- | --- |
 //! | 4 | `LGW1` |
 //! | 4 | CRC-32C of everything after it, without the padding |
-//! | 8 | the log's id: random at each start, so that neither old entries nor the records of a client look like a new entry |
+//! | 8 | the log's id |
 //! | 8 | sequence number |
 //! | 4 | length of the extents |
-//! | | extents: topic id (16), partition (4), base offset of the segment (8), position in its file (8), length (4), bytes |
+//! | | extents: topic id (16), partition (4), segment's base offset (8), position in its file (8), length (4), bytes |
 //! | | zeros up to the next block |
 //!
-//! Numbers are big-endian.
+//! Numbers are big-endian. The log's id is chosen at random at each start, so that neither old entries nor the records
+//! of a client look like a new entry.
 
 use std::io;
 use std::ops::Range;
@@ -21,7 +23,8 @@ use bytes::Buf;
 use lockgate_log::store::{Offset, PartitionId};
 use uuid::Uuid;
 
-/// Positions, lengths and addresses of writes without the page cache are multiples of the disk's block size, which is at most this.
+/// Positions, lengths and addresses of writes without the page cache are multiples of the disk's block size, which is
+/// at most this.
 pub(super) const BLOCK: usize = 4096;
 const MAGIC: &[u8; 4] = b"LGW1";
 /// The length of an entry's fields before its extents.
@@ -71,7 +74,7 @@ impl EntryWriter {
         self.end = self.start + HEADER;
     }
 
-    /// Adds an extent, whose bytes `read` provides.
+    /// Adds an extent. `read` has to fill the given slice with the extent's bytes.
     pub(super) fn add(
         &mut self,
         place: &ExtentPlace,
@@ -96,7 +99,7 @@ impl EntryWriter {
     /// Fills in the header and the padding, and returns the complete entry.
     pub(super) fn finish(&mut self, log_id: u64, sequence: u64) -> &[u8] {
         let len = self.end - self.start;
-        let (entry, after) = self.buffer[self.start..].split_at_mut(len);
+        let (entry, rest_of_buffer) = self.buffer[self.start..].split_at_mut(len);
         entry[..MAGIC.len()].copy_from_slice(MAGIC);
         entry[LOG_ID].copy_from_slice(&log_id.to_be_bytes());
         entry[SEQUENCE].copy_from_slice(&sequence.to_be_bytes());
@@ -105,9 +108,9 @@ impl EntryWriter {
         let checksum = crc32c::crc32c(&entry[CHECKSUM.end..]);
         entry[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
 
-        let padded = len.next_multiple_of(BLOCK);
-        after[..padded - len].fill(0);
-        &self.buffer[self.start..][..padded]
+        let padded_len = len.next_multiple_of(BLOCK);
+        rest_of_buffer[..padded_len - len].fill(0);
+        &self.buffer[self.start..][..padded_len]
     }
 }
 
@@ -131,7 +134,8 @@ impl EntryHeader {
     }
 }
 
-/// The extents of an entry, whose length has to be that in its header. `None` if the entry is incomplete or damaged.
+/// Decodes an entry, without its padding, into the place and the bytes of each extent. Returns `None` if the entry is
+/// incomplete or damaged.
 pub(super) fn extents(entry: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
     let checksum = entry.get(CHECKSUM)?;
     if EntryHeader::parse(entry)?.len != entry.len() {

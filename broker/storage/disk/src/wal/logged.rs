@@ -1,5 +1,5 @@
-//! A partition's side of the write-ahead log. Bytes are *logged* while they are durable only in the write-ahead log, because the
-//! partition's own file is not synced yet.
+//! A partition's side of the write-ahead log. Bytes are *logged* while they are durable only in the write-ahead log,
+//! because the partition's own file is not synced yet.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use super::super::partition::{LocalPartition, LoggedFile};
 use super::super::state::LogPosition;
 
 impl LocalPartition {
-    /// Advances the durable end to `mark`, after the entry `sequence` of the write-ahead log has stored the new bytes of `file`.
+    /// Advances the durable end to `mark`, after the entry `sequence` of the write-ahead log has stored the new bytes
+    /// of `file`.
     pub(in super::super) fn finish_logged(&self, file: Arc<dyn DataFile>, mark: LogPosition, sequence: u64) {
         debug_assert!(mark.offset <= self.view.read().end, "the durable end is not above the log end");
         self.writer.lock().logged = Some(LoggedFile { file, sequence, mark });
@@ -21,7 +22,7 @@ impl LocalPartition {
         });
     }
 
-    /// Wakes those who wait for the durable end.
+    /// Wakes the requests that wait for the durable end, which [`Self::finish_logged`] has advanced silently.
     pub(in super::super) fn announce_durable_end(&self) {
         self.durable.send_modify(|_| {});
     }
@@ -29,11 +30,11 @@ impl LocalPartition {
     /// Flushes the file with bytes that only the write-ahead log has made durable.
     pub(in super::super) fn sync_logged(&self) {
         let _syncing = self.syncing.lock();
-        let Some(logged) = self.logged() else { return };
-        match logged.file.sync_data() {
+        let Some(logged_file) = self.logged() else { return };
+        match logged_file.file.sync_data() {
             Ok(()) => {
-                self.advance_synced(logged.mark);
-                self.release_logged(&logged);
+                self.advance_synced(logged_file.mark);
+                self.release_logged(&logged_file);
             }
             Err(error) => self.fail(&format!("flushing {} failed: {error}", self.folder().display())),
         }
@@ -49,18 +50,20 @@ impl LocalPartition {
         writer.logged.clone()
     }
 
-    /// Notes that the files now have the bytes of `logged`, so that the write-ahead log no longer has to keep them.
-    pub(in super::super) fn release_logged(&self, logged: &LoggedFile) {
+    /// Records that a file was synced, so that the write-ahead log no longer has to keep its bytes.
+    pub(in super::super) fn release_logged(&self, synced_file: &LoggedFile) {
         {
             let mut writer = self.writer.lock();
             if writer.failure.is_some() {
                 return;
             }
-            // If more bytes were logged during the sync, the file needs another one.
-            if writer.logged.as_ref().is_some_and(|newest| newest.sequence <= logged.sequence) {
+
+            // The file needs no further sync, unless more bytes were logged while this one was running.
+            let is_fully_synced = writer.logged.as_ref().is_some_and(|newest| newest.sequence <= synced_file.sequence);
+            if is_fully_synced {
                 writer.logged = None;
             }
         }
-        self.shared.wal.release(self.id, logged.sequence);
+        self.shared.wal.release(self.id, synced_file.sequence);
     }
 }

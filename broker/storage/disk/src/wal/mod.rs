@@ -1,15 +1,16 @@
 //! The write-ahead log: makes small appends to many partitions durable with one write.
 //!
-//! A flush of a partition's file makes the file system write its own journal, too. So a round of small appends goes to one
-//! preallocated file instead, without the page cache. The partitions' files have the same bytes in the page cache, where consumers
-//! read them, and are flushed in the background before their part of the log is used again. After a crash, [`replay()`] writes the
-//! log's bytes to them.
+//! A flush of a partition's file makes the file system write its own journal, too. So a round of small appends goes to
+//! one preallocated file instead, without the page cache. The partitions' files have the same bytes in the page cache,
+//! where consumers read them, and are flushed in the background before their part of the log is used again. After a
+//! crash, [`replay()`] writes the log's bytes to them.
 //!
-//! In this file, *the log* is the write-ahead log, and a *segment* is one of its own files. A *round* is one group commit of
-//! [`super::flush`]. An *entry* has the appends of one round, and a sequence number.
+//! In this file, *the log* is the write-ahead log, and a *segment* is one of its own files. A *round* is one group
+//! commit of [`super::flush`]. An *entry* has the appends of one round, and a sequence number.
 //!
-//! A round never waits for space in the log: if there is none, the round flushes the partitions' files instead. A background thread
-//! provides the space. It allocates segments, and flushes partitions so that their entries can be overwritten.
+//! A round never waits for space in the log: if there is none, the round flushes the partitions' files instead. A
+//! background thread provides the space. It allocates segments, and flushes partitions so that their entries can be
+//! overwritten.
 //!
 //! ```text
 //! <data>/wal/<log id>-<number>.log   a segment of the log
@@ -17,7 +18,7 @@
 //! ```
 //!
 //! Invariants:
-//! - A partition's bytes after its last flushed position are in the log without a gap, or not durable.
+//! - A partition's durable bytes after its last flushed position are all in the log, without a gap.
 //! - A segment is used again only when no partition needs its entries.
 //! - After a failed write, nothing more is logged until the next start.
 
@@ -40,7 +41,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 #[cfg(fuzzing)]
 pub(super) use self::entry::fuzz;
 use self::entry::{EntryWriter, ExtentPlace, entry_len};
-pub(super) use self::replay::replay;
+pub(super) use self::replay::{ReplayScope, replay};
 use lockgate_log::store::PartitionId;
 
 use super::StoreContext;
@@ -52,24 +53,26 @@ const WAL_FOLDER: &str = "wal";
 const SEGMENT_EXTENSION: &str = ".log";
 const FREE_EXTENSION: &str = ".free";
 
-/// Above this average, flushing the partitions' files costs less than writing their bytes twice (bytes per partition).
+/// A round uses the log only up to this average of new bytes per partition. With more, flushing the partitions' files
+/// costs less than writing the bytes twice.
 const MAX_BYTES_PER_PARTITION: usize = 256 << 10;
-/// Longest entry. Limits the memory of a round, and what a damaged length can make a replay read.
+/// Longest entry. Limits the memory of a round, and how much a replay reads because of a damaged length.
 const MAX_ENTRY_BYTES: usize = 4 << 20;
 /// While one segment is written and one is flushed, a third one is free.
 const MAX_SEGMENTS: usize = 3;
 /// A segment has the size of the volume divided by this, within the bounds of [`SEGMENT_BYTES`].
 const VOLUME_PART: u64 = 512;
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=16 << 20;
-/// Partitions are flushed in the background after this number of bytes. With more, writes to the log would wait behind them.
+/// Partitions are flushed in the background after this many logged bytes. Larger flushes would delay writes to the log.
 const FLUSH_BYTES: u64 = 4 << 20;
-/// Each partition needs a flush of its own. So with thousands of them, the flush waits until they have this many bytes on average.
+/// Raises [`FLUSH_BYTES`] if there are very many partitions, because each of them costs a flush of its own.
 const MIN_FLUSH_BYTES_PER_PARTITION: u64 = 8 << 10;
-/// Bytes per write while a segment is allocated, and the pause after each. Writes to the log would wait behind larger ones.
+/// Bytes per write while a segment is allocated, and the pause after each. Writes to the log would wait behind larger
+/// ones.
 const FILL_BYTES: usize = 512 << 10;
 const FILL_PAUSE: Duration = Duration::from_millis(10);
-/// Every this many bytes count as one more flush towards [`WalSettings::first_flush`], because a slow disk handles the same load
-/// with fewer and larger flushes.
+/// Every this many bytes count as one more flush towards [`WalSettings::first_flush`], because a slow disk handles the
+/// same load with fewer and larger flushes.
 const BYTES_PER_COUNTED_FLUSH: u64 = 8 << 10;
 /// The default of [`WalSettings::first_flush`].
 const FLUSHES_BEFORE_LOG: u64 = 200;
@@ -106,6 +109,34 @@ struct LoggedPartition {
     first: u64,
     last: u64,
     handle: Weak<LocalPartition>,
+}
+
+/// The flushes of one round, divided by how they become durable.
+struct RoundPlan {
+    /// These are copied to the log.
+    wal_flushes: Vec<PartitionFlush>,
+    /// These need a flush of the partition's own files.
+    file_flushes: Vec<PartitionFlush>,
+}
+
+impl RoundPlan {
+    fn new(flushes: Vec<PartitionFlush>) -> Self {
+        let (wal_flushes, file_flushes) = flushes.into_iter().partition(PartitionFlush::fits_into_entry);
+        Self { wal_flushes, file_flushes }
+    }
+
+    /// Keeps failed partitions out of the log. They may be reopened soon, and a replay of this round's entry would then
+    /// overwrite their new appends.
+    fn exclude_failed_partitions(&mut self) {
+        let failed_flushes = self.wal_flushes.extract_if(.., |flush| flush.partition.check_usable().is_err());
+        self.file_flushes.extend(failed_flushes);
+    }
+
+    /// Returns all flushes, for a round that does not use the log.
+    fn into_all_flushes(mut self) -> Vec<PartitionFlush> {
+        self.file_flushes.append(&mut self.wal_flushes);
+        self.file_flushes
+    }
 }
 
 struct WalSegment {
@@ -149,14 +180,26 @@ struct WalState {
 impl WalState {
     /// Whether a partition still needs an entry of this segment.
     fn needs(&self, segment: &WalSegment) -> bool {
-        let Some(Entries { first, last }) = segment.entries else { return false };
-        self.logged.values().any(|logged| logged.first <= last && logged.last >= first)
+        let Some(entries) = segment.entries else { return false };
+        self.logged.values().any(|partition| partition.first <= entries.last && partition.last >= entries.first)
     }
 
     /// Records that a partition needs the entry `sequence` until its own files are flushed.
     fn keep_entry_for(&mut self, partition: &Arc<LocalPartition>, sequence: u64) {
         let first = self.logged.get(&partition.id).map_or(sequence, |logged| logged.first);
         self.logged.insert(partition.id, LoggedPartition { first, last: sequence, handle: Arc::downgrade(partition) });
+    }
+
+    /// Gives the next `len` bytes of the active segment to the entry `sequence`.
+    fn claim_space(&mut self, len: u64, sequence: u64) -> Reservation {
+        let position = self.position;
+        self.position += len;
+        self.unflushed_bytes += len;
+
+        let segment = &mut self.segments[self.active];
+        let first = segment.entries.map_or(sequence, |entries| entries.first);
+        segment.entries = Some(Entries { first, last: sequence });
+        Reservation { file: segment.file.clone(), position, sequence }
     }
 }
 
@@ -192,7 +235,8 @@ fn log_id_of(name: &str) -> Option<u64> {
     u64::from_str_radix(id, 16).ok()
 }
 
-/// Renames the segments of the previous process to free files, which discards their entries. No partition may still need them.
+/// Renames the segments of the previous process to free files, which discards their entries. No partition may still
+/// need them.
 pub(super) fn release_segments(fs: &dyn FileSystem, data: &Path) -> io::Result<()> {
     let folder = data.join(WAL_FOLDER);
     let names = match fs.read_dir(&folder) {
@@ -239,27 +283,28 @@ impl WriteAheadLog {
 
     /// Makes small appends durable. Returns the partitions whose files have to be flushed instead.
     pub(super) fn write(&self, flushes: Vec<PartitionFlush>) -> Vec<PartitionFlush> {
-        let (mut wal_flushes, mut file_flushes): (Vec<_>, Vec<_>) =
-            flushes.into_iter().partition(|flush| flush.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES));
-        let bytes: usize = extent_lens(&wal_flushes).sum();
+        let mut plan = RoundPlan::new(flushes);
+        let new_bytes: usize = extent_lens(&plan.wal_flushes).sum();
 
-        let counted_flushes = 1 + bytes as u64 / BYTES_PER_COUNTED_FLUSH;
+        // The log is used only after the broker has flushed often enough to need it.
+        let counted_flushes = 1 + new_bytes as u64 / BYTES_PER_COUNTED_FLUSH;
         let earlier_flushes = self.flushes.fetch_add(counted_flushes, Ordering::Relaxed);
         let is_busy_enough = earlier_flushes >= self.settings.first_flush;
-        let is_worthwhile = is_busy_enough && bytes <= wal_flushes.len() * MAX_BYTES_PER_PARTITION;
+        let is_worthwhile = is_busy_enough && new_bytes <= plan.wal_flushes.len() * MAX_BYTES_PER_PARTITION;
 
         let mut writer = self.writer.lock();
-        let reservation = if is_worthwhile { self.reserve(&mut wal_flushes, &mut file_flushes) } else { None };
-        let Some(reservation) = reservation else {
-            file_flushes.append(&mut wal_flushes);
-            return file_flushes;
+        if !is_worthwhile {
+            return plan.into_all_flushes();
+        }
+        let Some(reservation) = self.reserve(&mut plan) else {
+            return plan.into_all_flushes();
         };
 
-        match self.write_entry(&mut writer, &reservation, &wal_flushes) {
-            Ok(()) => advance_durable_ends(&wal_flushes, reservation.sequence),
-            Err(error) => self.disable(&wal_flushes, &error),
+        match self.write_entry(&mut writer, &reservation, &plan.wal_flushes) {
+            Ok(()) => advance_durable_ends(&plan.wal_flushes, reservation.sequence),
+            Err(error) => self.disable(&plan.wal_flushes, &error),
         }
-        file_flushes
+        plan.file_flushes
     }
 
     /// Disables the log after a failed write, and fails the partitions whose appends were in that write.
@@ -273,20 +318,13 @@ impl WriteAheadLog {
         }
     }
 
-    /// Reserves space for an entry with the appends of `wal_flushes`. Returns `None` if the log cannot take them now.
-    ///
-    /// Failed partitions are first moved to `file_flushes`. They may be reopened soon, and a replay of this entry would then
-    /// overwrite their new appends.
-    fn reserve(
-        &self,
-        wal_flushes: &mut Vec<PartitionFlush>,
-        file_flushes: &mut Vec<PartitionFlush>,
-    ) -> Option<Reservation> {
+    /// Reserves space for the round's entry, without failed partitions. Returns `None` if the log cannot take it now.
+    fn reserve(&self, plan: &mut RoundPlan) -> Option<Reservation> {
         let mut state = self.state.lock();
-        file_flushes.extend(wal_flushes.extract_if(.., |flush| flush.partition.check_usable().is_err()));
+        plan.exclude_failed_partitions();
 
-        let len = entry_len(extent_lens(wal_flushes));
-        if wal_flushes.is_empty() || len > MAX_ENTRY_BYTES {
+        let len = entry_len(extent_lens(&plan.wal_flushes));
+        if plan.wal_flushes.is_empty() || len > MAX_ENTRY_BYTES {
             return None;
         }
         let has_space = self.find_space(&mut state, len as u64);
@@ -296,23 +334,14 @@ impl WriteAheadLog {
 
         let sequence = state.next_sequence;
         state.next_sequence += 1;
-        for flush in wal_flushes {
+        for flush in &plan.wal_flushes {
             state.keep_entry_for(&flush.partition, sequence);
         }
-
-        let active = state.active;
-        let position = state.position;
-        state.position += len as u64;
-        state.unflushed_bytes += len as u64;
-        let segment = &mut state.segments[active];
-        let first = segment.entries.map_or(sequence, |entries| entries.first);
-        segment.entries = Some(Entries { first, last: sequence });
-        let file = segment.file.clone();
-        Some(Reservation { file, position, sequence })
+        Some(state.claim_space(len as u64, sequence))
     }
 
-    /// Makes room for `len` bytes at the write position, if necessary by switching to another segment. Returns false if there is
-    /// no room now. It also requests background flushes and new segments when they are due.
+    /// Makes room for `len` bytes at the write position, if necessary by switching to another segment. Returns false if
+    /// there is no room now. It also requests background flushes and new segments when they are due.
     fn find_space(&self, state: &mut WalState, len: u64) -> bool {
         if state.disabled {
             return false;
@@ -341,8 +370,15 @@ impl WriteAheadLog {
             return true;
         }
 
-        // The active segment is full.
+        // The active segment is full. It can be used again once its partitions are flushed.
         self.request_flush(state);
+        let has_switched = self.switch_to_free_segment(state);
+        has_switched && len <= segment_bytes
+    }
+
+    /// Continues at the start of a segment whose entries no partition needs any more. If there is none, it requests a
+    /// new segment and returns false.
+    fn switch_to_free_segment(&self, state: &mut WalState) -> bool {
         let Some(free_index) = state.segments.iter().position(|segment| !state.needs(segment)) else {
             if state.segments.len() < MAX_SEGMENTS {
                 self.request_segment(state);
@@ -350,13 +386,13 @@ impl WriteAheadLog {
             return false;
         };
 
-        // Continue in the segment whose entries no partition needs any more.
         state.active = free_index;
         state.position = 0;
         state.segments[free_index].entries = None;
-        len <= segment_bytes
+        true
     }
 
+    /// Asks the background thread to allocate another segment.
     fn request_segment(&self, state: &mut WalState) {
         if !state.allocation_failed && !state.wants_segment {
             state.wants_segment = true;
@@ -376,7 +412,8 @@ impl WriteAheadLog {
         }
     }
 
-    /// Reads the new bytes back from the partitions' files, where they are in the page cache, and writes them as one durable entry.
+    /// Reads the new bytes back from the partitions' files, where they are in the page cache, and writes them as one
+    /// durable entry.
     fn write_entry(
         &self,
         writer: &mut EntryWriter,
@@ -391,18 +428,17 @@ impl WriteAheadLog {
         }
 
         let entry = writer.finish(self.id, reservation.sequence);
-        reservation.file.write_at(reservation.position, [entry, &[]])
+        reservation.file.write_bytes_at(reservation.position, entry)
     }
 
     /// Notes that the files of a partition have all entries up to `sequence`.
     pub(super) fn release(&self, id: PartitionId, sequence: u64) {
         let mut state = self.state.lock();
-        if let Some(logged) = state.logged.get_mut(&id) {
-            if logged.last <= sequence {
-                state.logged.remove(&id);
-            } else {
-                logged.first = logged.first.max(sequence + 1);
-            }
+        let Some(partition) = state.logged.get_mut(&id) else { return };
+        if partition.last <= sequence {
+            state.logged.remove(&id);
+        } else {
+            partition.first = partition.first.max(sequence + 1);
         }
     }
 
@@ -457,12 +493,12 @@ impl WriteAheadLog {
         }
     }
 
-    /// Prepares the segment `number`, from a free file if there is one. A new file is filled with zeros first, so that later writes
-    /// change no metadata of the file system.
+    /// Prepares the segment `number`, from a free file if there is one. A new file is filled with zeros first, so that
+    /// later writes change no metadata of the file system.
     fn allocate(&self, shared: &StoreContext, number: usize) -> io::Result<Arc<dyn DataFile>> {
         let fs = &*shared.fs;
         let bytes = self.settings.segment_bytes;
-        // As much space as the segment takes has to remain for records.
+        // Twice the segment's size has to be free, so that the log takes at most half of the space left for records.
         shared.reserve.check_free(&*shared.volume, bytes * 2)?;
 
         fs.create_dir(&self.folder)?;
@@ -478,8 +514,7 @@ impl WriteAheadLog {
 
         if number == 0 {
             // Before the first entry is written, the data folder has to show that it depends on the log.
-            let needs_wal = true;
-            shared.note_wal(needs_wal)?;
+            shared.mark_wal_needed()?;
         }
 
         let segment_path = self.folder.join(segment_name(self.id, number));
@@ -497,10 +532,11 @@ impl WriteAheadLog {
         let mut position = 0;
         while position < bytes {
             let part_len = (bytes - position).min(FILL_BYTES as u64);
-            file.write_at(position, [&zeros[..part_len as usize], &[]])?;
+            file.write_bytes_at(position, &zeros[..part_len as usize])?;
             position += part_len;
 
-            // A fast disk syncs each part. A slow one syncs less often, or producers would fill segments faster than they appear.
+            // A fast disk syncs each part. A slow one syncs less often, or producers would fill segments faster than
+            // they appear.
             let must_sync = position == bytes || position.is_multiple_of(FLUSH_BYTES);
             if must_sync || !shared.flusher.is_disk_slow() {
                 file.sync_data()?;
@@ -547,34 +583,51 @@ fn flush_partitions_up_to(shared: &StoreContext, state: &mut MutexGuard<'_, WalS
 /// Flushes the files of partitions. On a fast disk they take turns, because writes to the log would wait for all
 /// concurrent flushes together. On a slow disk they run concurrently, so that they share a commit of the file system.
 fn flush_partitions(partitions: &[Arc<LocalPartition>], is_disk_slow: bool) {
-    let next = AtomicUsize::new(0);
-    let flush_rest = || {
-        while let Some(partition) = partitions.get(next.fetch_add(1, Ordering::Relaxed)) {
-            partition.sync_logged();
-        }
-    };
+    let next_index = AtomicUsize::new(0);
 
     let helpers = if is_disk_slow { SLOW_DISK_HELPERS.min(partitions.len().saturating_sub(1)) } else { 0 };
     thread::scope(|scope| {
         for _ in 0..helpers {
             // If a thread cannot start, the others do its work.
-            _ = thread::Builder::new().spawn_scoped(scope, flush_rest);
+            _ = thread::Builder::new().spawn_scoped(scope, || flush_remaining(partitions, &next_index));
         }
-        flush_rest();
+        flush_remaining(partitions, &next_index);
     });
 }
 
+/// Flushes partitions until none is left. All threads share `next_index`, so each partition is flushed once.
+fn flush_remaining(partitions: &[Arc<LocalPartition>], next_index: &AtomicUsize) {
+    loop {
+        let index = next_index.fetch_add(1, Ordering::Relaxed);
+        let Some(partition) = partitions.get(index) else { return };
+        partition.sync_logged();
+    }
+}
+
 impl PartitionFlush {
-    /// Where the new bytes belong in the partition's active file. Returns `None` if there are none, or if the write-ahead log
-    /// cannot replace a flush of the partition's own files.
+    /// Where the new bytes belong in the partition's active file. Returns `None` if there are none, or if the
+    /// write-ahead log cannot replace a flush of the partition's own files.
     fn place(&self) -> Option<ExtentPlace> {
         let work = &self.work;
-        let needs_file_flush = work.folder || work.rolled || work.sync || work.from.base != work.mark.base;
-        let len = work.mark.position.checked_sub(work.from.position)? as usize;
-        if needs_file_flush || len == 0 {
+        let old_end = work.from;
+        let new_end = work.mark;
+
+        // The log can only stand in for bytes that were appended to one existing file.
+        let has_new_file = work.folder || work.rolled || old_end.base != new_end.base;
+        let is_file_flush_requested = work.sync;
+        if has_new_file || is_file_flush_requested {
             return None;
         }
-        Some(ExtentPlace { id: self.partition.id, base: work.mark.base, position: work.from.position, len })
+        if new_end.position <= old_end.position {
+            return None;
+        }
+
+        let len = (new_end.position - old_end.position) as usize;
+        Some(ExtentPlace { id: self.partition.id, base: new_end.base, position: old_end.position, len })
+    }
+
+    fn fits_into_entry(&self) -> bool {
+        self.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES)
     }
 
     fn finish_logged(&self, sequence: u64) {

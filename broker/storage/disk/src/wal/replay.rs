@@ -1,10 +1,10 @@
-//! Applies the write-ahead log to partition files: of all partitions after an unclean stop, or of one that is opened again after a
-//! failure.
+//! Applies the write-ahead log to partition files: of all partitions after an unclean stop, or of one that is opened
+//! again after a failure.
 //!
 //! An *entry* of the log has one *extent* for each of its partitions: bytes, and their place in a segment file.
 //!
-//! Applying an entry twice does no harm. A place in a segment gets different bytes only after the partition has failed and was
-//! reopened, and reopening applies all earlier entries first.
+//! Applying an entry twice does no harm. A place in a segment gets different bytes only after the partition has failed
+//! and was reopened, and reopening applies all earlier entries first.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,6 +20,22 @@ use super::super::state::LogPosition;
 use super::super::{PARTITIONS_FOLDER, folder_name, unknown};
 use super::entry::{BLOCK, EntryHeader, ExtentPlace, extents};
 use super::{MAX_ENTRY_BYTES, WAL_FOLDER, log_id_of};
+
+/// The partitions to which the log is applied.
+#[derive(Clone, Copy)]
+pub(in super::super) enum ReplayScope {
+    AllPartitions,
+    Partition(PartitionId),
+}
+
+impl ReplayScope {
+    fn includes(self, id: PartitionId) -> bool {
+        match self {
+            Self::AllPartitions => true,
+            Self::Partition(selected_id) => selected_id == id,
+        }
+    }
+}
 
 /// An entry on the disk.
 struct FoundEntry {
@@ -45,8 +61,8 @@ struct TargetSegment {
     file: Option<Arc<dyn DataFile>>,
 }
 
-/// Writes what the log has to the files of all partitions, or only to those of `only`. The caller syncs them.
-pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<PartitionId>) -> Result<(), StoreError> {
+/// Writes the log's extents to the files of the partitions in `scope`, oldest first. The caller syncs these files.
+pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, scope: ReplayScope) -> Result<(), StoreError> {
     let folder = data.join(WAL_FOLDER);
     let failed =
         |error: io::Error| unknown(format_args!("reading the write-ahead log in {}: {error}", folder.display()));
@@ -58,9 +74,11 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
     let mut files = Vec::new();
     let mut entries = Vec::new();
     for name in &names {
+        // Free files have no log id in their name, and no entries.
         let Some(log_id) = log_id_of(name) else { continue };
         let file = fs.open(&folder.join(name)).map_err(failed)?;
-        find_entries(&*file, log_id, files.len(), &mut entries).map_err(failed)?;
+        let file_index = files.len();
+        find_entries(&*file, log_id, file_index, &mut entries).map_err(failed)?;
         files.push(file);
     }
     entries.sort_unstable_by_key(|entry| entry.sequence);
@@ -73,7 +91,7 @@ pub(in super::super) fn replay(fs: &dyn FileSystem, data: &Path, only: Option<Pa
         buffer.resize(entry.len, 0);
         read_exact_at(&*files[entry.file], entry.position, &mut buffer).map_err(failed)?;
         for (place, extent) in extents(&buffer).unwrap_or_default() {
-            if only.is_some_and(|only| only != place.id) {
+            if !scope.includes(place.id) {
                 continue;
             }
             let target = targets.entry(place.id).or_insert_with(|| ReplayTarget::find(fs, data, place.id));
@@ -94,26 +112,38 @@ fn find_entries(file: &dyn DataFile, log_id: u64, file_index: usize, entries: &m
     let mut position = 0;
     let mut buffer = vec![0; BLOCK];
     while position + BLOCK as u64 <= size {
-        buffer.resize(BLOCK, 0);
-        read_exact_at(file, position, &mut buffer)?;
-        let header = EntryHeader::parse(&buffer).filter(|header| {
-            header.log_id == log_id && header.len <= MAX_ENTRY_BYTES && position + header.len as u64 <= size
-        });
-
-        // Entries start at block boundaries. Without a valid entry here, the search goes on at the next block.
-        let mut step_bytes = BLOCK;
-        if let Some(EntryHeader { sequence, len, .. }) = header {
-            buffer.resize(len, 0);
-            read_exact_at(file, position, &mut buffer)?;
-            let is_intact = extents(&buffer).is_some();
-            if is_intact {
+        match read_intact_entry(file, size, position, log_id, &mut buffer)? {
+            Some(EntryHeader { sequence, len, .. }) => {
                 entries.push(FoundEntry { sequence, file: file_index, position, len });
-                step_bytes = len.next_multiple_of(BLOCK);
+                position += len.next_multiple_of(BLOCK) as u64;
             }
+            // Entries start at block boundaries, so the search goes on at the next block.
+            None => position += BLOCK as u64,
         }
-        position += step_bytes as u64;
     }
     Ok(())
+}
+
+/// Reads the entry at `position` into `buffer`, and returns its header. Returns `None` if no intact entry of the log
+/// `log_id` starts there.
+fn read_intact_entry(
+    file: &dyn DataFile,
+    file_size: u64,
+    position: u64,
+    log_id: u64,
+    buffer: &mut Vec<u8>,
+) -> io::Result<Option<EntryHeader>> {
+    buffer.resize(BLOCK, 0);
+    read_exact_at(file, position, buffer)?;
+    let Some(header) = EntryHeader::parse(buffer) else { return Ok(None) };
+    if header.log_id != log_id || header.len > MAX_ENTRY_BYTES || position + header.len as u64 > file_size {
+        return Ok(None);
+    }
+
+    buffer.resize(header.len, 0);
+    read_exact_at(file, position, buffer)?;
+    let is_intact = extents(buffer).is_some();
+    Ok(is_intact.then_some(header))
 }
 
 impl ReplayTarget {
@@ -122,8 +152,8 @@ impl ReplayTarget {
         let folder = data.join(PARTITIONS_FOLDER).join(folder_name(id));
         let names = fs.read_dir(&folder).ok()?;
         let checkpoint = read_state(fs, &folder).map(|state| state.checkpoint).unwrap_or_else(|_| {
-            // Without a readable `state` file, only the last segment is replayed. Compaction may have rewritten earlier ones, so
-            // that the positions of their extents no longer apply.
+            // Without a readable `state` file, only the last segment is replayed. Compaction may have rewritten earlier
+            // ones, so that the positions of their extents no longer apply.
             let base = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).max().unwrap_or(0);
             LogPosition { offset: base, base, position: 0 }
         });
@@ -149,22 +179,29 @@ impl ReplayTarget {
             return Ok(0);
         }
 
-        if self.open.as_ref().is_none_or(|segment| segment.base != place.base) {
-            // The name of a segment is durable before the log has its bytes. So a missing one was deleted.
-            let file = match fs.open(&file_path(&self.folder, place.base, LOG_EXTENSION)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-                file => Some(file?),
-            };
-            self.open = Some(TargetSegment { base: place.base, file });
-        }
-
-        let Some(TargetSegment { file: Some(file), .. }) = &self.open else { return Ok(0) };
-        // A file that ends before the extent's position was restored from an older backup. Writing would leave a hole in it.
+        let Some(file) = self.open_segment(fs, place.base)? else { return Ok(0) };
+        // A file that ends before the extent's position was restored from an older backup. Writing would leave a hole
+        // in it.
         if file.size()? < place.position {
             return Ok(0);
         }
-        file.write_at(place.position, [bytes, &[]])?;
+        file.write_bytes_at(place.position, bytes)?;
         Ok(bytes.len())
+    }
+
+    /// Returns the file of the segment at `base`, and keeps it open. Returns `None` if the segment was deleted.
+    fn open_segment(&mut self, fs: &dyn FileSystem, base: Offset) -> io::Result<Option<&dyn DataFile>> {
+        let is_open = self.open.as_ref().is_some_and(|segment| segment.base == base);
+        if !is_open {
+            let file = match fs.open(&file_path(&self.folder, base, LOG_EXTENSION)) {
+                Ok(file) => Some(file),
+                // A crash cannot have lost the file, because its name is durable before the log gets its bytes.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                Err(error) => return Err(error),
+            };
+            self.open = Some(TargetSegment { base, file });
+        }
+        Ok(self.open.as_ref().and_then(|segment| segment.file.as_deref()))
     }
 }
 
