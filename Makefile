@@ -286,10 +286,16 @@ TUNED = GLIBC_TUNABLES=$$(sed -n 's/^Environment=GLIBC_TUNABLES=//p' packaging/l
 
 ROW_OPTIONS = $(if $(ROWS),--rows "$(ROWS)") $(if $(MIB),--mib $(MIB)) $(if $(MINUTES),--minutes $(MINUTES))
 
+BENCH_PART = $(or $(PART),cluster)
+BENCH_NEEDS_cluster = kafka-deps $(RDKAFKA_PERFORMANCE) $(TEST_CACHE)/franz_go_small
+BENCH_NEEDS_failover = failover-deps
+BENCH_NEEDS_ordinary = kafka-deps streams-deps requirements-traffic
+BENCH_NEEDS_zones = java-deps
+
 .PHONY: bench
-bench: $(TEST_CACHE)/venv.done $(if $(filter zones,$(or $(PART),zones)),java-deps) $(if $(filter cluster,$(PART)),kafka-deps $(RDKAFKA_PERFORMANCE)) $(if $(filter sustained,$(PART)),kafka-deps tools-deps) $(if $(filter scaling,$(PART)),kafka-deps) $(if $(filter ordinary,$(PART)),kafka-deps streams-deps requirements-traffic) $(if $(filter failover,$(or $(PART),failover)),failover-deps) ## Measure the broker and a minimal program; MIB=256 for a short run, PART=groups (or throughput, latency, transactions, partitions, bucket, failover, zones) for one part, PART=cluster for three brokers beside Apache Kafka, PART=sustained or catch-up (with ROWS, MIB, MINUTES) for a cluster under long loads, PART=scaling for one that grows and shrinks, PART=ordinary for a company's bill and an aged cluster
+bench: $(TEST_CACHE)/venv.done $(BENCH_NEEDS_$(firstword $(BENCH_PART))) ## Measure three brokers beside Apache Kafka, or PART=sustained, catch-up, scaling or ordinary, all with ROWS, MIB, MINUTES; or PART=partitions, bucket, failover or zones
 	$(BUILD_RELEASE) --bin lockgate --bin bench
-	$(TUNED) target/release/bench $(PART) $(if $(filter sustained ordinary catch-up scaling,$(PART)),$(ROW_OPTIONS),$(MIB))
+	$(TUNED) target/release/bench $(BENCH_PART) $(if $(filter partitions bucket,$(PART)),$(MIB),$(ROW_OPTIONS))
 
 EVERYDAY_TARGETS := up down build lint-fast check unit e2e test test-all test-release repeat docs interfaces help-all
 

@@ -684,7 +684,7 @@ $(KERBEROS)/sarama: $(wildcard $(CLIENTS)/go/sarama_kerberos/*) | requirements-g
 	cd $(CLIENTS)/go/sarama_kerberos && go build -o $(CURDIR)/$@ .
 
 .PHONY: bench-mirror
-bench-mirror: kafka-deps mirror-deps ## Measure a mirror beside MirrorMaker 2, and 10,000 idle mirrored partitions; with ROWS, MIB, MINUTES
+bench-mirror: kafka-deps mirror-deps ## Measure a mirror beside MirrorMaker 2; with MIB
 	$(BUILD_RELEASE) --bin lockgate --bin bench
 	$(TUNED) target/release/bench mirror $(ROW_OPTIONS)
 
@@ -701,7 +701,7 @@ bench-slow-disk: requirements-fuse requirements-volumes tools-deps $(TEST_CACHE)
 	done
 
 .PHONY: bench-share-groups
-bench-share-groups: kafka-deps java-deps ## Measure 16 Java workers beside Apache Kafka, and 1,000 idle share groups; with ROWS, MIB, MINUTES
+bench-share-groups: kafka-deps java-deps ## Measure 16 Java workers beside Apache Kafka; with MIB
 	$(BUILD_RELEASE) --bin lockgate --bin bench
 	$(TUNED) target/release/bench share-groups $(ROW_OPTIONS)
 
@@ -746,14 +746,14 @@ $(RDKAFKA_PERFORMANCE): $(LIBRDKAFKA)
 	$(MAKE) -C $(@D) $(@F) >/dev/null
 
 .PHONY: bench-kafka
-bench-kafka: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Measure Apache Kafka and the broker; MIB=256 for a short run, and with it WORKLOADS="produce-tls java" for single workloads; BASELINE=path/to/lockgate measures that build instead of Kafka
+bench-kafka: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Measure a single broker beside Apache Kafka; with MIB and WORKLOADS="produce java"; BASELINE=path/to/lockgate measures that build instead of Kafka
 	$(BUILD_RELEASE) --bin lockgate --bin bench
-	$(TUNED) target/release/bench kafka $(if $(BASELINE),--baseline "$(BASELINE)") $(MIB) $(WORKLOADS)
+	LOCKGATE_BASELINE=$(abspath $(BASELINE)) $(TUNED) target/release/bench kafka $(MIB) $(WORKLOADS)
 
 .PHONY: bench-kafka-write
-bench-kafka-write: kafka-deps tools-deps $(RDKAFKA_PERFORMANCE) ## Run all workloads, and update docs/performance.md
-	$(BUILD_RELEASE) --bin lockgate --bin bench
-	$(TUNED) target/release/bench kafka --write $(MIB)
+bench-kafka-write: ## Run bench-kafka, and write its table
+	LOCKGATE_FIGURES=$(CURDIR)/docs/figures.tsv $(MAKE) bench-kafka
+	scripts/figures
 
 .PHONY: bench-write
 bench-write: ## Measure all figures of the README and the manual, and write their tables; takes two hours, needs root, and continues an interrupted run

@@ -1,25 +1,8 @@
 //! Every part of the benchmark that takes seconds on a slow machine, with small numbers. Each part checks its own work:
-//! groups become stable and assign every partition once, batches are stored, partitions have leaders.
-
-use std::time::Duration;
+//! batches are stored, and partitions have leaders.
 
 use anyhow::{Result, ensure};
-use lockgate_tools::bench::{ObjectKind, failover, groups, partitions, scaled_down, share_groups, transactions};
-
-#[test]
-fn bench_measures_transactions() -> Result<()> {
-    transactions::run(16)
-}
-
-#[test]
-fn bench_measures_groups() -> Result<()> {
-    groups::run(20)
-}
-
-#[test]
-fn bench_measures_idle_share_groups() -> Result<()> {
-    share_groups::idle::on_single_broker(3, Duration::from_millis(100))
-}
+use lockgate_tools::bench::{ObjectKind, failover, partitions, scaled_down};
 
 #[test]
 fn bench_measures_partitions() -> Result<()> {

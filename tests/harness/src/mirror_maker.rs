@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::broker::{Usage, usage_of};
 use crate::command::Process;
 use crate::kafka::JVM;
 use crate::program::{QUICK_JVM, installed, workspace};
@@ -56,8 +55,8 @@ impl MirrorMaker {
         Ok(Self { process: Process(child), folder })
     }
 
-    pub fn usage(&self) -> Result<Usage> {
-        usage_of(self.process.0.id())
+    pub fn process_id(&self) -> u32 {
+        self.process.0.id()
     }
 
     /// Stops the process like a service manager: it writes what it has read, and commits the offsets.

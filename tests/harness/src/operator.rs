@@ -68,6 +68,11 @@ impl Operator {
         Ok(Uuid::from_bytes(id.context("no topic id")?.0))
     }
 
+    pub fn delete_topic(&self, name: &str) -> Result<()> {
+        let mut results = self.wait(self.admin.delete_topics(&[name]))?;
+        Ok(results.remove(name).context("the response lacks the topic")??)
+    }
+
     /// Waits until all partitions of the topic have a leader, and then until a producer has added this many records.
     pub fn await_new_records(&self, topic: &str, count: i64) -> Result<()> {
         let mut first = None;

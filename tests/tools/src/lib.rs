@@ -2,7 +2,6 @@
 //! `bench` and `suite` run them in full; the end-to-end tests run a part of each.
 
 pub mod bench;
-pub mod bench_kafka;
 pub mod conformance;
 pub mod differential;
 pub mod faults;

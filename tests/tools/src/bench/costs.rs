@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::cluster::start_kafka;
 use super::load::{Produced, Steady, Topic, joined, with_tail_consumer};
 use super::machines::environment_of;
 use super::measure::{Latency, mib};
@@ -26,12 +25,8 @@ const LOW: Load = ("1 MiB/s", 1.0, 15);
 const HIGH: Load = ("50 MiB/s", 50.0, 256);
 
 /// The size of `lockgate init`, `acknowledge`, and the loads.
-const CLUSTERS: [(&str, &str, &[Load]); 4] = [
-    ("small", "journal", &[IDLE, LOW]),
-    ("small", "bucket", &[LOW]),
-    ("large", "journal", &[HIGH]),
-    ("large", "auto", &[HIGH]),
-];
+const CLUSTERS: [(&str, &str, &[Load]); 3] =
+    [("small", "journal", &[IDLE, LOW]), ("small", "bucket", &[LOW]), ("large", "auto", &[HIGH])];
 
 pub(super) fn lockgate(size: &Size) -> Result<()> {
     let duration = size.duration(DURATION);
@@ -61,19 +56,6 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
                 print("share in the journal", if acknowledge == "bucket" { 0.0 } else { 1.0 - in_bucket });
             }
         }
-    }
-    Ok(())
-}
-
-pub(super) fn kafka(size: &Size) -> Result<()> {
-    let duration = size.duration(DURATION);
-    let nodes = start_kafka(size.folder(), TOPIC, PARTITIONS as i32)?;
-    let topic = Topic::when_open(nodes[0].plaintext_address(), TOPIC, PARTITIONS)?;
-    let cpu = || nodes.iter().map(|node| Ok(node.usage()?.cpu_seconds)).sum();
-    // The highest load compiles the JVM's code soonest.
-    for load in [HIGH, LOW, IDLE] {
-        apply(&load, &topic, duration / 2)?;
-        measure(&load, &topic, duration, cpu, |figure, value| print_figure(&format!("{}: {figure}", load.0), value))?;
     }
     Ok(())
 }

@@ -12,11 +12,35 @@ use super::measure::Latency;
 /// More frequent writes would keep a slow disk busy by themselves.
 const INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_BYTES: usize = 16 << 10;
+/// The disk is at rest when no write has taken [`STALL_MS`] for this long.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+const STALL_MS: f64 = 50.0;
+const MAX_REST: Duration = Duration::from_secs(60);
 
 /// The result of a benchmark, and the p99 of the writes beside it.
 pub(crate) struct Probed<T> {
     pub(crate) result: T,
     pub(crate) disk_p99_ms: f64,
+}
+
+/// Writes out what earlier loads have left in the page cache, and waits until the disk has stopped stalling.
+/// A virtual disk can stay busy with those pages after the kernel has finished.
+pub(super) fn let_disk_rest() -> Result<()> {
+    rustix::fs::sync();
+
+    let began = Instant::now();
+    while began.elapsed() < MAX_REST {
+        let probed = probe_disk(|| {
+            thread::sleep(QUIET_TIME);
+            Ok(())
+        })?;
+        if probed.disk_p99_ms < STALL_MS {
+            return Ok(());
+        }
+    }
+
+    println!("    The disk still stalls after {} s without a load.", MAX_REST.as_secs());
+    Ok(())
 }
 
 /// Runs `work`, and meanwhile appends to a temporary file.

@@ -9,18 +9,26 @@ use anyhow::{Context, Result, bail};
 use lockgate_harness::broker::binary;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::kafka::{Kafka, KafkaOptions};
+use lockgate_harness::operator::Operator;
 use lockgate_harness::program::workspace;
 use lockgate_harness::until;
 
-use super::cluster::{KafkaNodes, create_kafka_topic};
+use super::disk_probe::let_disk_rest;
+use super::kafka::{KafkaNodes, create_kafka_topic};
 use super::load::{Flood, Produced, Topic, Until, consume, in_parallel};
 use super::measure::mib;
 use super::metered::{JOURNAL, MeteredCluster, Setup};
+use super::processes::Processes;
 use super::rows::{Size, print_figure};
+use super::warm_up::warm_up;
 
 const TOPIC: &str = "bench-machines";
 const PARTITIONS: usize = 100;
-const MIB: u64 = 4_096;
+/// Its records are not read again, so that both sides catch up on the same amount.
+const WARM_UP_TOPIC: &str = "bench-warm-up";
+const WARM_UP_ROUND_BYTES: u64 = 128 << 20;
+const BATCH_RECORDS: usize = 16;
+const MIB: u64 = 1_024;
 const WRAPPER: &str = "tests/tools/small-machine";
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// GiB, percent of a core, and Kafka's heap: t4g.micro, t4g.small and t4g.medium.
@@ -53,6 +61,8 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
     let settings = &[JOURNAL, "balance = false"];
     let setup = Setup { brokers: 3, settings, program, environment: &environment, ..Setup::default() };
     let mut cluster = MeteredCluster::start(setup)?;
+    warm(&cluster.create_topic(WARM_UP_TOPIC, PARTITIONS)?, &Processes::of_brokers(&cluster.brokers)?)?;
+
     let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
     let (produced, _) = cluster.count(|| flood(size, &topic))?;
     print_figure("peak resident MiB", mib(cluster.peak_bytes()?));
@@ -85,8 +95,12 @@ fn kafka_with(size: &Size, options: KafkaOptions) -> Result<()> {
     let settings = KafkaNodes::new(size.folder())?;
     let mut nodes = vec![settings.start_with(1, options.clone())?];
     nodes.extend(in_parallel(2..=3, |id| settings.start_with(id, options.clone()))?);
-    create_kafka_topic(&nodes[0], TOPIC, PARTITIONS as i32)?;
     let seed = nodes[0].plaintext_address();
+
+    create_kafka_topic(&nodes[0], WARM_UP_TOPIC, PARTITIONS as i32)?;
+    warm(&Topic::when_open(seed, WARM_UP_TOPIC, PARTITIONS)?, &Processes::of_kafka(&nodes)?)?;
+
+    create_kafka_topic(&nodes[0], TOPIC, PARTITIONS as i32)?;
     let topic = Topic::when_open(seed, TOPIC, PARTITIONS)?;
     let produced = flood(size, &topic)?;
     // The first node is the only controller, which the others need for their start.
@@ -98,8 +112,18 @@ fn kafka_with(size: &Size, options: KafkaOptions) -> Result<()> {
     Ok(())
 }
 
+/// Warms the brokers with records for [`WARM_UP_TOPIC`], and deletes that topic.
+fn warm(topic: &Topic, brokers: &Processes) -> Result<()> {
+    let round = Flood { bytes: WARM_UP_ROUND_BYTES, batch_records: BATCH_RECORDS };
+    warm_up("full speed", || brokers.measure(|| round.run(topic)))?;
+
+    let broker = topic.leaders.keys().next().context("the topic has no leader")?;
+    Operator::plain(*broker)?.delete_topic(WARM_UP_TOPIC)?;
+    let_disk_rest()
+}
+
 fn flood(size: &Size, topic: &Topic) -> Result<Produced> {
-    let produced = Flood { bytes: size.bytes(MIB), batch_records: 16 }.run(topic)?;
+    let produced = Flood { bytes: size.bytes(MIB), batch_records: BATCH_RECORDS }.run(topic)?;
     print_figure("MiB of batches", mib(produced.bytes));
     print_figure("MiB/s of a producer at full speed", mib(produced.bytes) / produced.elapsed.as_secs_f64());
     Ok(produced)

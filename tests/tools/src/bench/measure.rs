@@ -1,7 +1,7 @@
 //! Measurements that all benchmarks share.
 
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -77,15 +77,6 @@ pub(super) fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
     let started = Instant::now();
     let done = work()?;
     Ok((done, started.elapsed().as_secs_f64() * 1e3))
-}
-
-/// The shortest time of a durable append: a record of 1 KiB written to the end of a file, and fdatasync.
-pub(super) fn durable_append(folder: &Path, times: usize) -> Result<Latency> {
-    let mut file = File::create(folder.join("bare"))?;
-    Latency::measure(times, || {
-        file.write_all(&[7; 1100])?;
-        Ok(file.sync_data()?)
-    })
 }
 
 /// The median by `key`.

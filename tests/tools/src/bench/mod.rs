@@ -1,17 +1,15 @@
-//! The tables of `make bench`: the broker and a minimal program in the same run, so that a figure is a ratio to what
-//! the machine allows. One module for each subject.
+//! The benchmarks, with one module for each subject. Most measure the broker beside Apache Kafka or beside a minimal
+//! program, because only a ratio carries over to other machines.
 
 pub mod bucket;
 mod catch_up;
-pub mod cluster;
+mod clients;
+mod cluster;
 mod costs;
-pub(crate) mod disk_probe;
+mod disk_probe;
 pub mod failover;
 mod figures;
-mod floor;
-pub mod groups;
-mod java_producer;
-mod latency;
+mod kafka;
 mod load;
 mod machines;
 mod measure;
@@ -20,31 +18,28 @@ mod mirror;
 pub mod ordinary;
 pub mod partitions;
 mod peer_traffic;
+mod processes;
 mod rows;
 pub mod scaled_down;
 mod scaling;
-pub mod share_groups;
+mod share_groups;
+mod single;
 mod small;
 pub mod store;
 mod sustained;
-mod throughput;
-pub mod transactions;
 mod upload_floor;
+mod warm_up;
 pub mod zones;
 
 use anyhow::{Context, Result, bail};
-pub(crate) use measure::{decimal, fill_page_cache, mib};
+pub(crate) use measure::mib;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub use store::{Counts, DataObjects, Delays, MeteredStore, ObjectKind, Traffic};
 
-/// MiB of records per workload of the first table.
-const MIB: usize = 1024;
-/// Members of one group. Few groups have more.
-const MEMBERS: usize = 1_000;
 /// Partitions of one broker: two and a half times what Kafka recommends at most.
 const PARTITIONS: usize = 10_000;
 
-/// Prints one table or all. `args`: see the usage; `floor …` and `upload-floor URL` serve as the minimal programs.
+/// Runs the part that the first argument names. `upload-floor URL` is the minimal program that `sustained` starts.
 pub fn run(args: &[String]) -> Result<()> {
     raise_open_files()?;
     let number = |default: usize, rest: &[String]| match rest {
@@ -53,7 +48,6 @@ pub fn run(args: &[String]) -> Result<()> {
         _ => bail!(USAGE),
     };
     match args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        Some(("floor", rest)) => floor::serve(rest),
         Some(("upload-floor", [url])) => upload_floor::serve(url),
         Some(("sustained", rest)) => sustained::run(rest),
         Some(("ordinary", rest)) => ordinary::run(rest),
@@ -62,39 +56,25 @@ pub fn run(args: &[String]) -> Result<()> {
         Some(("scaling", rest)) => scaling::run(rest),
         Some(("mirror", rest)) => mirror::run(rest),
         Some(("share-groups", rest)) => share_groups::run(rest),
-        Some(("throughput", rest)) => throughput::run(number(MIB, rest)?),
-        Some(("latency" | "lone", [])) => latency::run(),
-        Some(("transactions", rest)) => in_filled_memory(|| transactions::run(number(transactions::COUNT, rest)?)),
         Some(("bucket", rest)) => bucket::run(number(bucket::MIB, rest)?),
-        Some(("groups", rest)) => groups::run(number(MEMBERS, rest)?),
         Some(("partitions", rest)) => partitions::run(number(PARTITIONS, rest)?),
         Some(("failover", rest)) => failover::run(rest),
         Some(("zones", [])) => zones::run(),
-        Some(("cluster", rest)) => cluster::run(number(cluster::MIB, rest)?),
-        Some((first, _)) if first.parse::<usize>().is_err() => bail!(USAGE),
-        _ => {
-            throughput::run(number(MIB, args)?)?;
-            latency::run()?;
-            in_filled_memory(|| transactions::run(transactions::COUNT))?;
-            groups::run(MEMBERS)?;
-            partitions::run(PARTITIONS)?;
-            bucket::run(bucket::MIB)?;
-            zones::run()?;
-            failover::run(&[])
-        }
+        Some(("cluster", rest)) => cluster::run(rest),
+        Some(("kafka", rest)) => single::run(rest),
+        _ => bail!(USAGE),
     }
 }
 
-fn in_filled_memory(part: impl FnOnce() -> Result<()>) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    measure::fill_page_cache(folder.path())?;
-    part()
-}
+const USAGE: &str = "usage: bench kafka [MIB] [WORKLOAD ...] | partitions [PARTITIONS] | bucket [MIB] | \
+                     failover [TABLE ...] | zones | \
+                     (cluster | sustained | ordinary | small | catch-up | scaling | mirror | share-groups) \
+                     [--rows NAME,...] [--mib MIB] [--minutes MINUTES]";
 
-const USAGE: &str = "usage: bench [MIB] | throughput [MIB] | latency | transactions [TRANSACTIONS] | groups [MEMBERS] | \
-                     partitions [PARTITIONS] | bucket [MIB] | failover [TABLE ...] | zones | cluster [MIB] | \
-                     (sustained | ordinary | small | catch-up | scaling | mirror | share-groups) [--rows NAME,...] \
-                     [--mib MIB] [--minutes MINUTES]";
+/// The path of another build of the broker to compare this one with.
+fn baseline() -> Option<String> {
+    std::env::var("LOCKGATE_BASELINE").ok().filter(|path| !path.is_empty())
+}
 
 /// A thousand connections and more are open at the same time, on either side.
 fn raise_open_files() -> Result<()> {

@@ -1,12 +1,13 @@
-//! The rows of `sustained`, `catch-up` and `scaling`: their selection, and their figures beside the goals.
+//! The rows of a benchmark: their selection, and their figures beside the goals.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::disk_probe::let_disk_rest;
 use super::figures;
-use super::measure::{decimal, fill_page_cache};
+use super::measure::{decimal, fill_page_cache, median};
 use super::store::{BANDWIDTH, Delays};
 
 /// Smaller runs only show that a row works, and filling the page cache would take longer than they do.
@@ -60,6 +61,8 @@ pub(super) fn run(part: &str, rows: &[Row], args: &[String]) -> Result<()> {
     for row in selected {
         println!("\n{}: {}", row.name, row.title);
         figures::begin(part, row.name);
+        let_disk_rest()?;
+
         let began = Instant::now();
         match (row.run)(&size) {
             Ok(()) => println!("  took {} s", began.elapsed().as_secs()),
@@ -119,6 +122,14 @@ impl Goal {
 pub(super) fn print_figure(name: &str, value: f64) {
     figures::record(name, value);
     println!("  {name:<52} {:>10}", decimal(value));
+}
+
+/// Prints the median of one figure of several rounds, and its values in all of them.
+pub(super) fn print_median<T>(name: &str, rounds: &[T], figure: impl Fn(&T) -> f64) {
+    let values: Vec<f64> = rounds.iter().map(figure).collect();
+    let middle = median(values.clone(), |value| *value);
+    figures::record(name, middle);
+    println!("  {name:<52} {:>10}   of {values:.2?}", decimal(middle));
 }
 
 pub(super) fn print_goal(name: &str, value: f64, goal: Goal) {

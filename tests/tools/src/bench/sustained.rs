@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use super::costs;
 use super::load::{Flood, Produced, Steady, Topic};
 use super::measure::{Latency, mib};
 use super::metered::{JOURNAL, MeteredCluster, Setup};
@@ -13,7 +14,6 @@ use super::rows::Goal::{AtLeast, AtMost};
 use super::rows::{self, Row, Size, print_figure, print_goal};
 use super::store::{Counts, DataObjects, Delays, MeteredStore};
 use super::upload_floor::UploadFloor;
-use super::{costs, java_producer};
 
 const TOPIC: &str = "bench-sustained";
 const FEW_PARTITIONS: usize = 12;
@@ -47,12 +47,6 @@ const ROWS: &[Row] = &[
         run: |size| memory(size, 1, &[SMALL_CACHE, ONE_SHARD], MANY_PARTITIONS, 16),
     },
     Row {
-        name: "memory-shards",
-        title: "8 shards of one broker at full speed, 12 partitions each",
-        is_default: true,
-        run: |size| memory(size, 1, &[SMALL_CACHE, "shards = 8", FIXED_SHARDS], 8 * FEW_PARTITIONS, 256),
-    },
-    Row {
         name: "memory-both",
         title: "8 shards of one broker at full speed, 1,000 partitions, batches of 16 KiB",
         is_default: true,
@@ -62,25 +56,12 @@ const ROWS: &[Row] = &[
             Ok(())
         },
     },
-    Row {
-        name: "java",
-        title: "Kafka's Java producer with default settings, one partition, three brokers",
-        is_default: true,
-        run: java_producer::run,
-    },
     Row { name: "costs", title: "requests of three brokers, by load", is_default: true, run: costs::lockgate },
-    Row { name: "costs-kafka", title: "CPU of Apache Kafka at the same loads", is_default: true, run: costs::kafka },
-    Row {
-        name: "steady",
-        title: "1,000 partitions in one shard with 10 MiB/s, idempotent producers",
-        is_default: true,
-        run: |size| steady(size, false),
-    },
     Row {
         name: "steady-keys",
-        title: "the same with keys, so that most batches have one record",
-        is_default: false,
-        run: |size| steady(size, true),
+        title: "1,000 partitions in one shard with 10 MiB/s, most batches with one record",
+        is_default: true,
+        run: steady,
     },
 ];
 
@@ -122,8 +103,8 @@ fn peak_mib(size: &Size, brokers: usize, settings: &[&str], partitions: usize, b
     Ok(mib(figures.peak_bytes))
 }
 
-fn steady(size: &Size, has_keys: bool) -> Result<()> {
-    let load = Steady { has_keys, ..Steady::new(STEADY_MIB_PER_SECOND, size.duration(STEADY_DURATION)) };
+fn steady(size: &Size) -> Result<()> {
+    let load = Steady { has_keys: true, ..Steady::new(STEADY_MIB_PER_SECOND, size.duration(STEADY_DURATION)) };
     size.fill_page_cache(((STEADY_MIB_PER_SECOND * load.duration.as_secs_f64()) as u64) << 20)?;
     let setup = Setup { settings: &[ONE_SHARD], data_objects: DataObjects::Discard, ..Setup::default() };
     let figures = measure(setup, MANY_PARTITIONS, |topic| load.run(topic))?;

@@ -44,11 +44,10 @@ pub struct Figures {
 
 /// Prints the tables with these names, or all.
 pub fn run(tables: &[String]) -> Result<()> {
-    const TABLES: [(&str, Table); 5] = [
+    const TABLES: [(&str, Table); 4] = [
         ("pauses", print_pauses),
         ("takeover", takeover::print_takeovers),
         ("partitions", takeover::print_with_many_partitions),
-        ("kafka", takeover::print_kafka),
         ("clients", clients::print_delays),
     ];
     let names = TABLES.map(|(name, _)| name);

@@ -11,13 +11,11 @@ use lockgate_harness::availability::{AvailabilityProbe, leaders};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::kafka::Kafka;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::{PRODUCE, produce_request};
 use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
 
-use super::super::cluster::start_kafka;
 use super::super::figures;
 use super::super::metered::JOURNAL;
 use super::super::store::{DataObjects, Delays, MeteredStore};
@@ -88,23 +86,6 @@ pub(super) fn print_with_many_partitions() -> Result<()> {
         std::thread::sleep(Duration::from_secs(65));
         print_row(failure.name, &failure.apply(&mut cluster, &topics)?, Some(failure.goal_seconds + 2));
     }
-    println!();
-    Ok(())
-}
-
-pub(super) fn print_kafka() -> Result<()> {
-    print_header("Apache Kafka with three replicas, s");
-    let folder = tempfile::tempdir()?;
-    let mut nodes = start_kafka(folder.path(), TOPIC, PARTITIONS)?;
-    let mut brokers: Vec<_> = nodes.iter().map(Kafka::plaintext_address).collect();
-    produce_to_all(&brokers, &(TOPIC.to_owned(), (0..PARTITIONS).collect()), &mut 0)?;
-    // The first node is the controller.
-    let failed = brokers.remove(1);
-    let takeover = measure(failed, &brokers, &[TOPIC.to_owned()], || {
-        nodes.remove(1);
-        Ok(())
-    })?;
-    print_row(FAILURES[0].name, &takeover, None);
     println!();
     Ok(())
 }

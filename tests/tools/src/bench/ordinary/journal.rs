@@ -12,7 +12,7 @@ use lockgate_harness::wire::Connection;
 use rand::Rng;
 
 use super::TOPIC;
-use crate::bench::cluster::start_kafka;
+use crate::bench::kafka::start_kafka;
 use crate::bench::load::{Topic, in_parallel};
 use crate::bench::metered::{JOURNAL, MeteredCluster, Setup};
 use crate::bench::peer_traffic::PeerTraffic;

@@ -47,12 +47,7 @@ const ROWS: &[Row] = &[
     Row { name: "loss", title: "one of 12 brokers is killed", is_default: true, run: lose_broker },
     Row { name: "skew", title: "6 brokers, one of two topics has 80 % of the bytes", is_default: true, run: skew },
     Row { name: "move", title: "a large partition moves three times", is_default: true, run: move_partition },
-    Row {
-        name: "share",
-        title: "a fourth broker gets its share of 48 partitions, beside Apache Kafka",
-        is_default: true,
-        run: share::run,
-    },
+    Row { name: "share", title: "a fourth broker gets its share of 48 partitions", is_default: true, run: share::run },
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {

@@ -1,18 +1,16 @@
 //! The time from the start of a fourth broker until it leads its share of the partitions and can serve all their records.
-//! Apache Kafka needs a reassignment for that, which is not throttled here.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use lockgate_harness::moves::{ClusterMetadata, Partition, in_progress, reassign};
+use anyhow::Result;
+use lockgate_harness::moves::ClusterMetadata;
 use lockgate_harness::requests::fetch;
 use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
 
 use super::{FEW_BROKERS, MERGES_QUIET, REQUEST_INTERVAL, STORED_MIB, TOPIC, read_all};
-use crate::bench::cluster::{KafkaNodes, create_kafka_topic};
-use crate::bench::load::{Flood, Following, Produced, Topic};
+use crate::bench::load::{Flood, Following, Produced};
 use crate::bench::measure::mib;
 use crate::bench::metered::{MeteredCluster, Setup};
 use crate::bench::rows::{Size, print_figure};
@@ -27,12 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(10 * 60);
 pub(super) fn run(size: &Size) -> Result<()> {
     let flood = Flood { bytes: size.bytes(STORED_MIB), batch_records: 64 };
     size.fill_page_cache(flood.bytes)?;
-    lockgate(flood)?;
-    size.fill_page_cache(flood.bytes)?;
-    kafka(size, flood)
-}
 
-fn lockgate(flood: Flood) -> Result<()> {
     // With three zones, a fourth broker would get half of its zone's third.
     let setup = Setup { brokers: FEW_BROKERS, zones: 1, ..Setup::default() };
     let mut cluster = MeteredCluster::start(setup)?;
@@ -47,51 +40,9 @@ fn lockgate(flood: Flood) -> Result<()> {
         cluster.add_brokers(setup, 1)?;
         let started = began.elapsed();
         wait_for_share(cluster.brokers[FEW_BROKERS].plaintext_address())?;
-        print_times("Lockgate", began, started, load)
+        print_times(began, started, load)
     })?;
     read_all(&cluster, &topic, &produced.into_iter().fold(stored, Produced::merge)).map(drop)
-}
-
-fn kafka(size: &Size, flood: Flood) -> Result<()> {
-    let settings = KafkaNodes::new(size.folder())?;
-    let mut nodes = (1..=FEW_BROKERS).map(|id| settings.start(id)).collect::<Result<Vec<_>>>()?;
-    create_kafka_topic(&nodes[0], TOPIC, PARTITIONS as i32)?;
-    let seed = nodes[0].plaintext_address();
-    let topic = Topic::when_open(seed, TOPIC, PARTITIONS)?;
-    let stored = flood.run(&topic)?;
-    ensure!(stored.refused_batches == 0, "Kafka refused a batch: {}", stored.first_refusal.unwrap_or_default());
-    let measured = Following::run(seed, &[(&topic, MIB_PER_SECOND)], REQUEST_INTERVAL, |load| {
-        load.take_longest_wait()?;
-        let began = Instant::now();
-        nodes.push(settings.start(BROKERS)?);
-        let started = began.elapsed();
-        let mut connection = Connection::plain(seed)?;
-        let plan = reassignment(&ClusterMetadata::of(&mut connection)?)?;
-        until(TIMEOUT, "Kafka accepts the reassignment", || {
-            reassign(&mut connection, &plan).ok()?.is_empty().then_some(())
-        })?;
-        until(TIMEOUT, "the reassignment ends", || in_progress(&mut connection).ok()?.is_empty().then_some(()))?;
-        wait_for_share(nodes[FEW_BROKERS].plaintext_address())?;
-        print_times("Apache Kafka", began, started, load)
-    });
-    measured.map(drop)
-}
-
-/// The new broker gets a quarter of all replicas: it replaces the leader of every fourth partition, and a follower of two others.
-fn reassignment(metadata: &ClusterMetadata) -> Result<Vec<(Partition, Vec<i32>)>> {
-    let mut plan = Vec::new();
-    let new = BROKERS as i32;
-    for index in 0..PARTITIONS as i32 {
-        let partition = (TOPIC.to_owned(), index);
-        let leader = metadata.leaders.get(&partition).context("a partition has no leader")?.broker;
-        let follower = |distance: i32| (leader + distance - 1) % FEW_BROKERS as i32 + 1;
-        match index % new {
-            0 => plan.push((partition, vec![new, follower(1), follower(2)])),
-            distance @ (1 | 2) => plan.push((partition, vec![leader, follower(distance), new])),
-            _ => {}
-        }
-    }
-    Ok(plan)
 }
 
 /// Waits until the broker leads its share, and has served the first record of one of these partitions.
@@ -107,9 +58,9 @@ fn wait_for_share(broker: SocketAddr) -> Result<()> {
     })
 }
 
-fn print_times(side: &str, began: Instant, started: Duration, load: &Following) -> Result<()> {
-    print_figure(&format!("{side}: until it has its share, s"), began.elapsed().as_secs_f64());
-    print_figure(&format!("{side}: of that, the start of the process"), started.as_secs_f64());
-    print_figure(&format!("{side}: longest wait of a producer, s"), load.take_longest_wait()?.as_secs_f64());
+fn print_times(began: Instant, started: Duration, load: &Following) -> Result<()> {
+    print_figure("until it has its share, s", began.elapsed().as_secs_f64());
+    print_figure("of that, the start of the process", started.as_secs_f64());
+    print_figure("longest wait of a producer, s", load.take_longest_wait()?.as_secs_f64());
     Ok(())
 }

@@ -9,16 +9,14 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use lockgate_harness::program::installed;
-use lockgate_harness::wire::Login;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{RunningClient, TOPIC, franz_go, programs, single_broker};
+use crate::bench::clients::{Access, Pace, java_produces};
 use crate::bench::disk_probe::{Probed, probe_disk};
 use crate::bench::measure::{Cost, median, mib};
 use crate::bench::rows::Goal::AtMost;
 use crate::bench::rows::{Size, print_figure, print_goal};
-use crate::bench_kafka::clients::{Pace, java_produces};
-use crate::bench_kafka::fixture::Access;
 
 const PARTITIONS: usize = 6;
 const ROUNDS: usize = 3;
@@ -94,8 +92,7 @@ pub(super) fn latency(size: &Size) -> Result<()> {
             print_latency(&format!("franz-go, {partitions} partitions{build}"), &probe_disk(|| client.finish())?);
         }
         let broker = single_broker(program.as_deref(), PARTITIONS)?;
-        let login = Login { user: String::new(), password: String::new() };
-        let access = Access { bootstrap: broker.plaintext_address().to_string(), ca: None, login };
+        let access = Access::plain(broker.plaintext_address());
         let count = JAVA_RATE * duration.as_secs() as usize;
         let probed = probe_disk(|| {
             let run = java_produces(size.folder(), &access, TOPIC, 1024, count, Pace::Paced(JAVA_RATE))?;

@@ -12,23 +12,30 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options};
-use lockgate_harness::kafka::{Kafka, KafkaOptions};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{QUICK_JVM, installed, workspace};
 
-use super::cluster::start_kafka;
-use super::disk_probe::probe_disk;
-use super::machines;
+use super::disk_probe::{let_disk_rest, probe_disk};
+use super::kafka::{KAFKA, start_single_kafka};
+use super::load::Topic;
+use super::measure::fill_page_cache;
 use super::metered::{JOURNAL, MeteredCluster, Setup};
+use super::processes::Processes;
 use super::rows::Goal::AtMost;
 use super::rows::{self, Row, Size, print_figure, print_goal};
 use super::store::PREFIX;
+use super::warm_up::warm_up;
+use super::{baseline, machines};
 
-const TOPIC: &str = "bench-small";
+pub(super) const TOPIC: &str = "bench-small";
+/// The everyday load: 500 records a second in 300 partitions, and one group.
+pub(super) const EVERYDAY_PARTITIONS: usize = 300;
+const EVERYDAY_RATE: usize = 500;
+const WARM_UP_ROUND: Duration = Duration::from_secs(10);
 const DURATION: Duration = Duration::from_secs(60);
 /// Fields of a thread's status. It has a voluntary context switch whenever it sleeps.
 const WAKE_UPS: &[&str] = &["voluntary_ctxt_switches:"];
@@ -88,7 +95,7 @@ const ROWS: &[Row] = &[
         is_default: true,
         run: machines::kafka,
     },
-    Row { name: "kafka", title: "Apache Kafka, 300 partitions, 500 records a second", is_default: true, run: kafka },
+    Row { name: "kafka", title: "one broker beside Apache Kafka, 300 partitions", is_default: true, run: kafka },
 ];
 
 pub(super) fn run(args: &[String]) -> Result<()> {
@@ -97,8 +104,7 @@ pub(super) fn run(args: &[String]) -> Result<()> {
 
 /// This build, and the baseline if there is one.
 fn programs() -> Vec<(&'static str, Option<String>)> {
-    let baseline = std::env::var("LOCKGATE_BASELINE").ok().filter(|path| !path.is_empty());
-    [("", None)].into_iter().chain(baseline.map(|path| (", baseline", Some(path)))).collect()
+    [("", None)].into_iter().chain(baseline().map(|path| (", baseline", Some(path)))).collect()
 }
 
 fn with_brokers<T>(
@@ -169,26 +175,47 @@ impl Drop for RunningClient {
     }
 }
 
-/// Prints the brokers' cores and the p99 from producer to consumer, and returns the cores.
-fn measure(name: &str, size: &Size, client: Command, cpu: impl Fn() -> Result<f64>) -> Result<f64> {
+/// Prints the brokers' share of a core and the p99 from producer to consumer, and returns the former.
+fn measure(name: &str, size: &Size, client: Command, brokers: &Processes) -> Result<f64> {
+    let_disk_rest()?;
     let client = RunningClient::start(client, size.duration(DURATION))?;
-    let before = cpu()?;
-    let started = Instant::now();
-    let p99_ms = client.finish()?;
-    let cores = (cpu()? - before) / started.elapsed().as_secs_f64();
-    print_figure(&format!("{name}: % of a core"), cores * 100.0);
-    print_figure(&format!("{name}: p99 ms"), p99_ms);
-    Ok(cores)
+    let probed = probe_disk(|| brokers.measure(|| client.finish()))?;
+
+    let round = probed.result;
+    print_figure(&format!("{name}: % of a core"), round.percent_of_a_core());
+    print_figure(&format!("{name}: idle share"), round.idle_share);
+    print_figure(&format!("{name}: p99 ms"), round.valid_latency(round.result));
+    print_figure(&format!("{name}: p99 ms of the disk"), probed.disk_p99_ms);
+    Ok(round.percent_of_a_core())
+}
+
+/// Warms one side of a comparison with the everyday load, and measures it. The topic must exist.
+pub(super) fn measure_everyday_load(name: &str, size: &Size, address: SocketAddr, brokers: &Processes) -> Result<()> {
+    const UNTIL_DROPPED: Duration = Duration::from_secs(24 * 3600);
+    Topic::when_open(address, TOPIC, EVERYDAY_PARTITIONS)?;
+    fill_page_cache(size.folder())?;
+
+    let mut client = RunningClient::start(franz_go(address, EVERYDAY_PARTITIONS, EVERYDAY_RATE, 1)?, UNTIL_DROPPED)?;
+    warm_up(name, || {
+        brokers.measure(|| {
+            sleep(WARM_UP_ROUND);
+            ensure!(client.process.try_wait()?.is_none(), "the client failed");
+            Ok(())
+        })
+    })?;
+    drop(client);
+
+    measure(name, size, franz_go(address, EVERYDAY_PARTITIONS, EVERYDAY_RATE, 1)?, brokers)?;
+    print_figure(&format!("{name}: peak MiB"), brokers.peak_mib()?);
+    Ok(())
 }
 
 fn cluster(size: &Size) -> Result<()> {
-    for rate in [2_000, 500] {
-        for (build, program) in programs() {
-            with_brokers(3, program.as_deref(), 300, |brokers| {
-                let client = franz_go(brokers[0].plaintext_address(), 300, rate, 1)?;
-                measure(&format!("{rate} records a second{build}"), size, client, || cpu_seconds(brokers))
-            })?;
-        }
+    for (build, program) in programs() {
+        with_brokers(3, program.as_deref(), 300, |brokers| {
+            let client = franz_go(brokers[0].plaintext_address(), 300, 2_000, 1)?;
+            measure(&format!("2000 records a second{build}"), size, client, &Processes::of_brokers(brokers)?)
+        })?;
     }
     Ok(())
 }
@@ -198,14 +225,7 @@ fn partitions(size: &Size, brokers: usize, groups: usize) -> Result<()> {
         let [few, many] = [3, 3_000].map(|count| {
             with_brokers(brokers, program.as_deref(), count, |brokers| {
                 let client = franz_go(brokers[0].plaintext_address(), count, 500, groups)?;
-                let name = format!("{count} partitions{build}");
-                let run = || measure(&name, size, client, || cpu_seconds(brokers));
-                if brokers.len() > 1 {
-                    return run();
-                }
-                let probed = probe_disk(run)?;
-                print_figure(&format!("{name}: p99 ms of the disk"), probed.disk_p99_ms);
-                Ok(probed.result)
+                measure(&format!("{count} partitions{build}"), size, client, &Processes::of_brokers(brokers)?)
             })
         });
         print_goal(&format!("CPU, 3,000 relative to 3{build}"), many? / few?, AtMost(1.3));
@@ -239,7 +259,7 @@ fn java(size: &Size) -> Result<()> {
             .args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"])
             .arg(installed("java/4.4.0/lib")?.join("*"));
         client.arg(workspace().join("tests/clients/failover/Small.java")).arg(path).args([TOPIC, "2000"]);
-        measure(&format!("2000 records a second{build}"), size, client, || cluster.cpu_seconds())?;
+        measure(&format!("2000 records a second{build}"), size, client, &Processes::of_brokers(&cluster.brokers)?)?;
     }
     Ok(())
 }
@@ -285,18 +305,11 @@ fn thread_switches(thread: &Path, fields: &[&str]) -> Result<f64> {
 }
 
 fn kafka(size: &Size) -> Result<()> {
-    let run = |name: &str, nodes: &[Kafka]| {
-        let client = franz_go(nodes[0].plaintext_address(), 300, 500, 1)?;
-        measure(name, size, client, || nodes.iter().map(|node| Ok(node.usage()?.cpu_seconds)).sum()).map(drop)
-    };
-    with_brokers(1, None, 300, |brokers| {
-        let client = franz_go(brokers[0].plaintext_address(), 300, 500, 1)?;
-        let probed = probe_disk(|| measure("one broker of Lockgate", size, client, || cpu_seconds(brokers)))?;
-        print_figure("one broker of Lockgate: p99 ms of the disk", probed.disk_p99_ms);
-        Ok(())
+    with_brokers(1, None, EVERYDAY_PARTITIONS, |brokers| {
+        measure_everyday_load("Lockgate", size, brokers[0].plaintext_address(), &Processes::of_brokers(brokers)?)
     })?;
-    let single = Kafka::start(&KafkaOptions { heap: "1G", ..KafkaOptions::default() })?;
-    Operator::plain(single.plaintext_address())?.topic(TOPIC, 300, &[])?;
-    run("one node", &[single])?;
-    run("three replicas", &start_kafka(size.folder(), TOPIC, 300)?)
+
+    let kafka = start_single_kafka()?;
+    Operator::plain(kafka.plaintext_address())?.topic(TOPIC, EVERYDAY_PARTITIONS as i32, &[])?;
+    measure_everyday_load(KAFKA, size, kafka.plaintext_address(), &Processes(vec![kafka.process_id()?]))
 }
