@@ -1,4 +1,8 @@
 //! The checks of a client's first token (RFC 4120, section 3.2.3).
+//!
+//! The token has a *ticket*, which the KDC has encrypted with the broker's key, and an *authenticator*, which the
+//! client has encrypted with the session key in the ticket. Both are decrypted. Then the names and the times are
+//! checked, and last that the authenticator has not been used before.
 
 use crate::crypto::Usage;
 use crate::limits::{REPLAY_ENTRIES, REPLAY_ENTRIES_PER_CLIENT};
@@ -6,8 +10,9 @@ use crate::messages::{Authenticator, FLAG_INVALID, FLAG_TRANSITED_POLICY_CHECKED
 use crate::replay::ReplayCache;
 use crate::{Cause, Keytab, Malformed, Name, Refusal, SecurityContext};
 
-/// Checks tickets. A broker has only one, since it has the replay cache.
+/// Checks tickets. A broker has only one acceptor, so that all logins share its replay cache.
 pub struct Acceptor {
+    /// The largest allowed difference between the broker's clock and that of a client or the KDC.
     skew_ms: i64,
     replays: ReplayCache,
 }
@@ -20,7 +25,7 @@ pub struct Accepted {
     pub service_realm: String,
     /// Until when the ticket is accepted: its end plus the clock skew (ms since 1970).
     pub ends_ms: i64,
-    /// The token for a client that has asked for mutual authentication. Others do not expect one.
+    /// The token to send back. `None` unless the client has asked for mutual authentication.
     pub reply: Option<Vec<u8>>,
     pub context: SecurityContext,
 }
@@ -32,16 +37,15 @@ impl Acceptor {
     }
 
     pub fn accept(&mut self, keytab: &Keytab, token: &[u8], now_ms: i64) -> Result<Accepted, Refusal> {
-        // The client's name is unknown until the ticket is decrypted.
-        let unnamed = |cause: Cause| Refusal { client: None, cause: Box::new(cause) };
-        let request = Request::parse(token).map_err(|error| unnamed(error.into()))?;
-        let (plain, service) = keytab.decrypt(&request.service, &request.ticket).map_err(unnamed)?;
-        let ticket = Ticket::parse(&plain).map_err(|error| unnamed(error.into()))?;
+        let request = Request::parse(token).map_err(refusal_without_client)?;
+        let (plaintext, service) = keytab.decrypt(&request.service, &request.ticket).map_err(refusal_without_client)?;
+        let ticket = Ticket::parse(&plaintext).map_err(refusal_without_client)?;
 
         self.check(&request, &ticket, service, now_ms)
             .map_err(|cause| Refusal { client: Some(ticket.client.clone()), cause: Box::new(cause) })
     }
 
+    /// Checks the decrypted ticket and the request's authenticator, and adds the authenticator to the replay cache.
     fn check(
         &mut self,
         request: &Request<'_>,
@@ -50,9 +54,10 @@ impl Acceptor {
         now_ms: i64,
     ) -> Result<Accepted, Cause> {
         let session_key = ticket.session_key()?;
-        let plain = session_key.decrypt(Usage::Authenticator, request.authenticator.cipher);
-        let plain = plain.ok_or(Malformed("the authenticator is not encrypted with the ticket's session key"))?;
-        let authenticator = Authenticator::parse(&plain)?;
+        let plaintext = session_key
+            .decrypt(Usage::Authenticator, request.authenticator.cipher)
+            .ok_or(Malformed("the authenticator is not encrypted with the ticket's session key"))?;
+        let authenticator = Authenticator::parse(&plaintext)?;
 
         if authenticator.client != ticket.client {
             return Err(Cause::OtherClient);
@@ -66,24 +71,26 @@ impl Acceptor {
         let ends_ms = self.check_times(ticket, authenticator.time_us / 1000, now_ms)?;
         let key = authenticator.subkey()?.unwrap_or_else(|| session_key.clone());
 
-        let oldest_us = (now_ms - self.skew_ms) * 1000;
-        self.replays.insert(&ticket.client, authenticator.time_us, request.authenticator.cipher, oldest_us)?;
+        let oldest_valid_us = (now_ms - self.skew_ms) * 1000;
+        self.replays.insert(&ticket.client, authenticator.time_us, request.authenticator.cipher, oldest_valid_us)?;
 
         Ok(Accepted {
             client: ticket.client.clone(),
             service_realm: service.realm.clone(),
             ends_ms,
             reply: (request.wants_reply || authenticator.wants_reply).then(|| authenticator.reply(&session_key)),
-            // Without a reply, clients expect their own sequence number. The reply names the same one.
+            // The broker's tokens use the client's sequence number. A client expects that number if it gets no reply,
+            // and the reply announces the same number.
             context: SecurityContext { key, sequence: authenticator.sequence },
         })
     }
 
-    /// Returns until when the ticket is accepted.
+    /// Checks the client's clock and the ticket's validity. Returns until when the ticket is accepted (ms since 1970).
     fn check_times(&self, ticket: &Ticket<'_>, client_ms: i64, now_ms: i64) -> Result<i64, Cause> {
         let ahead_ms = client_ms - now_ms;
-        // The skew is added because clients use a ticket until it expires by their own clock. If the session ended at that
-        // same time, they would reauthenticate with the same ticket at ever shorter intervals, and finally be refused.
+        // The skew is added because clients use a ticket until it expires by their own clock. If the session ended at
+        // that same time, they would reauthenticate with the same ticket at ever shorter intervals, and finally be
+        // refused.
         let ends_ms = ticket.ends_ms + self.skew_ms;
 
         if ahead_ms.abs() > self.skew_ms {
@@ -98,4 +105,9 @@ impl Acceptor {
             Ok(ends_ms)
         }
     }
+}
+
+/// A refusal before the ticket has been read, when the client's name is still unknown.
+fn refusal_without_client(cause: impl Into<Cause>) -> Refusal {
+    Refusal { client: None, cause: Box::new(cause.into()) }
 }

@@ -1,4 +1,6 @@
 //! Wrap tokens (RFC 4121, section 4.2.6.2): messages that are protected with the key of a login.
+//!
+//! A token is a header of 16 bytes and a body. The body is either signed, or *sealed*, the RFC's word for encrypted.
 
 use std::ops::Range;
 
@@ -27,8 +29,10 @@ const SENT_BY_INITIATOR: u8 = 0;
 const SENT_BY_ACCEPTOR: u8 = 1;
 const SEALED: u8 = 2;
 
-/// What client and broker share after a ticket is accepted. SASL sends one message in each direction, so sequence numbers do not
-/// advance. The client's is not checked: sarama always sends 0.
+/// The key and the sequence number that client and broker share after a ticket is accepted.
+///
+/// SASL sends one message in each direction, so the sequence number does not advance. The sequence number in the
+/// client's token is not checked, because the Go client sarama always sends 0.
 #[derive(Debug)]
 pub struct SecurityContext {
     pub(crate) key: Key,
@@ -65,26 +69,39 @@ impl SecurityContext {
         let (header, body) = token.split_first_chunk::<HEADER>()?;
         let mut header = *header;
         let mut body = body.to_vec();
-        if header[TOKEN_ID_AT] != TOKEN_ID || header[FLAGS_AT] & SENT_BY_ACCEPTOR != sender {
+        let token_sender = header[FLAGS_AT] & SENT_BY_ACCEPTOR;
+        if header[TOKEN_ID_AT] != TOKEN_ID || token_sender != sender || body.is_empty() {
             return None;
         }
 
-        // Windows moves the checksum to the front.
-        let rotation = count_at(&header, ROTATION_AT).checked_rem(body.len())?;
+        // Windows rotates the body, so that the checksum comes first. Undo that, in the header too: the sender has
+        // protected the header with a rotation of zero.
+        let rotation = count_at(&header, ROTATION_AT) % body.len();
         body.rotate_left(rotation);
         header[ROTATION_AT].fill(0);
 
-        // An encrypted body holds the message, the padding, and a copy of the header.
         if header[FLAGS_AT] & SEALED != 0 {
-            let plain = self.key.decrypt(usage, &body)?;
-            let padded = plain.strip_suffix(&header)?;
-            let length = padded.len().checked_sub(count_at(&header, EXTRA_COUNT_AT))?;
-            return Some(padded[..length].to_vec());
+            self.decrypt_body(usage, header, &body)
+        } else {
+            self.verify_body(usage, header, body)
         }
+    }
 
-        // A signed body holds the message and the checksum.
+    /// The message in an encrypted body, which holds the message, the padding, and a copy of the header.
+    fn decrypt_body(&self, usage: Usage, header: [u8; HEADER], body: &[u8]) -> Option<Vec<u8>> {
+        let plaintext = self.key.decrypt(usage, body)?;
+        let padded_message = plaintext.strip_suffix(&header)?;
+        let message_length = padded_message.len().checked_sub(count_at(&header, EXTRA_COUNT_AT))?;
+        Some(padded_message[..message_length].to_vec())
+    }
+
+    /// The message in a signed body, which holds the message and the checksum.
+    fn verify_body(&self, usage: Usage, mut header: [u8; HEADER], mut body: Vec<u8>) -> Option<Vec<u8>> {
+        let message_length = body.len().checked_sub(self.key.kind().checksum_bytes())?;
+        let checksum = body.split_off(message_length);
+
+        // The checksum covers the header with an extra count of zero.
         header[EXTRA_COUNT_AT].fill(0);
-        let checksum = body.split_off(body.len().checked_sub(self.key.kind().checksum_bytes())?);
         let is_authentic = bool::from(self.key.checksum(usage, &[&body, &header]).ct_eq(&checksum));
         is_authentic.then_some(body)
     }

@@ -1,4 +1,7 @@
 //! The part of ASN.1's DER that Kerberos uses: tags of one byte, and sequences whose fields have explicit numbers.
+//!
+//! A *value* is a tag, a length and that many bytes of *content*. A *field* of a sequence is a value whose tag has the
+//! field's number, and whose content is another value.
 
 use time::{Date, Month};
 
@@ -20,13 +23,15 @@ const TRUNCATED: Malformed = Malformed("an ASN.1 value is truncated");
 
 /// Removes the first value from `input`, and returns its tag and content.
 fn take_any<'a>(input: &mut &'a [u8]) -> Result<(u8, &'a [u8]), Malformed> {
-    let (&[tag, first], rest) = input.split_first_chunk().ok_or(TRUNCATED)?;
+    let (&[tag, length_byte], rest) = input.split_first_chunk().ok_or(TRUNCATED)?;
     // A length below 128 is one byte. Otherwise the low bits of that byte say how many bytes the length has.
-    let (length, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
+    let (length, rest) = match length_byte {
+        0..=0x7f => (usize::from(length_byte), rest),
         0x81..=0x84 => {
-            let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f)).ok_or(TRUNCATED)?;
-            (digits.iter().fold(0, |length, digit| (length << 8) | usize::from(*digit)), rest)
+            let byte_count = usize::from(length_byte & 0x7f);
+            let (big_endian_bytes, rest) = rest.split_at_checked(byte_count).ok_or(TRUNCATED)?;
+            let length = big_endian_bytes.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte));
+            (length, rest)
         }
         _ => return Err(Malformed("an ASN.1 value has an invalid length")),
     };
@@ -39,12 +44,12 @@ fn take_any<'a>(input: &mut &'a [u8]) -> Result<(u8, &'a [u8]), Malformed> {
 /// Removes the first value from `input`, and returns its content.
 pub(crate) fn take<'a>(input: &mut &'a [u8], tag: u8) -> Result<&'a [u8], Malformed> {
     match take_any(input)? {
-        (found, content) if found == tag => Ok(content),
+        (actual_tag, content) if actual_tag == tag => Ok(content),
         _ => Err(Malformed("an ASN.1 value has an unexpected type")),
     }
 }
 
-/// The content of a sequence.
+/// The content of a sequence. Its methods read the field with a given number.
 #[derive(Clone, Copy)]
 pub(crate) struct Fields<'a>(&'a [u8]);
 
@@ -66,7 +71,7 @@ impl<'a> Fields<'a> {
         Ok(None)
     }
 
-    /// Reads a field that may be missing with one of the other methods.
+    /// Reads an optional field. `read` is the method for the field's type, such as [`Self::integer`].
     pub(crate) fn optional<T>(
         self,
         number: u8,
@@ -91,23 +96,27 @@ impl<'a> Fields<'a> {
         self.content(number, SEQUENCE).map(Self)
     }
 
-    /// Reads an integer. Some implementations write large unsigned numbers as negative ones, so both forms give the same 32 bits.
+    /// Reads an integer.
+    /// Some implementations write large unsigned numbers as negative ones, so both forms give the same 32 bits.
     pub(crate) fn integer(self, number: u8) -> Result<u32, Malformed> {
-        match self.content(number, INTEGER)? {
+        let bytes = self.content(number, INTEGER)?;
+        let is_negative = match bytes.len() {
+            1..=4 => bytes[0] >= 0x80,
             // An unsigned number whose highest bit is set has a fifth byte: a leading zero.
-            digits @ [first, ..] if digits.len() <= 4 || (digits.len() == 5 && *first == 0) => {
-                let sign_extension = if *first >= 0x80 { u32::MAX } else { 0 };
-                Ok(digits.iter().fold(sign_extension, |value, digit| (value << 8) | u32::from(*digit)))
-            }
-            _ => Err(Malformed("an integer is empty or has more than 32 bits")),
-        }
+            5 if bytes[0] == 0 => false,
+            _ => return Err(Malformed("an integer is empty or has more than 32 bits")),
+        };
+
+        let sign_extension = if is_negative { u32::MAX } else { 0 };
+        Ok(bytes.iter().fold(sign_extension, |value, byte| (value << 8) | u32::from(*byte)))
     }
 
     /// The first 32 flags; flag 0 is the highest bit.
     pub(crate) fn flags(self, number: u8) -> Result<u32, Malformed> {
         let bytes = self.content(number, BIT_STRING)?;
-        // The first byte of a bit string only counts its unused bits.
-        Ok(u32::from_be_bytes(std::array::from_fn(|at| bytes.get(1 + at).copied().unwrap_or(0))))
+        // The first byte of a bit string only counts its unused bits, and is skipped. Missing flags are zero.
+        let flag_bytes = std::array::from_fn(|index| bytes.get(1 + index).copied().unwrap_or(0));
+        Ok(u32::from_be_bytes(flag_bytes))
     }
 
     pub(crate) fn string(self, number: u8) -> Result<String, Malformed> {
@@ -152,9 +161,10 @@ pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     if content.len() < 0x80 {
         value.push(content.len() as u8);
     } else {
-        let digits: Vec<u8> = content.len().to_be_bytes().into_iter().skip_while(|digit| *digit == 0).collect();
-        value.push(0x80 | digits.len() as u8);
-        value.extend(digits);
+        // The long form: 0x80 plus the number of length bytes, then the length without leading zeros.
+        let length_bytes: Vec<u8> = content.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
+        value.push(0x80 | length_bytes.len() as u8);
+        value.extend(length_bytes);
     }
     value.extend_from_slice(content);
     value

@@ -1,4 +1,7 @@
 //! Keytabs in the format that MIT Kerberos, Heimdal, Samba and Windows' `ktpass` write (version 0x0502).
+//!
+//! A keytab holds the long-term keys of services. After the format's version, the file is a list of entries, each
+//! preceded by its size. An entry has one key: that of one principal, key version and encryption type.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +32,7 @@ pub enum InvalidKeytab {
 struct Entry {
     name: Name,
     version: u32,
+    /// The number of the encryption type.
     type_number: i32,
     /// `None` for a type that is not supported.
     key: Option<Key>,
@@ -39,28 +43,35 @@ struct Entry {
 pub struct Keytab(Vec<Entry>);
 
 impl Keytab {
-    /// Keeps the keys of `service/HOST`, of which at least one has to be usable. A host's keytab often has other services, too.
+    /// Parses a keytab, and keeps only the keys of `service/HOST`, since a host's keytab often has other services too.
+    /// At least one of these keys has to be usable.
     pub fn parse(file: &[u8], service: &str) -> Result<Self, InvalidKeytab> {
-        let (own, others): (Vec<_>, Vec<_>) =
+        let (service_entries, other_entries): (Vec<_>, Vec<_>) =
             parse_entries(file)?.into_iter().partition(|entry| entry.name.host_of(service).is_some());
-        let Some(first) = own.first() else {
-            return Err(InvalidKeytab::NoService { service: service.to_owned(), known: list_names(&others) });
+        let Some(first) = service_entries.first() else {
+            return Err(InvalidKeytab::NoService { service: service.to_owned(), known: list_names(&other_entries) });
         };
-        if own.iter().all(|entry| entry.key.is_none()) {
+        if service_entries.iter().all(|entry| entry.key.is_none()) {
             return Err(InvalidKeytab::NoAes(type_name(first.type_number)));
         }
-        Ok(Self(own))
+        Ok(Self(service_entries))
     }
 
     /// Whether there is a usable key for `service/host`.
     pub fn has_key(&self, service: &str, host: &str) -> bool {
-        let mut usable = self.0.iter().filter(|entry| entry.key.is_some());
-        usable.any(|entry| entry.name.host_of(service).is_some_and(|known| known.eq_ignore_ascii_case(host)))
+        self.usable_entries()
+            .filter_map(|entry| entry.name.host_of(service))
+            .any(|key_host| key_host.eq_ignore_ascii_case(host))
+    }
+
+    /// The entries whose encryption type is supported.
+    fn usable_entries(&self) -> impl Iterator<Item = &Entry> {
+        self.0.iter().filter(|entry| entry.key.is_some())
     }
 
     /// The first principals with usable keys, for messages.
     pub fn names(&self) -> String {
-        list_names(self.0.iter().filter(|entry| entry.key.is_some()))
+        list_names(self.usable_entries())
     }
 
     /// The key versions, in ascending order.
@@ -68,22 +79,21 @@ impl Keytab {
         versions(&self.0)
     }
 
-    /// The decrypted ticket, and the service's name as the keytab has it: the name in a ticket is not protected.
+    /// Returns the ticket's plaintext, and the name of the entry whose key has decrypted it. Only that name can be
+    /// trusted: `service` comes from the unencrypted part of the ticket.
     pub(crate) fn decrypt(&self, service: &Name, ticket: &Encrypted<'_>) -> Result<(Vec<u8>, &Name), Cause> {
-        let number = ticket.type_number;
         let mut entries: Vec<_> = self.0.iter().filter(|entry| entry.name.eq_ignore_case(service)).collect();
         if entries.is_empty() {
             return Err(Cause::UnknownService { service: service.clone(), known: self.names() });
         }
-        if EncryptionType::from_number(number).is_none() {
-            return Err(Cause::UnsupportedType { what: "the ticket", number });
+        if EncryptionType::from_number(ticket.type_number).is_none() {
+            return Err(Cause::UnsupportedType { what: "the ticket", number: ticket.type_number });
         }
 
-        // Keys with the ticket's version are sorted first. The others are tried too, because keytabs for Active Directory
-        // are often written with a guessed version.
-        let has_version = |entry: &Entry| ticket.version.is_none_or(|version| version == entry.version);
-        entries.sort_by_key(|entry| !has_version(entry));
-        for entry in entries.iter().copied().filter(|entry| entry.type_number == number) {
+        // Keys with the ticket's version are sorted first. The others are tried too, because keytabs for Active
+        // Directory are often written with a guessed version.
+        entries.sort_by_key(|entry| !matches_version(entry, ticket));
+        for entry in entries.iter().copied().filter(|entry| entry.type_number == ticket.type_number) {
             if let Some(key) = &entry.key
                 && let Some(plain) = key.decrypt(Usage::Ticket, ticket.cipher)
             {
@@ -91,19 +101,27 @@ impl Keytab {
             }
         }
 
-        // No key fits, so find out why.
-        let service = service.clone();
-        let known = versions(entries.iter().copied());
-        if let Some(version) = ticket.version
-            && !known.contains(&version)
-        {
-            return Err(Cause::KeyVersion { service, version, known });
-        }
-        if entries.iter().any(|entry| has_version(entry) && entry.type_number == number) {
-            return Err(Cause::WrongKey { service });
-        }
-        Err(Cause::MissingType { service, number })
+        Err(decryption_failure(service.clone(), &entries, ticket))
     }
+}
+
+/// Whether the entry has the key version that the ticket names. A ticket without a version matches every entry.
+fn matches_version(entry: &Entry, ticket: &Encrypted<'_>) -> bool {
+    ticket.version.is_none_or(|version| version == entry.version)
+}
+
+/// The reason why none of the service's `entries` decrypts the ticket.
+fn decryption_failure(service: Name, entries: &[&Entry], ticket: &Encrypted<'_>) -> Cause {
+    let known_versions = versions(entries.iter().copied());
+    if let Some(version) = ticket.version
+        && !known_versions.contains(&version)
+    {
+        return Cause::KeyVersion { service, version, known: known_versions };
+    }
+    if entries.iter().any(|entry| matches_version(entry, ticket) && entry.type_number == ticket.type_number) {
+        return Cause::WrongKey { service };
+    }
+    Cause::MissingType { service, number: ticket.type_number }
 }
 
 fn versions<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<u32> {
@@ -135,6 +153,7 @@ fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, InvalidKeytab> {
         match size {
             // A negative size marks the hole that a removed entry has left.
             ..0 => {}
+            // A size of zero marks the end of the entries.
             0 => break,
             1.. => entries.push(parse_entry(record).ok_or(InvalidKeytab::Damaged(offset))?),
         }

@@ -2,8 +2,8 @@
 //!
 //! A client gets a *ticket* from its KDC: its name and a session key, encrypted with a key that the broker has in its
 //! [`Keytab`]. It sends the ticket with an *authenticator*: its name and the time, encrypted with the session key.
-//! [`Acceptor::accept`] opens both, and returns the client's name and a [`SecurityContext`], which signs and checks further
-//! messages. The broker never talks to the KDC.
+//! [`Acceptor::accept`] decrypts both, and returns the client's name and a [`SecurityContext`], which signs and checks
+//! further messages. The broker never talks to the KDC.
 
 mod acceptor;
 mod context;

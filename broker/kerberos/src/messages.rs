@@ -1,6 +1,7 @@
-//! The messages that a service receives and sends (RFC 4120, section 5), in their GSS-API frame (RFC 4121, section 4.1).
+//! The messages that a service receives and sends (RFC 4120, section 5), in their GSS-API frame (RFC 4121, 4.1).
 //!
-//! The numbers passed to [`Fields`] are the field numbers in the RFC's ASN.1 definitions.
+//! The fields of a message are numbered. The functions that read or write a message have constants for these numbers,
+//! which are those of the RFC's ASN.1 definitions.
 
 use crate::crypto::{EncryptionType, Key, Usage};
 use crate::der::{self, APPLICATION, Fields, OBJECT_IDENTIFIER, OCTET_STRING};
@@ -9,6 +10,7 @@ use crate::{Cause, Malformed, Name};
 /// The object identifier of Kerberos 5: 1.2.840.113554.1.2.2.
 const KERBEROS_OID: [u8; 9] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 0x01, 0x02, 0x02];
 pub(crate) const PROTOCOL_VERSION: u32 = 5;
+// The token ids, which say which message a GSS-API token contains.
 pub(crate) const REQUEST_TOKEN: [u8; 2] = [1, 0];
 const REPLY_TOKEN: [u8; 2] = [2, 0];
 
@@ -37,17 +39,23 @@ pub fn is_initial_token(bytes: &[u8]) -> bool {
 
 /// The RFC's type `EncryptedData`.
 pub(crate) struct Encrypted<'a> {
+    /// The number of the encryption type.
     pub(crate) type_number: i32,
+    /// The version of the key.
     pub(crate) version: Option<u32>,
     pub(crate) cipher: &'a [u8],
 }
 
 impl<'a> Encrypted<'a> {
+    const TYPE: u8 = 0;
+    const KEY_VERSION: u8 = 1;
+    const CIPHER: u8 = 2;
+
     fn parse(fields: Fields<'a>) -> Result<Self, Malformed> {
         Ok(Self {
-            type_number: fields.integer(0)?.cast_signed(),
-            version: fields.optional(1, Fields::integer)?,
-            cipher: fields.content(2, OCTET_STRING)?,
+            type_number: fields.integer(Self::TYPE)?.cast_signed(),
+            version: fields.optional(Self::KEY_VERSION, Fields::integer)?,
+            cipher: fields.content(Self::CIPHER, OCTET_STRING)?,
         })
     }
 }
@@ -61,9 +69,17 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// The fields of `AP-REQ` are 0 version, 2 options, 3 ticket and 4 authenticator.
-    /// Those of the ticket are 1 realm, 2 service name and 3 encrypted part.
     pub(crate) fn parse(mut token: &'a [u8]) -> Result<Self, Malformed> {
+        // The fields of the request.
+        const VERSION: u8 = 0;
+        const OPTIONS: u8 = 2;
+        const TICKET_FIELD: u8 = 3;
+        const AUTHENTICATOR_FIELD: u8 = 4;
+        // The fields of the ticket.
+        const SERVICE_REALM: u8 = 1;
+        const SERVICE_NAME: u8 = 2;
+        const ENCRYPTED_PART: u8 = 3;
+
         if !is_initial_token(token) {
             return Err(Malformed("the message is not a GSS-API token"));
         }
@@ -74,21 +90,22 @@ impl<'a> Request<'a> {
 
         let message = content.strip_prefix(&REQUEST_TOKEN).ok_or(Malformed("the token is not an AP-REQ"))?;
         let fields = Fields::of_message(message, AP_REQ)?;
-        if fields.integer(0)? != PROTOCOL_VERSION {
+        if fields.integer(VERSION)? != PROTOCOL_VERSION {
             return Err(Malformed("the version of Kerberos is not 5"));
         }
 
-        let ticket = Fields::of_message(fields.value(3)?, TICKET)?;
+        let ticket = Fields::of_message(fields.value(TICKET_FIELD)?, TICKET)?;
         Ok(Self {
-            wants_reply: fields.flags(2)? & OPTION_MUTUAL_REQUIRED != 0,
-            service: name(ticket, 1)?,
-            ticket: Encrypted::parse(ticket.sequence(3)?)?,
-            authenticator: Encrypted::parse(fields.sequence(4)?)?,
+            wants_reply: fields.flags(OPTIONS)? & OPTION_MUTUAL_REQUIRED != 0,
+            service: name(ticket, SERVICE_REALM, SERVICE_NAME)?,
+            ticket: Encrypted::parse(ticket.sequence(ENCRYPTED_PART)?)?,
+            authenticator: Encrypted::parse(fields.sequence(AUTHENTICATOR_FIELD)?)?,
         })
     }
 }
 
-/// The decrypted part of a ticket, `EncTicketPart`. Its authorization data, such as Active Directory's groups, is not read.
+/// The decrypted part of a ticket, `EncTicketPart`.
+/// Its authorization data, such as Active Directory's groups, is not read.
 pub(crate) struct Ticket<'a> {
     pub(crate) flags: u32,
     key: Fields<'a>,
@@ -101,18 +118,26 @@ pub(crate) struct Ticket<'a> {
 
 impl<'a> Ticket<'a> {
     pub(crate) fn parse(plain: &'a [u8]) -> Result<Self, Malformed> {
+        const FLAGS: u8 = 0;
+        const SESSION_KEY: u8 = 1;
+        const CLIENT_REALM: u8 = 2;
+        const CLIENT_NAME: u8 = 3;
+        const TRANSITED: u8 = 4;
         const AUTHENTICATION_TIME: u8 = 5;
         const START_TIME: u8 = 6;
+        const END_TIME: u8 = 7;
+        // A field inside of `TRANSITED`.
+        const REALMS: u8 = 1;
 
         let fields = Fields::of_message(plain, ENC_TICKET_PART)?;
         Ok(Self {
-            flags: fields.flags(0)?,
-            key: fields.sequence(1)?,
-            client: name(fields, 2)?,
-            has_transited: !fields.sequence(4)?.content(1, OCTET_STRING)?.is_empty(),
+            flags: fields.flags(FLAGS)?,
+            key: fields.sequence(SESSION_KEY)?,
+            client: name(fields, CLIENT_REALM, CLIENT_NAME)?,
+            has_transited: !fields.sequence(TRANSITED)?.content(REALMS, OCTET_STRING)?.is_empty(),
             // Without a start time, the ticket is valid from the time of the authentication.
             starts_ms: fields.optional(START_TIME, Fields::time)?.unwrap_or(fields.time(AUTHENTICATION_TIME)?),
-            ends_ms: fields.time(7)?,
+            ends_ms: fields.time(END_TIME)?,
         })
     }
 
@@ -121,37 +146,41 @@ impl<'a> Ticket<'a> {
     }
 }
 
+/// The decrypted authenticator, with which a client proves that it has the ticket's session key.
 pub(crate) struct Authenticator<'a> {
     pub(crate) client: Name,
     pub(crate) wants_reply: bool,
     /// The client's time in microseconds since 1970.
     pub(crate) time_us: i64,
-    /// The seconds as the client has encoded them, for the reply.
+    /// The client's time without the microseconds, still in DER. The reply repeats it.
     encoded_time: &'a [u8],
     microseconds: u32,
+    /// A key that the client has chosen to replace the session key in further messages.
     subkey: Option<Fields<'a>>,
     pub(crate) sequence: u32,
 }
 
 impl<'a> Authenticator<'a> {
     pub(crate) fn parse(plain: &'a [u8]) -> Result<Self, Malformed> {
-        let fields = Fields::of_message(plain, AUTHENTICATOR)?;
-        let checksum = fields.sequence(3)?;
-        let is_gss = checksum.integer(0)? == GSS_CHECKSUM;
-        let flags = match checksum.content(1, OCTET_STRING)?.get(GSS_FLAGS_OFFSET) {
-            Some(flags) if is_gss => flags,
-            _ => return Err(Malformed("the authenticator was not made for GSS-API")),
-        };
+        const CLIENT_REALM: u8 = 1;
+        const CLIENT_NAME: u8 = 2;
+        const CHECKSUM: u8 = 3;
+        const MICROSECONDS: u8 = 4;
+        const TIME: u8 = 5;
+        const SUBKEY: u8 = 6;
+        const SEQUENCE_NUMBER: u8 = 7;
 
-        let microseconds = fields.integer(4)?;
+        let fields = Fields::of_message(plain, AUTHENTICATOR)?;
+        let flags = gss_flags(fields.sequence(CHECKSUM)?)?;
+        let microseconds = fields.integer(MICROSECONDS)?;
         Ok(Self {
-            client: name(fields, 1)?,
+            client: name(fields, CLIENT_REALM, CLIENT_NAME)?,
             wants_reply: flags & GSS_FLAG_MUTUAL != 0,
-            time_us: fields.time(5)? * 1000 + i64::from(microseconds),
-            encoded_time: fields.value(5)?,
+            time_us: fields.time(TIME)? * 1000 + i64::from(microseconds),
+            encoded_time: fields.value(TIME)?,
             microseconds,
-            subkey: fields.optional(6, Fields::sequence)?,
-            sequence: fields.optional(7, Fields::integer)?.unwrap_or(0),
+            subkey: fields.optional(SUBKEY, Fields::sequence)?,
+            sequence: fields.optional(SEQUENCE_NUMBER, Fields::integer)?.unwrap_or(0),
         })
     }
 
@@ -161,35 +190,67 @@ impl<'a> Authenticator<'a> {
 
     /// The token with `AP-REP`, which proves that the service could read the ticket.
     pub(crate) fn reply(&self, session_key: &Key) -> Vec<u8> {
+        // The fields of the reply.
+        const VERSION: u8 = 0;
+        const MESSAGE_TYPE: u8 = 1;
+        const ENCRYPTED_PART: u8 = 2;
+        // The fields of its encrypted part.
+        const TIME: u8 = 0;
+        const MICROSECONDS: u8 = 1;
+        const SEQUENCE_NUMBER: u8 = 3;
+
         let reply_part = [
-            (0, self.encoded_time.to_vec()),
-            (1, der::encode_integer(self.microseconds)),
-            (3, der::encode_integer(self.sequence)),
+            (TIME, self.encoded_time.to_vec()),
+            (MICROSECONDS, der::encode_integer(self.microseconds)),
+            (SEQUENCE_NUMBER, der::encode_integer(self.sequence)),
         ];
         let cipher = session_key.encrypt(Usage::Reply, &der::encode_message(ENC_AP_REP_PART, &reply_part));
 
-        let encrypted = [(0, der::encode_integer(session_key.kind() as u32)), (2, der::encode(OCTET_STRING, &cipher))];
+        let encrypted_part = [
+            (Encrypted::TYPE, der::encode_integer(session_key.kind() as u32)),
+            (Encrypted::CIPHER, der::encode(OCTET_STRING, &cipher)),
+        ];
         let fields = [
-            (0, der::encode_integer(PROTOCOL_VERSION)),
-            (1, der::encode_integer(AP_REP.into())),
-            (2, der::encode_fields(&encrypted)),
+            (VERSION, der::encode_integer(PROTOCOL_VERSION)),
+            (MESSAGE_TYPE, der::encode_integer(AP_REP.into())),
+            (ENCRYPTED_PART, der::encode_fields(&encrypted_part)),
         ];
         encode_token(REPLY_TOKEN, &der::encode_message(AP_REP, &fields))
     }
 }
 
-pub(crate) fn encode_token(kind: [u8; 2], message: &[u8]) -> Vec<u8> {
-    der::encode(APPLICATION, &[&der::encode(OBJECT_IDENTIFIER, &KERBEROS_OID)[..], &kind[..], message].concat())
+/// Puts a message into the frame of a GSS-API token.
+pub(crate) fn encode_token(token_id: [u8; 2], message: &[u8]) -> Vec<u8> {
+    let mechanism = der::encode(OBJECT_IDENTIFIER, &KERBEROS_OID);
+    der::encode(APPLICATION, &[&mechanism[..], &token_id[..], message].concat())
 }
 
-/// A realm, and the `PrincipalName` in the field after it.
-fn name(fields: Fields<'_>, realm_field: u8) -> Result<Name, Malformed> {
-    Ok(Name { realm: fields.string(realm_field)?, components: fields.sequence(realm_field + 1)?.strings(1)? })
+/// Reads the lowest byte of the flags that GSS-API puts into an authenticator in place of a checksum.
+fn gss_flags(checksum: Fields<'_>) -> Result<u8, Malformed> {
+    const TYPE: u8 = 0;
+    const BYTES: u8 = 1;
+
+    let is_gss = checksum.integer(TYPE)? == GSS_CHECKSUM;
+    match checksum.content(BYTES, OCTET_STRING)?.get(GSS_FLAGS_OFFSET) {
+        Some(flags) if is_gss => Ok(*flags),
+        _ => Err(Malformed("the authenticator was not made for GSS-API")),
+    }
 }
 
-/// Reads the RFC's type `EncryptionKey`.
+/// Reads a principal from two fields: its realm, and the RFC's type `PrincipalName`.
+fn name(fields: Fields<'_>, realm_field: u8, name_field: u8) -> Result<Name, Malformed> {
+    const COMPONENTS: u8 = 1;
+
+    Ok(Name { realm: fields.string(realm_field)?, components: fields.sequence(name_field)?.strings(COMPONENTS)? })
+}
+
+/// Reads the RFC's type `EncryptionKey`. `what` describes the key in an error.
 fn key(fields: Fields<'_>, what: &'static str) -> Result<Key, Cause> {
-    let number = fields.integer(0)?.cast_signed();
+    const TYPE: u8 = 0;
+    const BYTES: u8 = 1;
+
+    let number = fields.integer(TYPE)?.cast_signed();
     let kind = EncryptionType::from_number(number).ok_or(Cause::UnsupportedType { what, number })?;
-    Ok(Key::new(kind, fields.content(1, OCTET_STRING)?).ok_or(Malformed("a key has the wrong length"))?)
+    let bytes = fields.content(BYTES, OCTET_STRING)?;
+    Ok(Key::new(kind, bytes).ok_or(Malformed("a key has the wrong length"))?)
 }

@@ -10,7 +10,8 @@ pub struct Name {
 }
 
 impl Name {
-    /// Active Directory ignores the case of service names, and puts into a ticket what the client asked for.
+    /// Compares names regardless of ASCII case. Active Directory ignores the case of service names, so a ticket has the
+    /// client's spelling, which may differ from the keytab's.
     pub(crate) fn eq_ignore_case(&self, other: &Self) -> bool {
         self.realm.eq_ignore_ascii_case(&other.realm)
             && self.components.len() == other.components.len()

@@ -1,4 +1,7 @@
-//! Remembers authenticators for as long as their time is within the clock skew, so that each logs in once.
+//! The replay cache, which ensures that each authenticator logs in only once.
+//!
+//! An authenticator is remembered for as long as its time is within the clock skew. After that it is refused for its
+//! age, and a *sweep* removes its entry.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -20,15 +23,18 @@ struct Entry {
 #[derive(Default)]
 struct ClientEntries {
     entries: BTreeSet<Entry>,
-    /// The newest entry that was dropped for lack of space. Older ones cannot be told from replays.
+    /// The newest entry that was dropped for lack of space. Authenticators up to this one are refused, because the
+    /// cache no longer knows whether they were used.
     forgotten: Option<Entry>,
 }
 
 pub(crate) struct ReplayCache {
     clients: HashMap<Name, ClientEntries>,
+    /// The number of entries of all clients.
     count: usize,
     max_count: usize,
     max_per_client: usize,
+    /// The `oldest_us` of the last sweep.
     swept_us: i64,
 }
 
@@ -38,7 +44,7 @@ impl ReplayCache {
     }
 
     /// Remembers an authenticator, or refuses a replay.
-    /// Those from before `oldest_us` are refused for their time, and need no entry.
+    /// `oldest_us` is the earliest time of an authenticator that the caller still accepts. Older entries have expired.
     pub(crate) fn insert(&mut self, client: &Name, time_us: i64, cipher: &[u8], oldest_us: i64) -> Result<(), Cause> {
         self.sweep(oldest_us);
         let is_full = self.count >= self.max_count;
@@ -48,24 +54,25 @@ impl ReplayCache {
 
         let hash = digest::digest(&digest::SHA256, cipher);
         let entry = Entry { time_us, hash: std::array::from_fn(|at| hash.as_ref()[at]) };
-        let known = self.clients.entry(client.clone()).or_default();
-        if known.forgotten.is_some_and(|forgotten| entry <= forgotten) {
+        let history = self.clients.entry(client.clone()).or_default();
+        if history.forgotten.is_some_and(|forgotten| entry <= forgotten) {
             return Err(Cause::Forgotten);
         }
-        let is_new = known.entries.insert(entry);
+        let is_new = history.entries.insert(entry);
         if !is_new {
             return Err(Cause::Replay);
         }
 
         // Without space, the client's oldest entry makes room for the new one.
-        if is_full || known.entries.len() > self.max_per_client {
-            known.forgotten = known.entries.pop_first();
+        if is_full || history.entries.len() > self.max_per_client {
+            history.forgotten = history.entries.pop_first();
         } else {
             self.count += 1;
         }
         Ok(())
     }
 
+    /// Removes the entries from before `oldest_us`, at most once in [`SWEEP_US`].
     fn sweep(&mut self, oldest_us: i64) {
         if oldest_us.abs_diff(self.swept_us) < SWEEP_US {
             return;
@@ -73,11 +80,11 @@ impl ReplayCache {
 
         self.swept_us = oldest_us;
         let first_kept = Entry { time_us: oldest_us, hash: [0; 16] };
-        for known in self.clients.values_mut() {
-            known.entries = known.entries.split_off(&first_kept);
+        for history in self.clients.values_mut() {
+            history.entries = history.entries.split_off(&first_kept);
         }
-        self.clients.retain(|_, known| !known.entries.is_empty());
-        self.count = self.clients.values().map(|known| known.entries.len()).sum();
+        self.clients.retain(|_, history| !history.entries.is_empty());
+        self.count = self.clients.values().map(|history| history.entries.len()).sum();
     }
 }
 

@@ -1,21 +1,21 @@
 //! The table of Kafka APIs that the broker serves, with every property that differs from API to API.
 //!
-//! Requests outside the table are not decoded. ApiVersions advertises it, and `handlers` derives its dispatch from it. A new API
-//! needs a row here, a request handler in `handlers` and an authorization rule in `auth::guard`.
+//! Requests outside the table are not decoded. ApiVersions advertises the table, and `handlers` derives its dispatch
+//! from it. A new API needs a row here, a request handler in `handlers` and an authorization rule in `auth::guard`.
 
 pub use lockgate_messages::ApiKey;
 
 /// Calls a macro with the whole table. Its columns are the fields of [`Api`].
 ///
-/// Versions are listed when they are implemented and tested, at most those in the `VERSIONS` of the message or of its
-/// [`lockgate_messages::Newest`]. ApiVersions 5 is decoded by [`crate::api_versions`].
+/// A version is listed once it is implemented and tested. It has to be among the `VERSIONS` of the request type, or of
+/// its [`lockgate_messages::Newest`] wrapper. The exception is ApiVersions 5, which [`crate::api_versions`] decodes.
 #[macro_export]
 macro_rules! for_each_api {
     ($callback:ident) => {
         $callback! {
         // API                         versions handler        throttle    pipelining  on      relay    request type
         //                                                     time                    disconnect
-        // Produce versions 0 to 2 are advertised and refused: librdkafka 2.0 stops compressing when Produce starts at 3.
+        // Produce versions 0 to 2 are advertised but refused: librdkafka 2.0 stops compressing if Produce starts at 3.
         [Produce                       0..=13  Produce         AtEnd       Produce     Cancel  Refused  ProduceRequest]
         [Fetch                         4..=18  Fetch           SinceV1     Read        Cancel  Refused  FetchRequest]
         [ListOffsets                   1..=11  Service         SinceV2     Read        Cancel  Allowed  ListOffsetsRequest]
@@ -125,7 +125,7 @@ impl Api {
     }
 }
 
-/// What handles the requests of an API.
+/// The part of the broker that handles the requests of an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handler {
     /// The connection's authentication. Only these requests are allowed before a client is authenticated.
@@ -159,24 +159,29 @@ pub enum ThrottleTime {
     AfterError,
 }
 
-/// What a request may do while earlier ones of its connection still wait for their responses. No answer may show an older state than
-/// an earlier one (decision 0004).
+/// Whether a request may start while earlier requests of its connection still wait for their responses.
+///
+/// A response must never show an older state than an earlier response of the same connection. See
+/// `docs/decisions/0004-concurrent-requests-on-one-connection.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pipelining {
     /// The next batch is appended while earlier ones wait for the disk.
     Produce,
-    /// A consumer's read is evaluated when all earlier requests have their answers. The two classes below do not wait for it.
+    /// A consumer's read is evaluated when all earlier requests have their responses. Later `Rebalance` and `Member`
+    /// requests can start before the read is answered.
     Read,
-    /// Members of a classic group may share a connection: JoinGroup waits for the other members, whose requests follow.
+    /// Requests of a classic group, whose members may share a connection. A JoinGroup waits for the other members, so
+    /// their requests must be able to start behind it.
     Rebalance,
-    /// Commits, and heartbeats with a member epoch. They wait for an earlier OffsetFetch, whose answer they would change.
+    /// Commits, and heartbeats with a member epoch.
+    /// They wait for an earlier OffsetFetch, whose answer they would change.
     Member,
     /// A request starts when all earlier ones are answered, and the next one when it is answered itself.
     Sequential,
 }
 
 impl Pipelining {
-    /// Whether a request of this class may be pending together with one of another.
+    /// Whether a request of this class and a request of the class `other` may be in progress at the same time.
     pub fn overlaps(self, other: Self) -> bool {
         match self {
             Self::Produce => other == Self::Produce,
@@ -189,9 +194,10 @@ impl Pipelining {
 /// What happens to a request whose client disconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDisconnect {
-    /// The handler stops. Coordinators finish by themselves what they have started.
+    /// The handler is cancelled. An operation that a coordinator has already started still completes.
     Cancel,
-    /// The handler finishes: it makes a change in several steps. Metadata and StreamsGroupHeartbeat may create topics.
+    /// The handler runs to its end, because it makes a change in several steps. This includes Metadata and
+    /// StreamsGroupHeartbeat, which may create topics.
     Finish,
 }
 

@@ -1,17 +1,23 @@
-//! ApiVersions version 5 (KIP-1242), in which a client names the broker that it expects. `kafka-protocol` ends at
-//! version 4, whose response is the same.
+//! ApiVersions version 5 (KIP-1242), in which a client names the broker that it expects.
+//!
+//! The crate `kafka-protocol` supports only versions up to 4, so the request of version 5 is decoded here. The response
+//! is the same in both versions.
 
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use lockgate_messages::ApiKey;
 
 use super::schema::FieldType::{Fixed, Text};
-use super::schema::{self, Field, LAST, MalformedRequest, RequestSchema, SchemaChecker, TEXT_LENGTH_BYTES, field};
+use super::schema::{
+    self, Field, LAST, MalformedRequest, Nullability, RequestSchema, SchemaChecker, TEXT_LENGTH_BYTES, field,
+};
 use super::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 
 /// First version with the name and version of the client's library.
 const WITH_SOFTWARE: i16 = 3;
 /// First version with the expected broker.
 const WITH_BROKER: i16 = 5;
+/// The node id of a client that expects no particular broker.
+const NO_NODE_ID: i32 = -1;
 
 static FIELDS: [Field; 4] = [
     field("ClientSoftwareName", Text, WITH_SOFTWARE, LAST),
@@ -38,7 +44,9 @@ pub fn expected_broker(request: &EncodedRequest) -> Result<ExpectedBroker<'_>, P
     let key = request.api.key;
     let version = request.version;
     if version < WITH_BROKER {
-        return request.decode::<ApiVersionsRequest>().map(|_| ExpectedBroker::default());
+        // These versions name no broker. They are decoded only to refuse a malformed request.
+        request.decode::<ApiVersionsRequest>()?;
+        return Ok(ExpectedBroker::default());
     }
     decode(&request.body).map_err(|error| ProtocolError::Body { key, version, reason: error.to_string() })
 }
@@ -46,38 +54,35 @@ pub fn expected_broker(request: &EncodedRequest) -> Result<ExpectedBroker<'_>, P
 fn decode(body: &[u8]) -> Result<ExpectedBroker<'_>, MalformedRequest> {
     schema::check(ApiKey::ApiVersions as i16, WITH_BROKER, body)?;
 
-    let flexible = true;
-    let mut reader = SchemaChecker::new(body, WITH_BROKER, flexible);
-    read_text(&mut reader, "ClientSoftwareName")?;
-    read_text(&mut reader, "ClientSoftwareVersion")?;
+    let mut reader = SchemaChecker::for_flexible_version(body, WITH_BROKER);
+    let _software_name = read_text(&mut reader, "ClientSoftwareName")?;
+    let _software_version = read_text(&mut reader, "ClientSoftwareVersion")?;
     let cluster_id = read_text(&mut reader, "ClusterId")?;
     let node_id = i32::from_be_bytes(reader.read_array("NodeId")?);
-    Ok(ExpectedBroker { cluster_id, node_id: (node_id != -1).then_some(node_id) })
+    Ok(ExpectedBroker { cluster_id, node_id: (node_id != NO_NODE_ID).then_some(node_id) })
 }
 
 /// Reads a string that may be null.
 fn read_text<'a>(reader: &mut SchemaChecker<'a>, name: &'static str) -> Result<Option<&'a [u8]>, MalformedRequest> {
-    let nullable = true;
-    match reader.read_length(name, nullable, TEXT_LENGTH_BYTES)? {
+    match reader.read_length(name, Nullability::Nullable, TEXT_LENGTH_BYTES)? {
         Some(length) => reader.take_bytes(name, length as usize).map(Some),
         None => Ok(None),
     }
 }
 
-/// The name and version of the client's library (KIP-511), if the request has them.
+/// The name and version of the client's library (KIP-511), if the request has them. Each is cut to 64 characters.
 pub fn client_software(request: &EncodedRequest) -> Option<String> {
     if request.api.key != ApiKey::ApiVersions || request.version < WITH_SOFTWARE {
         return None;
     }
 
-    let flexible = true;
-    let mut reader = SchemaChecker::new(&request.body, request.version, flexible);
+    let mut reader = SchemaChecker::for_flexible_version(&request.body, request.version);
     let Ok(Some(name)) = read_text(&mut reader, "ClientSoftwareName") else { return None };
     let Ok(Some(version)) = read_text(&mut reader, "ClientSoftwareVersion") else { return None };
     Some(format!("{:.64} {:.64}", str::from_utf8(name).ok()?, str::from_utf8(version).ok()?))
 }
 
-/// Encodes a response of any supported version.
+/// Encodes a response of any supported version. Version 5 is encoded as version 4, which has the same fields.
 pub fn encode_response(
     response: &ApiVersionsResponse,
     version: i16,

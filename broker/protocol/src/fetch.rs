@@ -189,19 +189,20 @@ impl FrameEncoder {
     }
 
     fn put_partition_tags(&mut self, diverging: Option<(i32, Offset)>, leader: Option<(i32, i32)>) {
-        // The number of fields comes first. Each has its tag, its size, its values, and a 0 for no tagged fields of its own.
-        self.put_varint(match (diverging, leader) {
+        // The number of fields comes first. Each field has its tag, its size and its value.
+        let field_count = match (diverging, leader) {
             (Some(_), Some(_)) => 2,
+            (Some(_), None) | (None, Some(_)) => 1,
             (None, None) => 0,
-            _ => 1,
-        });
+        };
+        self.put_varint(field_count);
 
         if let Some((epoch, end_offset)) = diverging {
             self.put_varint(DIVERGING_EPOCH_TAG);
             self.put_varint(DIVERGING_EPOCH_BYTES as u32);
             self.frame.put_i32(epoch);
             self.frame.put_i64(end_offset);
-            self.put_varint(0);
+            self.put_no_tags();
         }
 
         if let Some((node_id, epoch)) = leader {
@@ -209,23 +210,22 @@ impl FrameEncoder {
             self.put_varint(CURRENT_LEADER_BYTES as u32);
             self.frame.put_i32(node_id);
             self.frame.put_i32(epoch);
-            self.put_varint(0);
+            self.put_no_tags();
         }
     }
 
     /// Writes the response's tagged fields. The only one has the addresses of the leaders.
     fn put_leaders(&mut self, leaders: &[NodeEndpoint]) {
         if self.version < NODE_ENDPOINTS || leaders.is_empty() {
-            return self.put_varint(0);
+            return self.put_no_tags();
         }
 
         // The field's size precedes it, so it is encoded into a buffer of its own first.
-        let flexible = true;
-        let mut field = FrameEncoder::new(self.version, flexible, BytesMut::new());
+        let mut field = FrameEncoder::for_flexible_version(self.version, BytesMut::new());
         field.put_node_endpoints(leaders);
 
-        let field_count = 1;
-        self.put_varint(field_count);
+        // The number of tagged fields, and then that one field.
+        self.put_varint(1);
         self.put_varint(NODE_ENDPOINTS_TAG);
         self.put_varint(field.frame.len() as u32);
         self.frame.put_slice(&field.frame);

@@ -1,17 +1,18 @@
 //! Encodes a response around records that stay in files or shared buffers.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use lockgate_log::store::{BatchSlice, ByteSource};
 
 use super::EncodedResponse;
 use super::fetch::NodeEndpoint;
 use super::response::{LENGTH_BYTES, finish_frame};
 
-/// Builds a response as a list of parts, so that records are not copied. Fields are written to `frame`. When records follow,
-/// the content of `frame` becomes one part, and the records become the next parts.
+/// Builds a response as a list of parts, so that records are not copied. Fields are written to `frame`. When records
+/// follow, the content of `frame` becomes one part, and the records become the next parts.
 pub(super) struct FrameEncoder {
     pub(super) version: i16,
-    /// Flexible versions have tagged fields, and write a length as a varint that is one more, so that 0 can mean null.
+    /// Whether the version is flexible. Flexible versions have tagged fields, and write a length as a varint of the
+    /// length plus one, so that 0 can mean null.
     pub(super) flexible: bool,
     pub(super) frame: BytesMut,
     parts: Vec<ByteSource>,
@@ -22,6 +23,10 @@ pub(super) struct FrameEncoder {
 impl FrameEncoder {
     pub(super) fn new(version: i16, flexible: bool, frame: BytesMut) -> Self {
         Self { version, flexible, frame, parts: Vec::new(), fields_len: 0 }
+    }
+
+    pub(super) fn for_flexible_version(version: i16, frame: BytesMut) -> Self {
+        Self { version, flexible: true, frame, parts: Vec::new(), fields_len: 0 }
     }
 
     /// Writes the addresses of brokers. Only flexible versions have them.
@@ -55,8 +60,7 @@ impl FrameEncoder {
             return;
         }
 
-        let before = self.frame.split().freeze();
-        self.push_fields(before);
+        self.push_fields();
         self.parts.extend(records.pieces);
     }
 
@@ -73,12 +77,14 @@ impl FrameEncoder {
         self.frame.put_slice(text.as_bytes());
     }
 
+    /// Ends a struct with an empty list of tagged fields, if the version has tagged fields.
     pub(super) fn put_no_tags(&mut self) {
         if self.flexible {
             self.put_varint(0);
         }
     }
 
+    /// Writes seven bits in each byte, lowest first. The high bit says that another byte follows.
     pub(super) fn put_varint(&mut self, mut value: u32) {
         while value >= 0x80 {
             self.frame.put_u8(value as u8 | 0x80);
@@ -87,7 +93,9 @@ impl FrameEncoder {
         self.frame.put_u8(value as u8);
     }
 
-    fn push_fields(&mut self, bytes: Bytes) {
+    /// Moves the content of `frame` into a new part.
+    fn push_fields(&mut self) {
+        let bytes = self.frame.split().freeze();
         self.fields_len += bytes.len();
         self.parts.push(ByteSource::Memory(bytes));
     }
@@ -95,17 +103,17 @@ impl FrameEncoder {
     /// Adds the remaining fields, and writes the frame's length into the first part.
     pub(super) fn finish(mut self, records_len: usize) -> EncodedResponse {
         if self.parts.is_empty() {
-            return EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(self.frame, 0))] };
+            return EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(self.frame))] };
         }
 
-        let rest = self.frame.split().freeze();
-        self.push_fields(rest);
+        self.push_fields();
 
+        // The first part begins with the placeholder for the length. It is immutable by now, so a copy replaces it.
         let length = (self.fields_len - LENGTH_BYTES + records_len) as u32;
-        if let Some(ByteSource::Memory(first)) = self.parts.first_mut() {
-            let mut patched = BytesMut::from(&first[..]);
-            patched[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
-            *first = patched.freeze();
+        if let Some(ByteSource::Memory(first_part)) = self.parts.first_mut() {
+            let mut patched_part = BytesMut::from(&first_part[..]);
+            patched_part[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+            *first_part = patched_part.freeze();
         }
         EncodedResponse { parts: self.parts }
     }

@@ -1,7 +1,7 @@
 //! The Kafka wire protocol: which APIs and versions are served, and encoded requests and responses.
 //!
-//! `kafka-protocol` decodes and encodes most messages, after `schema` has checked the lengths that a request claims. Fetch and
-//! ShareFetch responses are encoded here, so that records stay in files or shared buffers until they are sent.
+//! `kafka-protocol` decodes and encodes most messages, after `schema` has checked the lengths that a request claims.
+//! Fetch and ShareFetch responses are encoded here, so that records stay in files or shared buffers until being sent.
 
 pub mod api;
 pub mod api_versions;

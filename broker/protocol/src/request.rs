@@ -48,11 +48,12 @@ impl EncodedRequest {
     /// Decodes the header of a frame (without its length). Only ApiVersions may have a version that is not served: its
     /// response lists the versions that are.
     pub fn parse(mut frame: Bytes) -> Result<Self, ProtocolError> {
-        let mut start = &frame[..];
-        let short = |_| ProtocolError::Short(frame.len());
-        let code = start.try_get_i16().map_err(short)?;
-        let version = start.try_get_i16().map_err(short)?;
-        let correlation_id = start.try_get_i32().map_err(short)?;
+        // These fields are the same in all header versions. They are read without advancing `frame`.
+        let mut fixed_fields = &frame[..];
+        let too_short = |_| ProtocolError::Short(frame.len());
+        let code = fixed_fields.try_get_i16().map_err(too_short)?;
+        let version = fixed_fields.try_get_i16().map_err(too_short)?;
+        let correlation_id = fixed_fields.try_get_i32().map_err(too_short)?;
 
         let api = Api::find(code).ok_or(ProtocolError::UnknownApi(code))?;
         if !api.supports(version) {
@@ -74,7 +75,7 @@ impl EncodedRequest {
         self.api.supports(self.version)
     }
 
-    /// Decodes the body. It may be followed by as many bytes as known clients send, see [`schema::MAX_TRAILING_BYTES`].
+    /// Decodes the body. Up to [`schema::MAX_TRAILING_BYTES`] bytes after its end are ignored.
     pub fn decode<R: Decodable>(&self) -> Result<R, ProtocolError> {
         let key = self.api.key;
         let version = self.version;

@@ -9,8 +9,10 @@ use super::ProtocolError;
 
 /// A frame begins with its length, which does not count these bytes.
 pub(super) const LENGTH_BYTES: usize = 4;
-/// The length, the correlation id, and one byte for empty tagged fields.
-const MAX_HEADER_BYTES: usize = LENGTH_BYTES + 4 + 1;
+/// The length and the correlation id.
+const MIN_HEADER_BYTES: usize = LENGTH_BYTES + size_of::<i32>();
+/// Since header version 1, one more byte says that there are no tagged fields.
+const MAX_HEADER_BYTES: usize = MIN_HEADER_BYTES + 1;
 
 /// A response frame in parts, with its length and header. Empty when the client wants no response.
 #[derive(Debug, Default)]
@@ -30,8 +32,7 @@ impl EncodedResponse {
     /// The message without its length and header; `None` when parts of it are ranges of files.
     pub fn into_body(self, header_version: i16) -> Option<Bytes> {
         let [ByteSource::Memory(frame)] = self.parts.as_slice() else { return None };
-        let header_bytes = start_frame(header_version, 0, 0).len();
-        Some(frame.slice(header_bytes..))
+        Some(frame.slice(body_position(header_version)..))
     }
 }
 
@@ -49,7 +50,12 @@ pub fn encode<R: Encodable + HeaderVersion>(
 
     let mut frame = start_frame(R::header_version(version), correlation_id, size);
     response.encode(&mut frame, version).map_err(to_error)?;
-    Ok(EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(frame, 0))] })
+    Ok(EncodedResponse { parts: vec![ByteSource::Memory(finish_frame(frame))] })
+}
+
+/// The position in a frame at which the body begins.
+pub(super) fn body_position(header_version: i16) -> usize {
+    if header_version >= 1 { MAX_HEADER_BYTES } else { MIN_HEADER_BYTES }
 }
 
 /// Starts a frame: room for the length, the correlation id, and empty tagged fields where the header has them.
@@ -63,9 +69,9 @@ pub(super) fn start_frame(header_version: i16, correlation_id: i32, size_hint: u
     frame
 }
 
-/// Writes the frame's length, counting `following` bytes that are sent after it.
-pub(super) fn finish_frame(mut frame: BytesMut, following: usize) -> Bytes {
-    let length = (frame.len() - LENGTH_BYTES + following) as u32;
+/// Writes the length at the start of a complete frame.
+pub(super) fn finish_frame(mut frame: BytesMut) -> Bytes {
+    let length = (frame.len() - LENGTH_BYTES) as u32;
     frame[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
     frame.freeze()
 }

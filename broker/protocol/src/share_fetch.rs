@@ -44,7 +44,7 @@ pub struct SharedPartition {
     pub acquired: Vec<AcquiredRecords>,
 }
 
-/// Offsets that the member holds, both ends included.
+/// A range of offsets that the member of the share group has acquired, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquiredRecords {
     pub first_offset: Offset,
@@ -56,8 +56,7 @@ impl ShareFetchResponse {
     pub fn encode(self, version: i16, correlation_id: i32) -> EncodedResponse {
         let records_len = self.records_len();
         let frame = start_frame(Message::header_version(version), correlation_id, self.size_hint());
-        let flexible = true;
-        let mut encoder = FrameEncoder::new(version, flexible, frame);
+        let mut encoder = FrameEncoder::for_flexible_version(version, frame);
 
         encoder.frame.put_i32(self.throttle_time_ms);
         put_error(&mut encoder, self.error_code, self.error_message.as_deref());
@@ -109,7 +108,8 @@ fn put_partition(encoder: &mut FrameEncoder, partition: SharedPartition) {
     put_error(encoder, partition.error_code, partition.error_message.as_deref());
     put_error(encoder, partition.acknowledge_error_code, partition.acknowledge_error_message.as_deref());
 
-    // Without a leader to report, both fields are 0, as in Kafka. Clients read them only after an error about the leader.
+    // Without a leader to report, both fields are 0, as in Kafka.
+    // Clients read them only after an error about the leader.
     let (node_id, epoch) = partition.current_leader.unwrap_or_default();
     encoder.frame.put_i32(node_id);
     encoder.frame.put_i32(epoch);

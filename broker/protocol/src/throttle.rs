@@ -5,30 +5,28 @@ use lockgate_log::store::ByteSource;
 
 use super::EncodedResponse;
 use super::api::{Api, ThrottleTime};
+use super::response::body_position;
 
-/// Length and correlation id.
-const FRAME_HEADER_BYTES: usize = 8;
+const ERROR_CODE_BYTES: usize = size_of::<i16>();
+const THROTTLE_TIME_BYTES: usize = size_of::<i32>();
 
 impl ThrottleTime {
-    /// The field's position in the body, if this version has it at a fixed one.
+    /// The position of the throttle time in the body. `None` if this version lacks the field, or its position varies.
     fn position(self, version: i16) -> Option<usize> {
-        let (first_version, position) = match self {
-            ThrottleTime::Absent | ThrottleTime::AtEnd => return None,
-            ThrottleTime::SinceV0 => (0, 0),
-            ThrottleTime::SinceV1 => (1, 0),
-            ThrottleTime::SinceV2 => (2, 0),
-            ThrottleTime::SinceV3 => (3, 0),
-            ThrottleTime::AfterError => (0, 2),
-        };
-        (version >= first_version).then_some(position)
+        match self {
+            ThrottleTime::Absent | ThrottleTime::AtEnd => None,
+            ThrottleTime::SinceV0 => Some(0),
+            ThrottleTime::SinceV1 => (version >= 1).then_some(0),
+            ThrottleTime::SinceV2 => (version >= 2).then_some(0),
+            ThrottleTime::SinceV3 => (version >= 3).then_some(0),
+            ThrottleTime::AfterError => Some(ERROR_CODE_BYTES),
+        }
     }
 }
 
 fn position_in_frame(api: &Api, version: i16) -> Option<usize> {
-    // Since header version 1, one more byte says that there are no tagged fields.
-    let has_tags = api.key.response_header_version(version) >= 1;
-    let header_bytes = if has_tags { FRAME_HEADER_BYTES + 1 } else { FRAME_HEADER_BYTES };
-    api.throttle_time.position(version).map(|position| header_bytes + position)
+    let body_start = body_position(api.key.response_header_version(version));
+    api.throttle_time.position(version).map(|position| body_start + position)
 }
 
 /// The throttle time that the response tells the client; 0 when it has none.
@@ -38,17 +36,17 @@ pub fn throttle_time_ms(api: &Api, version: i16, response: &EncodedResponse) -> 
     frame.get(position..).and_then(|field| field.first_chunk()).map_or(0, |field| i32::from_be_bytes(*field))
 }
 
-/// Writes the throttle time where the version has it.
+/// Overwrites the response's throttle time. Does nothing unless the field has a fixed position in this version.
 pub fn set_throttle_time(api: &Api, version: i16, response: &mut EncodedResponse, throttle_ms: i32) {
     let Some(position) = position_in_frame(api, version) else { return };
     let Some(ByteSource::Memory(frame)) = response.parts.first_mut() else { return };
-    if frame.len() < position + 4 {
+    if frame.len() < position + THROTTLE_TIME_BYTES {
         return;
     }
 
-    let mut changed = BytesMut::from(std::mem::take(frame));
-    changed[position..position + 4].copy_from_slice(&throttle_ms.to_be_bytes());
-    *frame = changed.freeze();
+    let mut mutable_frame = BytesMut::from(std::mem::take(frame));
+    mutable_frame[position..position + THROTTLE_TIME_BYTES].copy_from_slice(&throttle_ms.to_be_bytes());
+    *frame = mutable_frame.freeze();
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //!
 //! Its own certificate is self-signed, or signed by the PKI of a company, whose clients then trust the brokers without
 //! knowing this authority.
+//!
+//! The *path* of an authority is its certification path: its own certificate, followed by its issuers up to the root.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -31,6 +33,7 @@ const RENEWAL_MS: i64 = CERTIFICATE_LIFE.whole_milliseconds() as i64 / 3 * 2;
 
 /// Common name of an authority, followed by the cluster id.
 const NAME: &str = "Lockgate CA ";
+/// A cluster id is a UUID in URL-safe Base64, without padding.
 const CLUSTER_ID_LENGTH: usize = 22;
 
 pub(super) struct ClusterAuthority {
@@ -45,8 +48,8 @@ pub struct IssuedCertificate {
     pub key: PrivateKeyDer<'static>,
     /// Certificates between this one and the root, which clients have to get with it.
     pub intermediates: Vec<CertificateDer<'static>>,
-    /// The time from the certificate's start to its renewal (milliseconds since 1970).
-    /// A certificate that was created while the clock was ahead also has to be replaced, since it is not valid yet.
+    /// The period in which the broker uses the certificate: from the start of its validity to its renewal (milliseconds
+    /// since 1970). The start matters if the clock is set back: the certificate is then not valid yet, and is replaced.
     pub use_ms: Range<i64>,
     /// The authority's certificate. The broker also renews its certificate when the authority changes.
     pub signer: CertificateDer<'static>,
@@ -62,10 +65,11 @@ pub(super) fn is_authority_name(common_name: &str) -> bool {
 /// authority has path length 0: an issuer with that limit could not have signed another authority.
 pub(super) fn is_cluster_authority(certificate: &CertificateDer<'_>) -> bool {
     match X509Certificate::from_der(certificate) {
-        Ok((_, parsed)) => {
-            matches!(parsed.basic_constraints(), Ok(Some(found)) if found.value.path_len_constraint == Some(0))
-        }
-        // A damaged certificate is reported where it is used.
+        Ok((_, parsed)) => match parsed.basic_constraints() {
+            Ok(Some(constraints)) => constraints.value.path_len_constraint == Some(0),
+            Ok(None) | Err(_) => false,
+        },
+        // A damaged certificate is not filtered out, so that the code that uses it reports the damage.
         Err(_) => true,
     }
 }
@@ -79,8 +83,8 @@ impl ClusterAuthority {
     pub(super) fn generate(cluster_id: &str, now_ms: i64) -> Result<String, rcgen::Error> {
         let key = KeyPair::generate()?;
 
-        // A machine may start its first broker before its clock is set, and clients keep the authority. So it has to be
-        // valid both at the wrong time and at the right one.
+        // A machine may start its first broker before its clock is set, and clients keep the authority's certificate.
+        // So the validity has to cover both the clock's time and the real time, which is `earliest` or later.
         let now = x509_time(now_ms);
         let earliest = x509_time(EARLIEST_CLOCK_SECONDS * 1_000);
         let mut params = authority_params(cluster_id);
@@ -101,7 +105,7 @@ impl ClusterAuthority {
         Ok(Self { issuer, path })
     }
 
-    /// The authority with the same key and other certificates, as one PEM text.
+    /// Returns this authority's private key and the certificates of `path` as one PEM text, for [`Self::read`].
     pub(super) fn text_with(&self, path: &[CertificateDer<'_>]) -> String {
         self.issuer.key().serialize_pem() + &pem::certificate_text(path)
     }
@@ -143,24 +147,26 @@ impl ClusterAuthority {
         common_name(parsed.subject())?.strip_prefix(NAME).map(str::to_owned)
     }
 
-    /// Creates a server certificate for these host names and addresses, with a new key. It does not outlive the authority.
+    /// Creates a server certificate for these host names and addresses, with a new key.
+    /// The certificate does not outlive the authority.
     ///
-    /// If the authority has expired already, the certificate gets the usual life. Clients refuse it, but the command line can
-    /// still connect to replace the authority, because it does not check the authority's expiry.
+    /// If the authority has expired already, the certificate gets the usual life. Clients refuse that certificate. The
+    /// command line does not check the authority's expiry, so it can still connect to replace the authority.
     pub(super) fn issue_server_certificate(
         &self,
         names: &BTreeSet<String>,
         now_ms: i64,
     ) -> Result<IssuedCertificate, rcgen::Error> {
         let params = CertificateParams::new(names.iter().cloned().collect::<Vec<_>>())?;
-        let (_, authority_end) = self.validity();
-        let left = Duration::milliseconds(authority_end.saturating_mul(1_000).saturating_sub(now_ms));
-        let life = if left.is_positive() { left.min(CERTIFICATE_LIFE) } else { CERTIFICATE_LIFE };
+        let (_, authority_expiry_seconds) = self.validity();
+        let authority_expiry_ms = authority_expiry_seconds.saturating_mul(1_000);
+        let time_to_expiry = Duration::milliseconds(authority_expiry_ms.saturating_sub(now_ms));
+        let life = if time_to_expiry.is_positive() { time_to_expiry.min(CERTIFICATE_LIFE) } else { CERTIFICATE_LIFE };
         self.sign(params, vec![ExtendedKeyUsagePurpose::ServerAuth], now_ms, life)
     }
 
     /// Creates a certificate for both ends of connections between brokers, with a new key. It contains this URI and no
-    /// host names. Brokers trust the authority itself, also after its end, so the certificate may outlive it.
+    /// host names. Brokers trust the authority even after its expiry, so the certificate may outlive the authority.
     pub(super) fn issue_broker_certificate(&self, uri: &str, now_ms: i64) -> Result<IssuedCertificate, rcgen::Error> {
         let mut params = CertificateParams::default();
         params.subject_alt_names = vec![SanType::URI(uri.try_into()?)];
@@ -187,14 +193,16 @@ impl ClusterAuthority {
 
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
         let start_ms = now_ms.saturating_sub(BACKDATE.whole_milliseconds() as i64);
-        let use_ms = start_ms..now_ms.saturating_add(RENEWAL_MS.min(life.whole_milliseconds() as i64));
+        let renew_after_ms = RENEWAL_MS.min(life.whole_milliseconds() as i64);
+        let use_ms = start_ms..now_ms.saturating_add(renew_after_ms);
+
         // Clients have the root already, which is the last certificate of the path.
         let intermediates = self.path[..self.path.len() - 1].to_vec();
         Ok(IssuedCertificate { certificate, key: key.into(), intermediates, use_ms, signer: self.path[0].clone() })
     }
 }
 
-/// What the authority's certificate says apart from its validity. It is the same with any issuer.
+/// The name, constraints and key usages of an authority, for both its self-signed certificate and its signing request.
 fn authority_params(cluster_id: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished_name(&format!("{NAME}{cluster_id}"));
@@ -209,7 +217,8 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
     name
 }
 
-/// The clock's time, or 2 January 1970 if the year is absurd. Clients then report that the certificate is not valid.
+/// Converts the clock's time for use in a certificate. A year before 1970 or near X.509's limit of 9999 is replaced by
+/// 2 January 1970. A certificate can then still be created, and clients report that it is not valid.
 fn x509_time(now_ms: i64) -> OffsetDateTime {
     match OffsetDateTime::from_unix_timestamp_nanos(i128::from(now_ms) * 1_000_000) {
         Ok(now) if (1970..9000).contains(&now.year()) => now,

@@ -1,17 +1,26 @@
-//! `private/ca.pem`: the authority that signs, and the next one if it exists already. Each is its key, its certificate,
-//! and the issuers of that, if another PKI has signed it.
+//! The format of `private/ca.pem`. It holds the authority that signs, and during a rotation also the next authority:
+//!
+//! ```text
+//! Changed-Ms: <time of the last change>
+//! <PEM blocks of the signing authority>
+//! Next:
+//! <PEM blocks of the next authority>
+//! ```
+//!
+//! The PEM blocks of an authority are its key, its certificate, and its issuers if another PKI has signed it.
 
 use super::TrustError;
 use super::authority::ClusterAuthority;
 
-/// Lines outside of the PEM blocks: the time of the last change (milliseconds since 1970), and the mark before the next
-/// authority.
 const CHANGED: &str = "Changed-Ms: ";
 const NEXT: &str = "Next:\n";
 
 pub(super) struct AuthorityFile {
+    /// The PEM text of the authority that signs.
     pub(super) signing: String,
+    /// The PEM text of the authority that will replace it.
     pub(super) next: Option<String>,
+    /// When a rotation last began or switched (milliseconds since 1970). 0 if there has been no rotation.
     pub(super) changed_ms: i64,
 }
 

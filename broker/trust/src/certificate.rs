@@ -1,4 +1,4 @@
-//! What a certificate says about its holder: whether that is an authority, what for, and whose key signed it.
+//! Questions about a certificate: whether it belongs to an authority, which uses it allows, and whose key signed it.
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
@@ -14,6 +14,7 @@ pub struct ParsedCertificate<'a>(pub X509Certificate<'a>);
 
 pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<ParsedCertificate<'a>, String> {
     match X509Certificate::from_der(certificate) {
+        // No bytes may follow the certificate.
         Ok(([], parsed)) => Ok(ParsedCertificate(parsed)),
         _ => Err("a certificate in it cannot be read".to_owned()),
     }
@@ -29,7 +30,7 @@ impl<'a> ParsedCertificate<'a> {
     /// as authorities.
     pub fn is_authority(&self) -> bool {
         match self.0.version() {
-            X509Version::V3 => matches!(self.0.basic_constraints(), Ok(Some(found)) if found.value.ca),
+            X509Version::V3 => matches!(self.0.basic_constraints(), Ok(Some(constraints)) if constraints.value.ca),
             _ => true,
         }
     }
@@ -56,12 +57,9 @@ impl<'a> ParsedCertificate<'a> {
         })
     }
 
-    /// Whether the certificate is that of a broker, was signed by the authority of a cluster's brokers, or is that
-    /// authority's own.
+    /// Whether this is a broker's certificate, or its issuer or subject is the authority of any Lockgate cluster.
     pub fn belongs_to_brokers(&self) -> bool {
-        let is_authority =
-            |name: &X509Name<'_>| name.iter_common_name().any(|part| part.as_str().is_ok_and(is_authority_name));
-        self.has_broker_uri() || is_authority(self.0.issuer()) || is_authority(self.0.subject())
+        self.has_broker_uri() || names_cluster_authority(self.0.issuer()) || names_cluster_authority(self.0.subject())
     }
 
     fn has_broker_uri(&self) -> bool {
@@ -73,27 +71,37 @@ impl<'a> ParsedCertificate<'a> {
             .any(|name| matches!(name, GeneralName::URI(uri) if uri.starts_with(BROKER_SCHEME)))
     }
 
-    /// Whether the signer's key signed this certificate. `None` if a part cannot be parsed.
-    pub fn is_signed_by(&self, signer: &ParsedCertificate<'_>, known: &WebPkiSupportedAlgorithms) -> Option<bool> {
-        // A certificate consists of the signed part, the algorithm and the signature.
-        let [_, algorithm_id, _] = elements(self.0.as_raw())?[..] else { return None };
+    /// Whether the signer's key signed this certificate. False also if the signature is malformed.
+    pub fn is_signed_by(&self, signer: &ParsedCertificate<'_>, algorithms: &WebPkiSupportedAlgorithms) -> bool {
+        let Some(parts) = elements(self.0.as_raw()) else { return false };
+        let [_signed_part, algorithm_id, _signature] = parts[..] else { return false };
+
         let signature = &self.0.signature_value;
-        let signed = &self.0.tbs_certificate;
-        if signature.unused_bits != 0 || signed.signature != self.0.signature_algorithm {
-            return None;
+        let signed_part = &self.0.tbs_certificate;
+        // The signed part repeats the algorithm, in a field that X.509 calls `signature`.
+        let algorithms_differ = signed_part.signature != self.0.signature_algorithm;
+        if signature.unused_bits != 0 || algorithms_differ {
+            return false;
         }
 
-        let mut fitting = known.all.iter().filter(|algorithm| algorithm.signature_alg_id().as_ref() == algorithm_id);
-        Some(fitting.any(|algorithm| signer.has_signed(*algorithm, signed.as_ref(), &signature.data)))
+        algorithms
+            .all
+            .iter()
+            .filter(|algorithm| algorithm.signature_alg_id().as_ref() == algorithm_id)
+            .any(|algorithm| signer.has_signed(*algorithm, signed_part.as_ref(), &signature.data))
     }
 
     /// Whether the certificate's key made the signature, with an algorithm for this type of key.
     pub fn has_signed(&self, algorithm: &dyn SignatureVerificationAlgorithm, message: &[u8], signature: &[u8]) -> bool {
         let key = self.0.public_key();
-        let kind = elements(key.raw).and_then(|elements| elements.first().copied());
-        kind == Some(algorithm.public_key_alg_id().as_ref())
+        let key_algorithm_id = elements(key.raw).and_then(|elements| elements.first().copied());
+        key_algorithm_id == Some(algorithm.public_key_alg_id().as_ref())
             && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()
     }
+}
+
+fn names_cluster_authority(name: &X509Name<'_>) -> bool {
+    name.iter_common_name().any(|common_name| common_name.as_str().is_ok_and(is_authority_name))
 }
 
 /// The contents of the elements of a DER sequence.

@@ -1,4 +1,7 @@
 //! The trust files in a folder. Each file is either complete or missing, even after a crash.
+//!
+//! A file is written and synced under a temporary name, and then linked or renamed to its real name. The calls of
+//! `step` mark the points at which tests simulate a crash; outside of tests they do nothing.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -9,6 +12,7 @@ use lockgate_common::text;
 
 use super::TrustError;
 
+/// The suffix of temporary files.
 const TEMPORARY: &str = ".tmp";
 /// The permission bits for users who are neither the owner nor in the group.
 const OTHERS_BITS: u32 = 0o007;
@@ -39,6 +43,7 @@ impl FileAccess {
 #[derive(Debug)]
 pub(super) struct TrustFolder {
     root: PathBuf,
+    /// How many calls of `step` succeed before the simulated crash. `None` if there is no crash.
     #[cfg(test)]
     pub(super) steps_left: Option<std::sync::atomic::AtomicUsize>,
 }
@@ -81,8 +86,8 @@ impl TrustFolder {
         Ok(())
     }
 
-    /// The error for a folder that cannot be created.
-    /// Packages create the data folder for the service's user; without them, the error says how to create it.
+    /// The error for a folder that cannot be created. If permission was denied, it includes the command that creates
+    /// the data folder for this user, which is needed when the broker was not installed from a package.
     fn folder_error(&self, path: &Path, error: &io::Error) -> TrustError {
         let path = path.display();
         let root = self.root.display();
@@ -125,31 +130,35 @@ impl TrustFolder {
 
         self.step()?;
         // Unlike a rename, a link never replaces a file that another process has created.
-        let linked = match fs::hard_link(&temporary, path) {
+        let link_result = match fs::hard_link(&temporary, path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            linked => linked,
+            result => result,
         };
 
+        // The temporary file is removed even if the link has failed.
         self.step()?;
         fs::remove_file(&temporary)?;
-        linked?;
+        link_result?;
         self.sync_parent(path)
     }
 
     /// Replaces the file. Succeeds on a full volume if it has this content already.
     pub(super) fn replace(&self, name: &str, access: FileAccess, content: &str) -> Result<(), TrustError> {
         let path = self.path(name);
-        let replaced = self.write_temporary(&path, access, content).and_then(|temporary| {
-            self.step()?;
-            fs::rename(&temporary, &path)?;
-            self.sync_parent(&path)
-        });
+        let Err(error) = self.write_and_rename(&path, access, content) else { return Ok(()) };
 
-        let is_full = replaced.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
-        if is_full && fs::read(&path).is_ok_and(|stored| stored == content.as_bytes()) {
+        let is_volume_full = error.kind() == io::ErrorKind::StorageFull;
+        if is_volume_full && fs::read(&path).is_ok_and(|stored_bytes| stored_bytes == content.as_bytes()) {
             return Ok(());
         }
-        replaced.map_err(|source| TrustError::io("write", &path, source))
+        Err(TrustError::io("write", &path, error))
+    }
+
+    fn write_and_rename(&self, path: &Path, access: FileAccess, content: &str) -> io::Result<()> {
+        let temporary = self.write_temporary(path, access, content)?;
+        self.step()?;
+        fs::rename(&temporary, path)?;
+        self.sync_parent(path)
     }
 
     fn write_temporary(&self, path: &Path, access: FileAccess, content: &str) -> io::Result<PathBuf> {
@@ -171,14 +180,16 @@ impl TrustFolder {
         sync_parent_folder(path)
     }
 
+    /// Warns if a secret file or folder has permissions for all users of the machine.
     fn warn_if_open(&self, path: &Path, access: FileAccess) {
-        let is_open_to_others = fs::metadata(path).is_ok_and(|found| found.permissions().mode() & OTHERS_BITS != 0);
+        let is_open_to_others =
+            fs::metadata(path).is_ok_and(|metadata| metadata.permissions().mode() & OTHERS_BITS != 0);
         if access == FileAccess::Secret && is_open_to_others {
             tracing::warn!(path = %path.display(), "secret is readable for all users of this machine: remove their permissions (chmod o-rwx)");
         }
     }
 
-    /// Tests interrupt writes at these points.
+    /// A point at which a test can simulate a crash. Outside of tests it always succeeds.
     fn step(&self) -> io::Result<()> {
         #[cfg(test)]
         if let Some(left) = &self.steps_left {

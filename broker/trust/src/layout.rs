@@ -10,6 +10,9 @@ use super::TrustError;
 use super::files::{FileAccess, TrustFolder};
 use super::objects::TrustBucket;
 
+/// The name of the data folder itself, since all names are relative to it.
+const ROOT_FOLDER: &str = "";
+
 pub(super) enum TrustStorage {
     Folder(Arc<TrustFolder>),
     Bucket(TrustBucket),
@@ -28,7 +31,7 @@ impl TrustStorage {
     pub(super) async fn prepare(&self) -> Result<(), TrustError> {
         let Self::Folder(files) = self else { return Ok(()) };
         run_blocking(files, |files| {
-            files.prepare_folder("", FileAccess::Public)?;
+            files.prepare_folder(ROOT_FOLDER, FileAccess::Public)?;
             files.prepare_folder("public", FileAccess::Public)?;
             files.prepare_folder("admin", FileAccess::Secret)?;
             files.prepare_folder("private", FileAccess::Secret)
@@ -60,15 +63,18 @@ impl TrustStorage {
 
     /// Replaces the file, unless it has this text already.
     pub(super) async fn replace(&self, name: &str, access: FileAccess, content: String) -> Result<(), TrustError> {
-        self.update(name, access, move |found| {
-            let is_unchanged = found == Some(content.as_str());
+        self.update(name, access, move |current_text| {
+            let is_unchanged = current_text == Some(content.as_str());
             Ok(if is_unchanged { None } else { Some(content.clone()) })
         })
         .await
     }
 
-    /// Replaces the file with the result of `change`, unless that is `None`. In a bucket `change` is called again if
-    /// another broker has changed the file in between, so it has to check whether there is still something to do.
+    /// Reads, changes and writes a file. `change` gets the current text, or `None` if the file is missing. It returns
+    /// the new text, or `None` to leave the file as it is.
+    ///
+    /// In a bucket, `change` is called again if another broker has written the file in between. So `change` has to
+    /// check whether its change is still needed.
     pub(super) async fn update(
         &self,
         name: &str,
@@ -79,8 +85,8 @@ impl TrustStorage {
             Self::Folder(files) => {
                 let name = name.to_owned();
                 run_blocking(files, move |files| {
-                    let found = files.read(&name, access)?;
-                    match change(found.as_deref())? {
+                    let current_text = files.read(&name, access)?;
+                    match change(current_text.as_deref())? {
                         Some(content) => files.replace(&name, access, &content),
                         None => Ok(()),
                     }
@@ -114,7 +120,7 @@ async fn run_blocking<T: Send + 'static>(
 ) -> Result<T, TrustError> {
     let files = files.clone();
     match tokio::task::spawn_blocking(move || action(&files)).await {
-        Ok(done) => done,
+        Ok(result) => result,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             Err(_) => Err(TrustError::Stopping),

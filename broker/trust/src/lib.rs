@@ -13,6 +13,9 @@
 //!
 //! A file is only created if it is missing, and appears complete. So an interrupted first start continues where it
 //! stopped, and brokers that start at the same time use the same files.
+//!
+//! The *bundle* is `public/ca.pem`. The *path* of an authority is its certificate, followed by its issuers up to the
+//! root. A credential is *pending* from the creation of its file until its password is in the catalog.
 
 mod authority;
 mod authority_file;
@@ -129,11 +132,13 @@ fn is_false(value: &bool) -> bool {
 
 /// Access to the trust files. A broker has one.
 pub struct ClusterTrust {
+    /// The folder or bucket that holds the files.
     layout: TrustStorage,
     clock: Arc<dyn Clock>,
     cluster_id: String,
     /// The authority that signs. Another broker may replace it, see [`Self::refresh_authority`].
     authority: ArcSwap<ClusterAuthority>,
+    /// The host names and addresses in this broker's server certificate.
     names: BTreeSet<String>,
     is_first_start: AtomicBool,
     /// First users whose credential was [`AdminCredential::pending`] at the start.
@@ -194,18 +199,20 @@ async fn open_layout(
 }
 
 async fn read_or_create_description(layout: &TrustStorage) -> Result<ClusterDescription, TrustError> {
-    if let Some(found) = layout.read(CLUSTER, FileAccess::Public).await? {
-        return parse_json(layout, CLUSTER, &found);
+    if let Some(text) = layout.read(CLUSTER, FileAccess::Public).await? {
+        return parse_json(layout, CLUSTER, &text);
     }
 
-    // The authority is created second and contains the cluster id. If it exists, the description was lost.
+    // The authority is created after the description. So if the authority exists, the description was lost, and the
+    // cluster id is recovered from the authority's name.
     let existing_id = match layout.read(AUTHORITY, FileAccess::Secret).await? {
-        Some(found) => AuthorityFile::read(&found).signing(&layout.place(AUTHORITY))?.cluster_id(),
+        Some(text) => AuthorityFile::read(&text).signing(&layout.place(AUTHORITY))?.cluster_id(),
         None => None,
     };
     let cluster =
         ClusterDescription { cluster_id: existing_id.unwrap_or_else(new_cluster_id), bootstrap_servers: Vec::new() };
-    parse_json(layout, CLUSTER, &layout.create(CLUSTER, FileAccess::Public, to_json(&cluster)).await?)
+    let stored_text = layout.create(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
+    parse_json(layout, CLUSTER, &stored_text)
 }
 
 /// A random UUID as 22 characters, like Kafka's cluster ids. As in Kafka it never begins with a dash, which a command
@@ -225,19 +232,20 @@ async fn read_or_create_authority(
     now_ms: i64,
 ) -> Result<ClusterAuthority, TrustError> {
     let pem = match layout.read(AUTHORITY, FileAccess::Secret).await? {
-        Some(found) => found,
+        Some(text) => text,
         None => create_authority(layout, cluster_id, now_ms).await?,
     };
     let authority = AuthorityFile::read(&pem).signing(&layout.place(AUTHORITY))?;
 
     let bundle = match layout.read(CA_BUNDLE, FileAccess::Public).await? {
-        Some(found) => found,
+        Some(text) => text,
         None => layout.create(CA_BUNDLE, FileAccess::Public, certificate_text(authority.path())).await?,
     };
     if corrected_bundle(&bundle, authority.path()).is_some() {
+        // The correction is computed again, because another broker may have changed the bundle since it was read.
         let path = authority.path().to_vec();
         layout
-            .update(CA_BUNDLE, FileAccess::Public, move |found| Ok(corrected_bundle(found.unwrap_or_default(), &path)))
+            .update(CA_BUNDLE, FileAccess::Public, move |text| Ok(corrected_bundle(text.unwrap_or_default(), &path)))
             .await?;
     }
     Ok(authority)
@@ -247,21 +255,23 @@ async fn read_or_create_authority(
 /// issuers. A bundle without the authority is replaced. One that only lacks issuers keeps its other certificates,
 /// since it has a second authority during a rotation.
 fn corrected_bundle(bundle: &str, path: &[CertificateDer<'static>]) -> Option<String> {
-    let mut trusted: Vec<_> = CertificateDer::pem_slice_iter(bundle.as_bytes()).filter_map(Result::ok).collect();
-    if !trusted.contains(&path[0]) {
+    let mut certificates: Vec<_> = CertificateDer::pem_slice_iter(bundle.as_bytes()).filter_map(Result::ok).collect();
+    let signing_certificate = &path[0];
+    if !certificates.contains(signing_certificate) {
         return Some(certificate_text(path));
     }
 
-    // A broker of a release that does not know issuers leaves them out when it finishes a rotation.
-    let missing: Vec<_> = path.iter().filter(|issuer| !trusted.contains(issuer)).cloned().collect();
-    if missing.is_empty() {
+    // Issuers can be missing if a rotation was finished by a broker of an older release, which leaves them out.
+    let missing_issuers: Vec<_> = path.iter().filter(|issuer| !certificates.contains(issuer)).cloned().collect();
+    if missing_issuers.is_empty() {
         return None;
     }
-    trusted.extend(missing);
-    Some(certificate_text(&trusted))
+    certificates.extend(missing_issuers);
+    Some(certificate_text(&certificates))
 }
 
-/// Refuses to replace a lost authority, since clients would not trust the new one.
+/// Creates the first authority, and returns the text of its file.
+/// If only the bundle exists, the authority was lost. That is an error, since clients would not trust a new one.
 async fn create_authority(layout: &TrustStorage, cluster_id: &str, now_ms: i64) -> Result<String, TrustError> {
     if layout.read(CA_BUNDLE, FileAccess::Public).await?.is_some() {
         // Another broker may have created both files in the meantime.
@@ -288,8 +298,8 @@ fn new_password() -> StoredPassword {
 
 async fn read_or_create_user(layout: &TrustStorage, user: &str) -> Result<AdminCredential, TrustError> {
     let name = credential_file(user);
-    if let Some(found) = layout.read(&name, FileAccess::Secret).await? {
-        return parse_json(layout, &name, &found);
+    if let Some(text) = layout.read(&name, FileAccess::Secret).await? {
+        return parse_json(layout, &name, &text);
     }
 
     let credential = AdminCredential {
@@ -299,14 +309,15 @@ async fn read_or_create_user(layout: &TrustStorage, user: &str) -> Result<AdminC
         next: None,
         pending: true,
     };
-    parse_json(layout, &name, &layout.create(&name, FileAccess::Secret, to_json(&credential)).await?)
+    let stored_text = layout.create(&name, FileAccess::Secret, to_json(&credential)).await?;
+    parse_json(layout, &name, &stored_text)
 }
 
-/// The local names, this machine's host name, and `more`, without names that a certificate cannot contain.
-fn certificate_names(more: &[String]) -> BTreeSet<String> {
+/// The local names, this machine's host name, and `extra_names`, without names that a certificate cannot contain.
+fn certificate_names(extra_names: &[String]) -> BTreeSet<String> {
     let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let names = local.into_iter().chain([hostname]).chain(more.iter().cloned());
+    let names = local.into_iter().chain([hostname]).chain(extra_names.iter().cloned());
     names
         .map(|name| name.trim().trim_start_matches('[').trim_end_matches(']').to_owned())
         .filter(|name| fits_certificate(name))
@@ -341,13 +352,13 @@ impl ClusterTrust {
         self.authority.load().certificate().clone()
     }
 
-    /// Start and end of the time in which that authority and all of its issuers are valid (seconds since 1970).
+    /// Start and end of the time in which the signing authority and all of its issuers are valid (seconds since 1970).
     pub fn authority_validity(&self) -> (i64, i64) {
         self.authority.load().validity()
     }
 
-    /// Path of the client config that [`Self::publish_bootstrap`] writes. There is none in a bucket, because it
-    /// contains the path of the authority's file.
+    /// Path of the client config that [`Self::publish_bootstrap`] writes. A bucket has no client config, because the
+    /// config has to name the bundle by a local path.
     pub fn client_properties(&self) -> Option<PathBuf> {
         self.layout.path(CLIENT_PROPERTIES)
     }
@@ -378,9 +389,10 @@ impl ClusterTrust {
         self.secret(FORWARDING_KEY).await
     }
 
+    /// Reads a file that holds a random secret, and creates the file if it is missing.
     async fn secret(&self, name: &str) -> Result<String, TrustError> {
         match self.layout.read(name, FileAccess::Secret).await? {
-            Some(found) => Ok(found),
+            Some(secret) => Ok(secret),
             None => self.layout.create(name, FileAccess::Secret, new_password().password).await,
         }
     }
@@ -404,82 +416,97 @@ impl ClusterTrust {
     /// Adds missing first users to the catalog, and the new passwords of users whose file was lost. Does not overwrite
     /// other passwords.
     pub async fn install_users(&self, catalog: &Catalog) -> Result<(), TrustError> {
-        let image = catalog.image();
-        let mut outdated = Vec::new();
-        for user in FIRST_USERS {
-            let missing = !image.users.contains_key(user);
-            if missing || self.pending.contains(&user) {
-                // The file is read again, because another broker may have installed the password since the start.
-                let credential = read_or_create_user(&self.layout, user).await?;
-                if missing || credential.pending {
-                    outdated.push(credential);
-                }
-            }
-        }
-        if outdated.is_empty() {
+        let image_before = catalog.image();
+        let credentials = self.credentials_to_install(&image_before).await?;
+        if credentials.is_empty() {
             return Ok(());
         }
 
-        let pending: Vec<String> =
-            outdated.iter().filter(|user| user.pending).map(|user| user.username.clone()).collect();
-        set_passwords(catalog, outdated, |image, user| {
-            !image.users.contains_key(user) || pending.iter().any(|name| name == user)
+        let pending_users: Vec<String> = credentials
+            .iter()
+            .filter(|credential| credential.pending)
+            .map(|credential| credential.username.clone())
+            .collect();
+        set_passwords(catalog, credentials, |image, user| {
+            !image.users.contains_key(user) || pending_users.iter().any(|name| name == user)
         })
         .await?;
 
-        for user in &pending {
-            self.change_credential(&credential_file(user), |found| {
-                found.pending.then_some(AdminCredential { pending: false, ..found })
-            })
-            .await?;
+        for user in &pending_users {
+            self.clear_pending_mark(user).await?;
 
             // If the user existed before, its file was created to replace a lost one, and not for a new cluster.
-            if image.users.contains_key(&**user) {
+            if image_before.users.contains_key(user.as_str()) {
                 self.is_first_start.store(false, Ordering::Relaxed);
                 tracing::warn!(user, "password replaced, because its file was missing");
             }
         }
         Ok(())
     }
+
+    /// The credentials of the first users that are missing from the catalog, and the credentials that are pending.
+    async fn credentials_to_install(&self, image: &CatalogImage) -> Result<Vec<AdminCredential>, TrustError> {
+        let mut credentials = Vec::new();
+        for user in FIRST_USERS {
+            let is_missing = !image.users.contains_key(user);
+            if is_missing || self.pending.contains(&user) {
+                // The file is read again, because another broker may have installed the password since the start.
+                let credential = read_or_create_user(&self.layout, user).await?;
+                if is_missing || credential.pending {
+                    credentials.push(credential);
+                }
+            }
+        }
+        Ok(credentials)
+    }
+
+    /// Records in the user's file that the catalog has the password.
+    async fn clear_pending_mark(&self, user: &str) -> Result<(), TrustError> {
+        self.change_credential(&credential_file(user), |credential| {
+            if credential.pending { Some(AdminCredential { pending: false, ..credential }) } else { None }
+        })
+        .await
+    }
 }
 
-/// Writes the users' current passwords to the catalog, if `is_outdated` still holds for them.
+/// Writes the users' current passwords to the catalog. `is_outdated` gets the image at the time of the change and a
+/// user's name, and says whether that user's password is to be written.
 async fn set_passwords(
     catalog: &Catalog,
     users: Vec<AdminCredential>,
     is_outdated: impl Fn(&CatalogImage, &str) -> bool + Send + Sync,
 ) -> Result<(), TrustError> {
-    let derived = tokio::task::spawn_blocking(move || derive_credentials(&users))
+    let records = tokio::task::spawn_blocking(move || derive_credentials(&users))
         .await
         .map_err(|error| TrustError::Catalog(CatalogError::Log(error.to_string().into())))?;
 
-    let changed = catalog.change::<(), Infallible>(|image| {
-        let needed = derived
+    let change = catalog.change::<(), Infallible>(|image| {
+        let needed_records = records
             .iter()
             .filter(|record| matches!(record, CatalogRecord::UserCredential { user, .. } if is_outdated(image, user)));
-        Ok((needed.cloned().collect(), ()))
+        Ok((needed_records.cloned().collect(), ()))
     });
-    changed.await.map_err(|error| match error {
+    change.await.map_err(|error| match error {
         ChangeError::Catalog(error) => TrustError::Catalog(error),
         ChangeError::Refused(never) => match never {},
     })
 }
 
-/// Derives credentials for both mechanisms, since clients differ. Each has its own thread, because the start waits for
-/// them. The passwords are random and long, so a low iteration count is enough.
+/// Derives credentials for both SCRAM mechanisms, since clients may use either. The derivations run in parallel,
+/// because they delay the broker's start. The passwords are random and long, so a low iteration count is enough.
 fn derive_credentials(users: &[AdminCredential]) -> Vec<CatalogRecord> {
     std::thread::scope(|scope| {
-        let mut running = Vec::new();
+        let mut threads = Vec::new();
         for user in users {
             for mechanism in [ScramMechanism::Sha256, ScramMechanism::Sha512] {
-                running.push(scope.spawn(move || CatalogRecord::UserCredential {
+                threads.push(scope.spawn(move || CatalogRecord::UserCredential {
                     user: user.username.clone(),
                     mechanism,
                     credential: ScramCredential::from_password(mechanism, &user.current.password, DEFAULT_ITERATIONS),
                 }));
             }
         }
-        running.into_iter().map(|thread| thread.join().expect("hashing does not panic")).collect()
+        threads.into_iter().map(|thread| thread.join().expect("hashing does not panic")).collect()
     })
 }
 

@@ -1,5 +1,5 @@
-//! The trust files in a bucket. Several brokers may start at the same time; all of them use what the first one has
-//! created.
+//! The trust files in a bucket. Several brokers may start at the same time. Conditional writes ensure that only one
+//! broker creates each object, and the others read that object.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,7 +15,14 @@ const MAX_ATTEMPTS: usize = 5;
 
 pub(super) struct TrustBucket {
     bucket: Bucket,
+    /// Whether this process has created any object.
     created: AtomicBool,
+}
+
+/// An object's text, with the version that a conditional write has to name.
+struct VersionedText {
+    text: String,
+    version: UpdateVersion,
 }
 
 impl TrustBucket {
@@ -34,39 +41,43 @@ impl TrustBucket {
     }
 
     pub(super) async fn read(&self, name: &str) -> Result<Option<String>, TrustError> {
-        Ok(self.get(name).await?.map(|(content, _)| content))
+        Ok(self.get(name).await?.map(|object| object.text))
     }
 
-    async fn get(&self, name: &str) -> Result<Option<(String, UpdateVersion)>, TrustError> {
-        let got = match self.bucket.store.get(&self.bucket.path(name)).await {
-            Ok(got) => got,
+    /// Reads an object with its version. `None` if the object is missing.
+    async fn get(&self, name: &str) -> Result<Option<VersionedText>, TrustError> {
+        let response = match self.bucket.store.get(&self.bucket.path(name)).await {
+            Ok(response) => response,
             Err(Error::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(self.store_error("read", name, error)),
         };
-        if got.meta.size > MAX_OBJECT {
+        if response.meta.size > MAX_OBJECT {
             return Err(self.damage_error(name, "it is too large"));
         }
 
-        let version = UpdateVersion { e_tag: got.meta.e_tag.clone(), version: got.meta.version.clone() };
-        let bytes = got.bytes().await.map_err(|error| self.store_error("read", name, error))?;
-        let content = String::from_utf8(bytes.into()).map_err(|_| self.damage_error(name, "it is not valid UTF-8"))?;
-        Ok(Some((content, version)))
+        let version = UpdateVersion { e_tag: response.meta.e_tag.clone(), version: response.meta.version.clone() };
+        let bytes = response.bytes().await.map_err(|error| self.store_error("read", name, error))?;
+        let text = String::from_utf8(bytes.into()).map_err(|_| self.damage_error(name, "it is not valid UTF-8"))?;
+        Ok(Some(VersionedText { text, version }))
     }
 
-    /// Creates the object if it is missing, and returns what the bucket has afterwards. It is read back because it may have
-    /// been written despite an error, and a conflict may be with an earlier attempt of the same request.
+    /// Creates the object if it is missing, and returns the text that the bucket has afterwards.
     pub(super) async fn create(&self, name: &str, content: String) -> Result<String, TrustError> {
-        let put = self.put(name, &content, PutMode::Create).await;
-        match (self.read(name).await?, put) {
-            (Some(found), _) => {
-                if found == content {
-                    self.created.store(true, Ordering::Relaxed);
-                }
-                Ok(found)
-            }
-            (None, Err(error)) => Err(self.store_error("write", name, error)),
-            (None, Ok(())) => Err(self.store_error("read", name, "not found after it was written")),
+        let put_result = self.put(name, &content, PutMode::Create).await;
+
+        // Only reading the object shows who has created it. A write can succeed despite an error, and a retried write
+        // can conflict with its own first attempt.
+        let Some(stored_text) = self.read(name).await? else {
+            return Err(match put_result {
+                Err(error) => self.store_error("write", name, error),
+                Ok(()) => self.store_error("read", name, "not found after it was written"),
+            });
+        };
+
+        if stored_text == content {
+            self.created.store(true, Ordering::Relaxed);
         }
+        Ok(stored_text)
     }
 
     /// Replaces the object with the result of `change`, unless that is `None`. Calls `change` again after a conflict.
@@ -77,18 +88,18 @@ impl TrustBucket {
     ) -> Result<(), TrustError> {
         let mut last_error = None;
         for _ in 0..MAX_ATTEMPTS {
-            let found = self.get(name).await?;
-            let current = found.as_ref().map(|(text, _)| text.as_str());
-            let Some(content) = change(current)? else { return Ok(()) };
+            let object = self.get(name).await?;
+            let current_text = object.as_ref().map(|object| object.text.as_str());
+            let Some(content) = change(current_text)? else { return Ok(()) };
             // An earlier attempt may have succeeded although it returned an error.
-            if current == Some(content.as_str()) {
+            if current_text == Some(content.as_str()) {
                 return Ok(());
             }
 
-            let mode = match found {
-                // Directories have no conditional writes.
+            let mode = match object {
+                // A bucket in a local directory does not support conditional updates.
                 Some(_) if self.bucket.local => PutMode::Overwrite,
-                Some((_, version)) => PutMode::Update(version),
+                Some(object) => PutMode::Update(object.version),
                 None => PutMode::Create,
             };
             match self.put(name, &content, mode).await {
@@ -106,7 +117,7 @@ impl TrustBucket {
         self.bucket.store.put_opts(&self.bucket.path(name), payload, mode.into()).await.map(|_| ())
     }
 
-    /// Errors of the store contain the request's URL, but not the object's text.
+    /// Wraps an error of the object store. Its message is safe to show: it has the URL, but not the secret text.
     fn store_error(&self, action: &'static str, name: &str, reason: impl std::fmt::Display) -> TrustError {
         TrustError::Store { action, path: self.place(name), reason: reason.to_string() }
     }

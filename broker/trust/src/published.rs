@@ -20,14 +20,16 @@ impl ClusterTrust {
         Ok(parse_json::<ClusterDescription>(&self.layout, CLUSTER, &text)?.bootstrap_servers)
     }
 
-    /// Publishes the bootstrap addresses (`host:port`), in a folder also in the client config. Unchanged files are not
-    /// written. In a cluster only the controller does this.
+    /// Writes the bootstrap addresses (`host:port`) to `public/cluster.json`, and to the client config if there is one.
+    /// Unchanged files are not written. In a cluster only the controller does this.
     pub async fn publish_bootstrap(&self, addresses: &[String]) -> Result<(), TrustError> {
         let cluster = ClusterDescription { cluster_id: self.cluster_id.clone(), bootstrap_servers: addresses.to_vec() };
         self.layout.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
 
-        let Some(bundle) = self.layout.path(CA_BUNDLE) else { return Ok(()) };
-        let config = client_config(&read_or_create_user(&self.layout, FIRST_USERS[0]).await?, addresses, bundle);
+        // Files in a bucket have no local path, so a bucket gets no client config.
+        let Some(bundle_path) = self.layout.path(CA_BUNDLE) else { return Ok(()) };
+        let admin = read_or_create_user(&self.layout, FIRST_USERS[0]).await?;
+        let config = client_config(&admin, addresses, bundle_path);
         self.layout.replace(CLIENT_PROPERTIES, FileAccess::Secret, config).await
     }
 }

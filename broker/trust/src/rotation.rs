@@ -1,17 +1,20 @@
 //! Replaces the certificate authority and the passwords of the first users while clients stay connected. Every step can
 //! be repeated after an interruption.
 //!
-//! The rotation of the authority has three steps. Clients and brokers trust what is in the *bundle*, `public/ca.pem`.
+//! The rotation of the authority has three steps. Clients and brokers trust the certificates in the *bundle*,
+//! `public/ca.pem`. The stage is not stored: it follows from comparing the bundle with `private/ca.pem`.
 //!
 //! | step | stage afterwards | in the bundle | signs |
 //! | --- | --- | --- | --- |
 //! | begin | `Begun` | old and new | old |
 //! | switch | `Switched` | old and new | new |
 //! | finish | `Settled` | new | new |
+//!
+//! The *path* of an authority is its certificate, followed by its issuers up to the root.
 
 use std::time::Duration;
 
-use lockgate_catalog::{Catalog, CatalogImage};
+use lockgate_catalog::Catalog;
 use lockgate_common::extensions::{AuthorityProgress, AuthorityStage, AuthorityStep};
 use lockgate_common::pem;
 use rustls::pki_types::CertificateDer;
@@ -28,7 +31,7 @@ use super::{
 /// Time after which a single broker uses a changed authority. It reads the file every 3 s.
 const SINGLE_BROKER_DELAY_MS: i64 = 10_000;
 
-/// A repeated switch within this time after the rotation is taken for a repetition, and succeeds.
+/// For this long after a switch, repeating the switch succeeds without effect even if the rotation has finished.
 const REPEAT_WINDOW_MS: i64 = 24 * 3_600 * 1_000;
 
 const NO_REQUEST: &str = "the cluster has no pending certificate signing request: run `lockgate cluster rotate-ca \
@@ -39,16 +42,25 @@ const UNFINISHED: &str = "the previous CA is still trusted: run `lockgate cluste
 /// The state of a rotation.
 struct AuthorityRotation {
     stage: AuthorityStage,
+    /// The time of the last begin or switch (milliseconds since 1970).
     changed_ms: i64,
     signing: ClusterAuthority,
     /// The next authority.
-    /// It exists before the rotation begins if a certificate was requested for it, or if the first step was interrupted.
+    /// It also exists in the stage `Settled` if a certificate was requested for it, or if "begin" was interrupted.
     next: Option<ClusterAuthority>,
 }
 
+/// The certificate with which the next authority enters the bundle.
+enum NextCertificate {
+    /// The authority keeps its certificate. If there is no next authority yet, a self-signed one is created.
+    Own,
+    /// The certificate that another PKI has made for the authority, followed by its issuers.
+    FromPki(Vec<CertificateDer<'static>>),
+}
+
 impl ClusterTrust {
-    /// The interval at which brokers in a cluster read the authorities, with two requests to the bucket. Tests shorten it in a
-    /// development build.
+    /// The interval at which brokers in a cluster read the authorities, with two requests to the bucket.
+    /// Tests shorten it in a development build.
     pub fn authority_check_interval() -> Duration {
         if cfg!(debug_assertions)
             && let Ok(variable) = std::env::var("LOCKGATE_TEST_AUTHORITY_CHECK_MS")
@@ -79,46 +91,45 @@ impl ClusterTrust {
         // After an interrupted switch, this broker itself may still use the old authority.
         let certificate_in_use = self.authority_certificate();
         self.refresh_authority().await?;
-        let found = self.read_rotation().await?;
-        let wait_ms = if *found.signing.certificate() == certificate_in_use {
-            self.remaining_wait_ms(found.changed_ms)
-        } else {
-            SINGLE_BROKER_DELAY_MS.max(self.remaining_wait_ms(found.changed_ms))
-        };
+        let rotation = self.read_rotation().await?;
+        let mut wait_ms = self.remaining_wait_ms(rotation.changed_ms);
+        if *rotation.signing.certificate() != certificate_in_use {
+            // This broker has only now loaded the new authority, and needs time to renew its own certificates.
+            wait_ms = wait_ms.max(SINGLE_BROKER_DELAY_MS);
+        }
 
-        match (step, found.stage) {
-            (AuthorityStep::Begin, AuthorityStage::Settled) => {
-                let certificates_from_pki = None;
-                self.trust_next(certificates_from_pki).await?;
-            }
+        match (step, rotation.stage) {
+            (AuthorityStep::Begin, AuthorityStage::Settled) => self.trust_next(NextCertificate::Own).await?,
             (AuthorityStep::Switch, AuthorityStage::Begun) | (AuthorityStep::Finish, AuthorityStage::Switched)
                 if wait_ms > 0 =>
             {
                 let wait_seconds = u64::try_from(wait_ms).unwrap_or(0).div_ceil(1000);
-                return Ok(AuthorityProgress { stage: found.stage, wait_seconds });
+                return Ok(AuthorityProgress { stage: rotation.stage, wait_seconds });
             }
             (AuthorityStep::Switch, AuthorityStage::Begun) => self.sign_with_next().await?,
-            (AuthorityStep::Finish, AuthorityStage::Switched) => {
-                let bundle = pem::certificate_text(found.signing.path());
-                self.layout.replace(CA_BUNDLE, FileAccess::Public, bundle).await?;
-            }
-            (AuthorityStep::Switch, AuthorityStage::Settled) => {
-                let repeats_finished_rotation =
-                    found.next.is_none() && self.clock.now_ms() <= found.changed_ms.saturating_add(REPEAT_WINDOW_MS);
-                if !repeats_finished_rotation {
-                    return Err(refusal("clients trust no next authority yet: begin first"));
-                }
-            }
+            (AuthorityStep::Finish, AuthorityStage::Switched) => self.trust_only(&rotation.signing).await?,
+            (AuthorityStep::Switch, AuthorityStage::Settled) => self.check_switch_is_repeated(&rotation)?,
             (AuthorityStep::Finish, AuthorityStage::Begun) => {
                 return Err(refusal("the former authority still signs: switch first"));
             }
             // The step is done already.
-            _ => {}
+            (AuthorityStep::Begin, AuthorityStage::Begun | AuthorityStage::Switched)
+            | (AuthorityStep::Switch, AuthorityStage::Switched)
+            | (AuthorityStep::Finish, AuthorityStage::Settled) => {}
         }
 
         let stage = self.read_rotation().await?.stage;
         tracing::info!(?step, ?stage, "certificate authority rotation step done");
         Ok(AuthorityProgress { stage, wait_seconds: 0 })
+    }
+
+    /// Refuses a switch outside of a rotation, unless it repeats the switch of a rotation that has just finished.
+    fn check_switch_is_repeated(&self, rotation: &AuthorityRotation) -> Result<(), TrustError> {
+        let repeatable_until_ms = rotation.changed_ms.saturating_add(REPEAT_WINDOW_MS);
+        if rotation.next.is_none() && self.clock.now_ms() <= repeatable_until_ms {
+            return Ok(());
+        }
+        Err(refusal("clients trust no next authority yet: begin first"))
     }
 
     /// A certificate signing request for the next authority, as PEM text. Creates the authority if there is none yet;
@@ -143,24 +154,24 @@ impl ClusterTrust {
         Ok(next.request(&self.cluster_id)?)
     }
 
-    /// Begins the rotation with the certificate that another PKI has made for the request. `text` has the certificate as PEM,
-    /// followed by its issuers up to the root. Nothing changes unless brokers and clients can use it.
+    /// Begins the rotation with the certificate that another PKI has made for the request. `text` has the certificate
+    /// as PEM, followed by its issuers up to the root. Nothing changes unless brokers and clients can use it.
     pub async fn begin_with_certificate(&self, text: &str) -> Result<AuthorityProgress, TrustError> {
         let _guard = self.rotating.lock().await;
         let mut certificates = pem::certificates(text).map_err(|error| refusal(&error.to_string()))?;
-        // Some PKIs send the issuers with the certificate, and then they are appended once more.
+        // Some PKIs send the issuer with the certificate. If the operator appends it too, it appears twice.
         certificates.dedup();
 
-        let found = self.read_rotation().await?;
-        let is_installed_already = match found.stage {
-            AuthorityStage::Begun => found.next.is_some_and(|next| next.path() == certificates),
-            AuthorityStage::Settled | AuthorityStage::Switched => found.signing.path() == certificates,
+        let rotation = self.read_rotation().await?;
+        let is_installed_already = match rotation.stage {
+            AuthorityStage::Begun => rotation.next.is_some_and(|next| next.path() == certificates),
+            AuthorityStage::Settled | AuthorityStage::Switched => rotation.signing.path() == certificates,
         };
         if !is_installed_already {
-            if found.stage == AuthorityStage::Switched {
+            if rotation.stage == AuthorityStage::Switched {
                 return Err(refusal(UNFINISHED));
             }
-            self.trust_next(Some(certificates)).await?;
+            self.trust_next(NextCertificate::FromPki(certificates)).await?;
         }
 
         let stage = self.read_rotation().await?.stage;
@@ -187,12 +198,16 @@ impl ClusterTrust {
         let signing = file.signing(&place)?;
         let next = file.next(&place)?;
 
-        let trusted = self.trusted_certificates().await?;
+        let bundle = self.trusted_certificates().await?;
         let next_certificate = next.as_ref().map(ClusterAuthority::certificate);
-        let trusts_next = next.as_ref().is_some_and(|next| next.path().iter().all(|one| trusted.contains(one)));
-        let trusts_former = trusted
+        let trusts_next =
+            next.as_ref().is_some_and(|next| next.path().iter().all(|certificate| bundle.contains(certificate)));
+        // An authority in the bundle that is neither the signing one nor the next one has signed before the switch.
+        let trusts_former = bundle
             .iter()
-            .any(|one| is_cluster_authority(one) && one != signing.certificate() && Some(one) != next_certificate);
+            .filter(|certificate| is_cluster_authority(certificate))
+            .any(|authority| authority != signing.certificate() && Some(authority) != next_certificate);
+
         let stage = if trusts_next {
             AuthorityStage::Begun
         } else if trusts_former {
@@ -203,17 +218,24 @@ impl ClusterTrust {
         Ok(AuthorityRotation { stage, changed_ms: file.changed_ms, signing, next })
     }
 
-    /// Adds the next authority to the bundle. `certificates` are those that another PKI has made for it; with `None`, it keeps
-    /// its own. The private key is written before the bundle, so that clients never trust an authority whose key was lost.
-    async fn trust_next(&self, certificates: Option<Vec<CertificateDer<'static>>>) -> Result<(), TrustError> {
+    /// The step "begin": adds the next authority to the bundle.
+    async fn trust_next(&self, certificate: NextCertificate) -> Result<(), TrustError> {
+        // The private key is written before the bundle, so that clients never trust an authority whose key was lost.
+        self.store_next_authority(certificate).await?;
+        self.publish_both_authorities().await?;
+        self.restart_wait_for_switch().await
+    }
+
+    /// Writes the next authority with its key to `private/ca.pem`.
+    async fn store_next_authority(&self, certificate: NextCertificate) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         let new_authority = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
         let place = self.layout.place(AUTHORITY);
         let names = self.names.clone();
         self.change_authority_file(move |file| {
-            let next = match &certificates {
-                None => file.next.unwrap_or_else(|| new_authority.clone()),
-                Some(certificates) => {
+            let next = match &certificate {
+                NextCertificate::Own => file.next.unwrap_or_else(|| new_authority.clone()),
+                NextCertificate::FromPki(certificates) => {
                     let next = file.next(&place)?.ok_or_else(|| refusal(NO_REQUEST))?;
                     signed_authority::check(&next, certificates, &names, now_ms).map_err(TrustError::Refused)?;
                     next.text_with(certificates)
@@ -221,21 +243,26 @@ impl ClusterTrust {
             };
             Ok(Some(AuthorityFile { next: Some(next), changed_ms: now_ms, ..file }))
         })
-        .await?;
+        .await
+    }
 
+    /// Writes the paths of the signing authority and of the next one to the bundle.
+    async fn publish_both_authorities(&self) -> Result<(), TrustError> {
         let AuthorityRotation { signing, next, .. } = self.read_rotation().await?;
-        let mut trusted = signing.path().to_vec();
+        let mut bundle = signing.path().to_vec();
         if let Some(next) = &next {
             for certificate in next.path() {
                 // The signing authority and the next one may have the same issuers.
-                if !trusted.contains(certificate) {
-                    trusted.push(certificate.clone());
+                if !bundle.contains(certificate) {
+                    bundle.push(certificate.clone());
                 }
             }
         }
-        self.layout.replace(CA_BUNDLE, FileAccess::Public, pem::certificate_text(&trusted)).await?;
+        self.layout.replace(CA_BUNDLE, FileAccess::Public, pem::certificate_text(&bundle)).await
+    }
 
-        // The waiting time starts now, when brokers can read the bundle.
+    /// Sets the time of the last change to now, so that the wait counts from when brokers can read the new bundle.
+    async fn restart_wait_for_switch(&self) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         self.change_authority_file(move |file| {
             let needs_later_time = file.next.is_some() && file.changed_ms < now_ms;
@@ -244,6 +271,7 @@ impl ClusterTrust {
         .await
     }
 
+    /// The step "switch": makes the next authority the signing one.
     async fn sign_with_next(&self) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         self.change_authority_file(move |file| {
@@ -253,15 +281,21 @@ impl ClusterTrust {
         self.refresh_authority().await
     }
 
+    /// The step "finish": removes all other authorities from the bundle.
+    async fn trust_only(&self, authority: &ClusterAuthority) -> Result<(), TrustError> {
+        let bundle = pem::certificate_text(authority.path());
+        self.layout.replace(CA_BUNDLE, FileAccess::Public, bundle).await
+    }
+
     /// Replaces `private/ca.pem` with the result of `change`, unless that is `None`.
     async fn change_authority_file(
         &self,
         change: impl Fn(AuthorityFile) -> Result<Option<AuthorityFile>, TrustError> + Send + 'static,
     ) -> Result<(), TrustError> {
         self.layout
-            .update(AUTHORITY, FileAccess::Secret, move |found| {
-                let changed = change(AuthorityFile::read(found.unwrap_or_default()))?;
-                Ok(changed.map(|file| file.text()))
+            .update(AUTHORITY, FileAccess::Secret, move |text| {
+                let changed_file = change(AuthorityFile::read(text.unwrap_or_default()))?;
+                Ok(changed_file.map(|file| file.text()))
             })
             .await
     }
@@ -291,29 +325,33 @@ impl ClusterTrust {
         })
         .await?;
 
-        // Then the catalog gets it.
+        // Then the catalog gets the new password, regardless of the password that it has now.
         let text = self.layout.read(&name, FileAccess::Secret).await?.unwrap_or_default();
-        let stored: AdminCredential = parse_json(&self.layout, &name, &text)?;
-        let Some(next) = stored.next.clone() else {
+        let credential: AdminCredential = parse_json(&self.layout, &name, &text)?;
+        let Some(next_password) = credential.next.clone() else {
             return Err(refusal("another rotation has changed it in the meantime"));
         };
-        let renewed = AdminCredential { current: next, next: None, pending: false, ..stored };
-        let always_outdated = |_: &CatalogImage, _: &str| true;
-        set_passwords(catalog, vec![renewed.clone()], always_outdated).await?;
+        let new_credential = AdminCredential { current: next_password, next: None, pending: false, ..credential };
+        set_passwords(catalog, vec![new_credential.clone()], |_image, _user| true).await?;
 
         // Only now does the file forget the old password.
-        self.change_credential(&name, move |found| {
-            if found.next.as_ref() == Some(&renewed.current) { Some(renewed.clone()) } else { None }
+        self.change_credential(&name, move |credential| {
+            let is_same_rotation = credential.next.as_ref() == Some(&new_credential.current);
+            if is_same_rotation { Some(new_credential.clone()) } else { None }
         })
         .await?;
         tracing::info!(user, "password replaced");
 
-        // The client config contains the password too. A bucket has no client config.
+        self.rewrite_client_config().await
+    }
+
+    /// Writes the client config again, since it contains a password. Does nothing in a bucket, which has no such file.
+    async fn rewrite_client_config(&self) -> Result<(), TrustError> {
         if self.client_properties().is_none() {
             return Ok(());
         }
-        let cluster = self.layout.read(CLUSTER, FileAccess::Public).await?.unwrap_or_default();
-        let cluster: ClusterDescription = parse_json(&self.layout, CLUSTER, &cluster)?;
+        let text = self.layout.read(CLUSTER, FileAccess::Public).await?.unwrap_or_default();
+        let cluster: ClusterDescription = parse_json(&self.layout, CLUSTER, &text)?;
         self.publish_bootstrap(&cluster.bootstrap_servers).await
     }
 
@@ -325,8 +363,8 @@ impl ClusterTrust {
     ) -> Result<(), TrustError> {
         let place = self.layout.place(name);
         self.layout
-            .update(name, FileAccess::Secret, move |found| {
-                let credential = parse_json_at(&place, found.unwrap_or_default())?;
+            .update(name, FileAccess::Secret, move |text| {
+                let credential = parse_json_at(&place, text.unwrap_or_default())?;
                 Ok(change(credential).as_ref().map(to_json))
             })
             .await

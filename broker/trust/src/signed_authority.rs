@@ -1,5 +1,8 @@
 //! Checks the certificate that another PKI has made for the next authority, before anything depends on it: with a wrong
 //! one, clients could no longer connect, or brokers no longer reach each other.
+//!
+//! The *request* is the certificate signing request of the next authority. The *path* is the PKI's answer: the
+//! certificate for the request, followed by its issuers up to the root.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,8 +23,8 @@ const HOW_TO_SIGN: &str = "sign the request as a subordinate authority with path
      keyUsage=critical,keyCertSign,cRLSign in -extfile; AWS Private CA: the template SubordinateCACertificate_PathLen0/V1; Vault: \
      max_path_length=0";
 
-/// `certificates` has the one for the request, followed by its issuers up to the root.
-/// `names` are this broker's, for which a certificate is created as a test.
+/// Checks the path in `certificates` for the `requested` authority. The error is a message for the operator.
+/// `names` are this broker's host names and addresses, for which a certificate is created as a test.
 pub(super) fn check(
     requested: &ClusterAuthority,
     certificates: &[CertificateDer<'static>],
@@ -34,7 +37,7 @@ pub(super) fn check(
     let algorithms = crypto::provider().signature_verification_algorithms;
     check_issuers(&path, &algorithms)?;
 
-    if let Some(invalid) = path.iter().find(|one| !one.is_valid_at(now)) {
+    if let Some(invalid) = path.iter().find(|certificate| !certificate.is_valid_at(now)) {
         let validity = invalid.0.validity();
         return Err(format!(
             "{} is valid from {} to {}, and the broker's clock shows another time; renew the certificate, or set the clock",
@@ -50,44 +53,60 @@ pub(super) fn check(
 
 /// The certificate has to be for the requested authority, and allow it to sign certificates of brokers only.
 fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<'_>]) -> Result<(), String> {
-    let has_key = |one: &ParsedCertificate<'_>| one.0.public_key().raw == requested.0.public_key().raw;
-    let first = &path[0];
-    if !has_key(first) {
-        return Err(if path.iter().any(has_key) {
-            format!(
-                "the chain begins with {}, which is not the certificate for the request: {HOW_TO_ORDER}",
-                name(first)
-            )
-        } else {
-            format!(
-                "{} does not match the key of the request: have the output of `lockgate cluster rotate-ca request` \
-                 signed, and {HOW_TO_ORDER}",
-                name(first)
-            )
-        });
-    }
+    check_key(requested, path)?;
+    let certificate = &path[0];
+    check_name(requested, certificate)?;
+    check_extensions(certificate)
+}
 
+/// Checks that the first certificate of the path has the public key of the request.
+fn check_key(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<'_>]) -> Result<(), String> {
+    let requested_key = requested.0.public_key().raw;
+    let first = &path[0];
+    match path.iter().position(|certificate| certificate.0.public_key().raw == requested_key) {
+        Some(0) => Ok(()),
+        Some(_) => Err(format!(
+            "the chain begins with {}, which is not the certificate for the request: {HOW_TO_ORDER}",
+            name(first)
+        )),
+        None => Err(format!(
+            "{} does not match the key of the request: have the output of `lockgate cluster rotate-ca request` \
+                 signed, and {HOW_TO_ORDER}",
+            name(first)
+        )),
+    }
+}
+
+fn check_name(requested: &ParsedCertificate<'_>, certificate: &ParsedCertificate<'_>) -> Result<(), String> {
     let wanted = common_name(requested.0.subject()).unwrap_or_default();
-    if common_name(first.0.subject()) != Some(wanted) {
+    if common_name(certificate.0.subject()) != Some(wanted) {
         return Err(format!(
             "the certificate is for {}, and the request for CN={wanted}: keep the name of the request (Vault: \
              use_csr_values=true)",
-            name(first)
+            name(certificate)
         ));
     }
+    Ok(())
+}
 
-    let constraints = first.0.basic_constraints().ok().flatten().map(|found| found.value);
-    let usage = first.0.key_usage().ok().flatten().map(|found| found.value);
-    let fault = if !constraints.is_some_and(|found| found.ca) {
+/// Checks that the certificate may sign other certificates, but no further authorities.
+fn check_extensions(certificate: &ParsedCertificate<'_>) -> Result<(), String> {
+    let constraints = certificate.0.basic_constraints().ok().flatten().map(|extension| extension.value);
+    let usage = certificate.0.key_usage().ok().flatten().map(|extension| extension.value);
+    let is_ca = constraints.is_some_and(|constraints| constraints.ca);
+    let max_path_length = constraints.and_then(|constraints| constraints.path_len_constraint);
+    let may_sign_certificates = usage.is_some_and(|usage| usage.key_cert_sign());
+
+    let fault = if !is_ca {
         "is not a CA certificate"
-    } else if constraints.is_some_and(|found| found.path_len_constraint != Some(0)) {
+    } else if max_path_length != Some(0) {
         "does not have path length 0, so the cluster could create further authorities"
-    } else if !usage.is_some_and(|found| found.key_cert_sign()) {
+    } else if !may_sign_certificates {
         "lacks the key usage keyCertSign"
     } else {
         return Ok(());
     };
-    Err(format!("the certificate {} {fault}: {HOW_TO_SIGN}", name(first)))
+    Err(format!("the certificate {} {fault}: {HOW_TO_SIGN}", name(certificate)))
 }
 
 /// Each certificate has to be signed by the next one, and the last one by itself.
@@ -110,7 +129,11 @@ fn is_issued_by(
     issuer: &ParsedCertificate<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> bool {
-    certificate.names_as_issuer(issuer) && certificate.is_signed_by(issuer, algorithms) == Some(true)
+    certificate.names_as_issuer(issuer) && certificate.is_signed_by(issuer, algorithms)
+}
+
+fn is_self_signed(certificate: &ParsedCertificate<'_>, algorithms: &WebPkiSupportedAlgorithms) -> bool {
+    is_issued_by(certificate, certificate, algorithms)
 }
 
 /// Checks that a certificate was issued by the one that follows it in the chain.
@@ -119,7 +142,7 @@ fn check_link(
     next: &ParsedCertificate<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<(), String> {
-    if is_issued_by(certificate, certificate, algorithms) {
+    if is_self_signed(certificate, algorithms) {
         return Err(format!("{} is a root, but more certificates follow it: {HOW_TO_ORDER}", name(certificate)));
     }
     if is_issued_by(certificate, next, algorithms) {
@@ -148,7 +171,7 @@ fn check_root(
     path: &[ParsedCertificate<'_>],
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<(), String> {
-    if is_issued_by(last, last, algorithms) {
+    if is_self_signed(last, algorithms) {
         return Ok(());
     }
 
@@ -163,10 +186,10 @@ fn check_root(
     ))
 }
 
-/// The issuer has to be an authority that may have this many authorities below it.
+/// Checks that the issuer is an authority whose path length allows `depth` authorities below it.
 fn check_depth(issuer: &ParsedCertificate<'_>, depth: usize) -> Result<(), String> {
-    let constraints = issuer.0.basic_constraints().ok().flatten().map(|found| found.value);
-    let limit = constraints.and_then(|found| found.path_len_constraint);
+    let constraints = issuer.0.basic_constraints().ok().flatten().map(|extension| extension.value);
+    let limit = constraints.and_then(|constraints| constraints.path_len_constraint);
     if !issuer.is_authority() || limit.is_some_and(|limit| (limit as usize) < depth) {
         return Err(format!(
             "{} may not sign an authority, or not at this depth: have the request signed by an authority with a larger \
@@ -177,7 +200,7 @@ fn check_depth(issuer: &ParsedCertificate<'_>, depth: usize) -> Result<(), Strin
     Ok(())
 }
 
-/// Creates a certificate of each kind, and verifies it like a client and like another broker.
+/// Creates a server certificate and verifies it as a client would, then a broker certificate as another broker would.
 fn try_certificates(
     authority: &ClusterAuthority,
     names: &BTreeSet<String>,
@@ -195,6 +218,7 @@ fn try_certificates(
         )
     })?;
 
+    // Brokers trust the authority itself, so there are no intermediates.
     let uri = format!("{BROKER_SCHEME}trial");
     let for_brokers = authority.issue_broker_certificate(&uri, now_ms).map_err(|error| error.to_string())?;
     verify_chain(&for_brokers.certificate, Some(authority.certificate()), &[], now, algorithms).map_err(|error| {
@@ -216,6 +240,7 @@ fn verify_chain(
     verify_server_cert_signed_by_trust_anchor(&certificate, &roots, intermediates, now, algorithms.all)
 }
 
+/// The certificate's subject in quotes, for messages.
 fn name(certificate: &ParsedCertificate<'_>) -> String {
     format!("{:?}", certificate.0.subject().to_string())
 }

@@ -8,7 +8,8 @@ pub trait Clock: Send + Sync + 'static {
     /// Wall clock time in milliseconds since 1970.
     fn now_ms(&self) -> i64;
 
-    /// The time by which data expires. If clocks differ, it is that of the earliest one, so that less expires.
+    /// The current time for decisions about expiry. In a cluster it is the earlier of this machine's time and the
+    /// cluster's time, so that a clock that is ahead does not delete data too soon.
     fn expiry_now_ms(&self) -> i64 {
         self.now_ms()
     }

@@ -9,7 +9,7 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 
-/// Verifies certificates of the other end. It cannot sign with P-521 keys.
+/// Returns the provider. It verifies a peer's signatures by P-521 keys, but cannot sign with such keys.
 pub fn provider() -> CryptoProvider {
     CryptoProvider { signature_verification_algorithms: *ALGORITHMS, ..ring::default_provider() }
 }
@@ -20,12 +20,13 @@ static SHA256: P521 = P521 { signature: alg_id::ECDSA_SHA256, hash: |message| Sh
 static SHA384: P521 = P521 { signature: alg_id::ECDSA_SHA384, hash: |message| Sha384::digest(message).to_vec() };
 static SHA512: P521 = P521 { signature: alg_id::ECDSA_SHA512, hash: |message| Sha512::digest(message).to_vec() };
 
-/// They are built once and leaked, because rustls wants them to live as long as the process.
+/// The algorithms of ring and those for P-521. The lists are built once and leaked, because rustls needs `'static`.
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let known = ring::default_provider().signature_verification_algorithms;
+    let ring_algorithms = ring::default_provider().signature_verification_algorithms;
 
-    // TLS 1.3 looks at the first algorithm of a scheme only. TLS 1.2 tries all, since there a scheme names no curve.
-    let mut mapping: Vec<(SignatureScheme, &'static [Algorithm])> = known.mapping.to_vec();
+    // In TLS 1.2 a scheme names only the hash, so a P-521 key may also sign under the schemes of the smaller curves.
+    // Appending P-521 to these schemes does not affect TLS 1.3, for which rustls uses only a scheme's first algorithm.
+    let mut mapping: Vec<(SignatureScheme, &'static [Algorithm])> = ring_algorithms.mapping.to_vec();
     for (scheme, algorithms) in &mut mapping {
         match *scheme {
             SignatureScheme::ECDSA_NISTP256_SHA256 => *algorithms = with(algorithms, &SHA256),
@@ -36,14 +37,15 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, with(&[], &SHA512)));
 
     let p521: [Algorithm; 3] = [&SHA256, &SHA384, &SHA512];
-    WebPkiSupportedAlgorithms { all: [known.all, &p521].concat().leak(), mapping: mapping.leak() }
+    WebPkiSupportedAlgorithms { all: [ring_algorithms.all, &p521].concat().leak(), mapping: mapping.leak() }
 });
 
-/// Returns the known algorithms with one more at their end.
-fn with(known: &[Algorithm], more: Algorithm) -> &'static [Algorithm] {
-    [known, &[more]].concat().leak()
+/// Returns a leaked copy of `algorithms` with `last` appended.
+fn with(algorithms: &[Algorithm], last: Algorithm) -> &'static [Algorithm] {
+    [algorithms, &[last]].concat().leak()
 }
 
+/// ECDSA on the curve P-521 with one hash function.
 #[derive(Debug)]
 struct P521 {
     signature: AlgorithmIdentifier,

@@ -1,9 +1,10 @@
-//! Sizes, error codes and the text of clients, as people read them.
+//! Formats sizes, error codes and untrusted text for display.
 
 const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 /// A size with its unit, such as `1.5 MiB` or `512 KiB`.
 pub fn bytes(value: f64) -> String {
+    // Each unit is 2^10 times the previous one.
     let power = (value.max(1.0).log2() as usize / 10).min(UNITS.len() - 1);
     let scaled = value / 1024f64.powi(power as i32);
     let decimals = if power > 0 && scaled < 100.0 { 1 } else { 0 };
@@ -14,6 +15,7 @@ pub fn bytes(value: f64) -> String {
 pub fn code_name(code: impl std::fmt::Debug) -> String {
     let mut name = String::new();
     for letter in format!("{code:?}").chars() {
+        // A capital letter starts a new word. A variant with a value is printed as `Name(Value)`.
         if letter.is_ascii_uppercase() && !name.is_empty() && !name.ends_with('(') {
             name.push('_');
         }
@@ -37,7 +39,8 @@ pub fn is_unprintable(character: char) -> bool {
         || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// At most `max` characters of a client's text, without those that could change a terminal or forge a line of the log.
+/// The first `max` characters of a client's text. Characters that could control a terminal or forge a line of the log
+/// are replaced by U+FFFD.
 pub fn printable(text: &str, max: usize) -> String {
     text.chars().take(max).map(|character| if is_unprintable(character) { '\u{fffd}' } else { character }).collect()
 }

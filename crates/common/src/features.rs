@@ -1,4 +1,5 @@
-//! The table of features that need all brokers of a cluster, with their stored formats. `docs/upgrades.md` has the same rows.
+//! The table of features that a cluster can use only when all of its brokers support them.
+//! `docs/upgrades.md` has the same rows.
 
 /// When a cluster activates a feature that all its brokers support. An active feature rules out a downgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,13 +8,14 @@ pub enum Activation {
     Setting,
     /// Some time after the last broker without it has left.
     Delayed,
-    /// When a request needs it. That is announced in a broker config with this name, which earlier releases keep and ignore.
+    /// When a request first needs the feature. The need is recorded in a broker config with this name, which earlier
+    /// releases keep and ignore.
     FirstUse(&'static str),
 }
 
 macro_rules! features {
     ($($(#[$doc:meta])* $variant:ident = $bit:literal, $name:literal, $format:expr, $activation:expr;)*) => {
-        /// The number is its bit in messages between brokers, and is never reused.
+        /// A feature. Its discriminant is its bit in messages between brokers, and is never reused.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Feature {
             $($(#[$doc])* $variant = $bit,)*
@@ -27,7 +29,7 @@ macro_rules! features {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// The format that its stored data has. A format includes the earlier ones.
+            /// The version of the storage format that the feature needs, if any. A version includes all earlier ones.
             pub fn format(self) -> Option<u8> {
                 match self { $(Self::$variant => $format,)* }
             }
@@ -75,14 +77,14 @@ impl Feature {
     /// Whether the previous release lacks this feature. In a development build, end-to-end tests make earlier features
     /// count as new with `LOCKGATE_TEST_PREVIOUS_FEATURES`.
     pub fn is_new(self) -> bool {
-        let previous = if cfg!(debug_assertions)
+        let first_new_bit = if cfg!(debug_assertions)
             && let Ok(count) = std::env::var("LOCKGATE_TEST_PREVIOUS_FEATURES")
         {
             count.parse().unwrap_or(FEATURES_OF_PREVIOUS_RELEASE)
         } else {
             FEATURES_OF_PREVIOUS_RELEASE
         };
-        self as usize >= previous
+        self as usize >= first_new_bit
     }
 
     /// The features that have a format, the oldest first.

@@ -1,7 +1,11 @@
 //! Limits that all principals share, and how much of them each one holds.
 //!
-//! A *holder* is a principal that uses a part of a limit. On top of each limit there is a *reserve*, which is only for holders
-//! that use *little* of the limit. So a principal that exhausts a limit does not lock out the others.
+//! A *holder* is a principal that uses a part of a limit. On top of each limit there is a *reserve*, which is only for
+//! *small holders*: those that hold at most [`SharedLimit::little`]. So a principal that exhausts a limit does not lock
+//! out the others. With a limit of 1,000, for example, the reserve is 100, and a small holder holds at most 10.
+//!
+//! [`Holdings`] counts the use of one limit, with an *account* for each holder. Each object that uses the limit owns a
+//! [`Holding`], which adds to the total and to its holder's account until it is dropped.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +15,7 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 const RESERVE_DIVISOR: u64 = 10;
 /// A principal may use the reserve while it holds at most a hundredth of the limit.
 const LITTLE_DIVISOR: u64 = 100;
-/// However small the limit, a principal that holds this much may use the reserve: one client has several connections or sessions.
+/// The minimum of [`SharedLimit::little`]. It is above 1 because a single client has several connections or sessions.
 const LEAST_LITTLE: u64 = 4;
 /// Unused accounts are removed when the number of accounts has doubled and grown by this many, so that scans are rare.
 const PRUNE_SLACK: usize = 64;
@@ -45,32 +49,37 @@ impl SharedLimit {
         (self.0 / LITTLE_DIVISOR).max(LEAST_LITTLE)
     }
 
-    /// Whether `more` may be added to the total `used`.
+    /// Whether `increase` may be added to `total`, the amount that all principals hold together.
     ///
-    /// `held` returns how much the principal holds, or `None` without a principal. It is called only if the reserve is needed.
-    pub fn admits(self, used: u64, more: u64, held: impl FnOnce() -> Option<u64>) -> bool {
-        let after = used.saturating_add(more);
-        if more == 0 || after <= self.0 {
+    /// `held_amount` returns the amount of the requesting principal, or `None` if there is no principal. It is called
+    /// only if the reserve is needed.
+    pub fn admits(self, total: u64, increase: u64, held_amount: impl FnOnce() -> Option<u64>) -> bool {
+        let Self(limit) = self;
+        let new_total = total.saturating_add(increase);
+        if increase == 0 || new_total <= limit {
             return true;
         }
+        if new_total - limit > self.reserve() {
+            return false;
+        }
 
-        let fits_into_reserve = after - self.0 <= self.reserve();
-        fits_into_reserve && held().is_some_and(|held| held.saturating_add(more) <= self.little())
+        held_amount().is_some_and(|amount| amount.saturating_add(increase) <= self.little())
     }
 
-    /// Whether a principal that has `held` may add `more`, although a failover has pushed the total beyond limit and reserve.
-    /// `amounts` has what each principal holds. Only those that hold little count against the reserve here.
-    pub fn admits_after_failover(self, amounts: impl Iterator<Item = u64>, held: u64, more: u64) -> bool {
-        if held + more > self.little() {
+    /// Whether a principal with `held_amount` may add `increase`, although a failover has pushed the total beyond limit
+    /// and reserve. The total is ignored: the principal has to stay a small holder, and all small holders together have
+    /// to fit into the reserve. `amounts` yields the amount of each principal.
+    pub fn admits_after_failover(self, amounts: impl Iterator<Item = u64>, held_amount: u64, increase: u64) -> bool {
+        if held_amount + increase > self.little() {
             return false;
         }
 
         let used_reserve: u64 = amounts.filter(|amount| *amount <= self.little()).sum();
-        used_reserve + more <= self.reserve()
+        used_reserve + increase <= self.reserve()
     }
 }
 
-/// The largest of these amounts, for a report.
+/// The [`NAMED_HOLDERS`] holders with the largest amounts, in descending order, for a report.
 pub fn largest(amounts: impl IntoIterator<Item = (impl ToString, u64)>) -> Vec<(String, u64)> {
     let mut amounts: Vec<_> = amounts.into_iter().filter(|(_, amount)| *amount > 0).collect();
     amounts.sort_by_key(|(_, amount)| std::cmp::Reverse(*amount));
@@ -113,32 +122,34 @@ impl Holdings {
         self.accounts().by_holder.get(holder).map_or(0, |account| account.amount.load(Ordering::Relaxed))
     }
 
-    /// Whether the holder may add `more`. Nothing is reserved, so concurrent requests can together exceed the limit.
-    pub fn admits(&self, limit: SharedLimit, holder: Option<&str>, more: u64) -> bool {
-        limit.admits(self.total(), more, || holder.map(|holder| self.held_by(holder)))
+    /// Whether the holder may add `increase`. This only checks, so concurrent requests can together exceed the limit.
+    pub fn admits(&self, limit: SharedLimit, holder: Option<&str>, increase: u64) -> bool {
+        limit.admits(self.total(), increase, || holder.map(|holder| self.held_by(holder)))
     }
 
-    /// Like [`Self::admits`], for a total `used` that the caller counts, and that a failover can push beyond the limit.
-    pub fn admits_at(&self, limit: SharedLimit, used: u64, holder: Option<&str>, more: u64) -> bool {
-        if limit.admits(used, more, || holder.map(|holder| self.held_by(holder))) {
+    /// Like [`Self::admits`], for a `total` that the caller counts, and that a failover can push beyond the limit.
+    pub fn admits_at(&self, limit: SharedLimit, total: u64, holder: Option<&str>, increase: u64) -> bool {
+        if limit.admits(total, increase, || holder.map(|holder| self.held_by(holder))) {
             return true;
         }
 
         let Some(holder) = holder else { return false };
-        let held = self.held_by(holder);
+        let held_amount = self.held_by(holder);
         let accounts = self.accounts();
         let amounts = accounts.by_holder.values().map(|account| account.amount.load(Ordering::Relaxed));
-        limit.admits_after_failover(amounts, held, more)
+        limit.admits_after_failover(amounts, held_amount, increase)
     }
 
     pub fn largest(&self) -> Vec<(String, u64)> {
-        largest(self.accounts().by_holder.values().map(|it| (&it.holder, it.amount.load(Ordering::Relaxed))))
+        let accounts = self.accounts();
+        largest(accounts.by_holder.values().map(|account| (&account.holder, account.amount.load(Ordering::Relaxed))))
     }
 
     fn accounts(&self) -> MutexGuard<'_, Accounts> {
         self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the holder's account, and creates it if it is missing. A creation sometimes removes unused accounts.
     fn account(&self, holder: &str) -> Arc<Account> {
         let mut accounts = self.accounts();
         if let Some(account) = accounts.by_holder.get(holder) {
@@ -160,7 +171,9 @@ impl Holdings {
 /// The amount that one object, such as a connection, adds to [`Holdings`]. Dropping it gives the amount back.
 #[derive(Debug)]
 pub struct Holding {
+    /// The counters of the limit to which this holding belongs.
     all: Arc<Holdings>,
+    /// `None` without a holder. The amount then counts only in the total.
     account: Option<Arc<Account>>,
     amount: u64,
 }

@@ -1,4 +1,4 @@
-//! What the broker, the command line and the provider share. It depends on none of our other crates.
+//! Code that the broker, the command line and the provider share. It depends on none of our other crates.
 
 mod backoff;
 pub mod clock;

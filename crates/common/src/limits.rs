@@ -211,7 +211,7 @@ pub const JWKS_FILE_INTERVAL: Duration = Duration::from_secs(5);
 /// Largest configurable clock skew of token issuers (seconds). Tokens are valid for minutes to an hour.
 pub const CLOCK_SKEW_SECONDS: u64 = 300;
 
-/// Longest session with an end. A token may have any expiry, and later ones would overflow timers.
+/// Longest lifetime of a session that expires. A token may name any expiry time, and a later one could overflow timers.
 pub const SESSION: Duration = Duration::from_secs(3650 * 86_400);
 
 /// Minimum time between reauthentications of a connection, as in Kafka, because hashing passwords is expensive.

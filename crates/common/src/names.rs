@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The users that a Lockgate cluster creates at its first start: one for emergencies, one for automation. The cluster keeps
-/// their passwords below its URL. Without them no administrator can log in.
+/// The users that a Lockgate cluster creates at its first start: one for emergencies, one for automation.
+/// The cluster keeps their passwords below its URL. Without them no administrator can log in.
 pub const FIRST_USERS: [&str; 2] = ["admin", "terraform"];
 
 /// The media type of the schema registry's REST API.

@@ -41,8 +41,8 @@ impl<'de> serde::Deserialize<'de> for Secret {
     }
 }
 
-/// Writes a secret's value, for `serialize_with`. [`Secret`] does not implement `Serialize`, so that each field that writes
-/// one says so.
+/// Writes a secret's value, for `serialize_with`. [`Secret`] does not implement `Serialize`, so that each field has to
+/// opt in.
 pub(crate) fn serialize_exposed<S: serde::Serializer>(
     secret: &Option<Secret>,
     serializer: S,

@@ -1,4 +1,5 @@
-//! Tasks and threads that the broker cannot do without. A panic in one of them is reported, so that the process can exit.
+//! Tasks and threads that the broker cannot do without.
+//! A panic in one of them is reported, so that the process can exit.
 
 use std::env;
 use std::future::poll_fn;
@@ -15,7 +16,8 @@ pub fn on_essential_panic(report: impl Fn(&'static str) + Send + Sync + 'static)
     _ = REPORT.set(Box::new(report));
 }
 
-/// Marks a task as essential. Work for a single connection or request never is, so that no client can end the process.
+/// Wraps a task so that its panic is reported. Never use it for the work of a single connection or request: a client
+/// could then end the process.
 pub fn essential<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
     let mut task = Box::pin(task);
     poll_fn(move |context| run_essential(name, || task.as_mut().poll(context)))
@@ -35,7 +37,8 @@ pub fn run_essential<T>(name: &'static str, work: impl FnOnce() -> T) -> T {
     })
 }
 
-/// In a development build, end-to-end tests cause a panic with a file of this name in the folder `LOCKGATE_TEST_PANICS`.
+/// Lets end-to-end tests inject a panic. In a development build, it panics if the folder that `LOCKGATE_TEST_PANICS`
+/// names contains a file with this name.
 pub fn panic_in_test(name: &str) {
     static FOLDER: LazyLock<Option<PathBuf>> = LazyLock::new(|| env::var_os("LOCKGATE_TEST_PANICS").map(PathBuf::from));
     if cfg!(debug_assertions) && FOLDER.as_ref().is_some_and(|folder| folder.join(name).exists()) {

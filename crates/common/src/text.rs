@@ -1,5 +1,5 @@
-//! Reads small text files in the encodings that editors save: UTF-8 with or without a byte order mark, or UTF-16 with one, as
-//! Windows Notepad and PowerShell write it. All text inputs of users are read here.
+//! Reads small text files in the encodings that editors save: UTF-8 with or without a byte order mark, or UTF-16 with
+//! one, as Windows Notepad and PowerShell write it. All text inputs of users are read here.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -13,9 +13,18 @@ const CHUNK: usize = 64 << 10;
 const UTF8_MARK: [u8; 3] = [0xEF, 0xBB, 0xBF];
 const UTF16_LE_MARK: [u8; 2] = [0xFF, 0xFE];
 const UTF16_BE_MARK: [u8; 2] = [0xFE, 0xFF];
+/// The size of a UTF-16 code unit.
+const UNIT_BYTES: usize = 2;
+/// The code units that are the first half of a character with two units.
 const HIGH_SURROGATES: Range<u16> = 0xD800..0xDC00;
+/// Each byte order mark with the encoding that it announces.
+const MARKS: [(&[u8], Encoding); 3] = [
+    (&UTF8_MARK, Encoding::Bytes),
+    (&UTF16_LE_MARK, Encoding::Utf16 { big_endian: false }),
+    (&UTF16_BE_MARK, Encoding::Utf16 { big_endian: true }),
+];
 
-/// The whole text of a small file. No error repeats any of it.
+/// The whole text of a small file. Errors never quote the text, which may be secret.
 pub fn read(path: &Path) -> io::Result<String> {
     decode_text(read_bytes(path)?)
 }
@@ -23,19 +32,18 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Reads a properties file. Java reads those as ISO 8859-1, so that is assumed if the file is not UTF-8.
 pub fn read_java(path: &Path) -> io::Result<String> {
     let bytes = read_bytes(path)?;
-    match std::str::from_utf8(&bytes) {
-        Err(_) if !bytes.contains(&0) => Ok(bytes.into_iter().map(char::from).collect()),
-        _ => decode_text(bytes),
-    }
+    // Zero bytes indicate a binary file, which `decode_text` refuses.
+    let is_latin1 = std::str::from_utf8(&bytes).is_err() && !bytes.contains(&0);
+    if is_latin1 { Ok(bytes.into_iter().map(char::from).collect()) } else { decode_text(bytes) }
 }
 
-/// The password or token that a file holds, without the last line's end. It may have several lines, as `openssl rand -base64 64`
-/// writes them.
+/// The password or token in a file, without trailing line breaks. The secret may have several lines, like the output
+/// of `openssl rand -base64 64`.
 pub fn read_secret(path: &Path) -> io::Result<String> {
     Ok(read(path)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// The first line of `input`, without its end.
+/// The first line of `input`, without its line break.
 pub fn first_line(input: impl Read) -> io::Result<String> {
     let mut line = Vec::new();
     BufReader::new(Utf8Reader::new(input).take(MAX_BYTES)).read_until(b'\n', &mut line)?;
@@ -53,36 +61,42 @@ fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
-    let line_at = |at: usize, bytes: &[u8]| bytes[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
-    if let Some(at) = bytes.iter().position(|byte| *byte == 0) {
-        let line = line_at(at, &bytes);
+    if let Some(position) = bytes.iter().position(|byte| *byte == 0) {
+        let line = line_number(&bytes, position);
         return Err(invalid(format!("it is binary, or text in another encoding than UTF-8 (line {line})")));
     }
 
     String::from_utf8(bytes).map_err(|error| {
-        let line = line_at(error.utf8_error().valid_up_to(), error.as_bytes());
+        let line = line_number(error.as_bytes(), error.utf8_error().valid_up_to());
         invalid(format!("line {line} is not UTF-8; save the file as UTF-8"))
     })
+}
+
+/// The number of the line that contains `position`, counted from 1.
+fn line_number(bytes: &[u8], position: usize) -> usize {
+    bytes[..position].iter().filter(|byte| **byte == b'\n').count() + 1
 }
 
 fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
-/// Removes the byte order mark from the text of another reader, and converts UTF-16 to UTF-8. Input without a mark passes unchanged,
-/// and so may be binary.
+/// Removes the byte order mark from the text of another reader, and converts UTF-16 to UTF-8.
+/// Input without a mark passes unchanged, and so may be binary.
 pub struct Utf8Reader<R> {
     inner: R,
     encoding: Encoding,
     /// Bytes that were read from `inner`, and are not converted yet.
     raw: Vec<u8>,
-    /// Converted bytes. Those before `at` are already read.
+    /// Converted bytes, ready for the caller.
     ready: Vec<u8>,
+    /// The position in `ready` of the first byte that the caller has not read yet.
     at: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Encoding {
+    /// The start of the input has not been examined yet.
     Unknown,
     /// No conversion.
     Bytes,
@@ -96,81 +110,84 @@ impl<R: Read> Utf8Reader<R> {
         Self { inner, encoding: Encoding::Unknown, raw: Vec::new(), ready: Vec::new(), at: 0 }
     }
 
-    /// Detects the byte order mark. It stops reading as soon as no mark can match: a terminal's first line may be shorter than
-    /// a mark, and a further read would block.
+    /// Sets `encoding` from the start of the input.
     fn detect(&mut self) -> io::Result<()> {
-        loop {
-            let marks: [(&[u8], Encoding); 3] = [
-                (&UTF8_MARK, Encoding::Bytes),
-                (&UTF16_LE_MARK, Encoding::Utf16 { big_endian: false }),
-                (&UTF16_BE_MARK, Encoding::Utf16 { big_endian: true }),
-            ];
-            if let Some((mark, encoding)) = marks.into_iter().find(|(mark, _)| self.raw.starts_with(mark)) {
-                self.encoding = encoding;
-                self.raw.drain(..mark.len());
-                break;
-            }
-
-            let may_become_mark = marks.iter().any(|(mark, _)| mark.starts_with(&self.raw));
-            if !may_become_mark {
-                self.encoding = Encoding::Bytes;
-                break;
-            }
-
-            let bytes_read = self.fill()?;
-            if bytes_read == 0 {
-                self.encoding = Encoding::Bytes;
-                break;
-            }
-        }
-
+        self.encoding = self.read_byte_order_mark()?;
         if self.encoding == Encoding::Bytes {
+            // The bytes that were read ahead need no conversion.
             self.ready = std::mem::take(&mut self.raw);
         }
         Ok(())
     }
 
+    /// Consumes the byte order mark, if there is one, and returns the encoding. Reading stops as soon as no mark can
+    /// match: a terminal's first line may be shorter than a mark, and a further read would block.
+    fn read_byte_order_mark(&mut self) -> io::Result<Encoding> {
+        loop {
+            if let Some((mark, encoding)) = MARKS.into_iter().find(|(mark, _)| self.raw.starts_with(mark)) {
+                self.raw.drain(..mark.len());
+                return Ok(encoding);
+            }
+
+            let may_become_mark = MARKS.iter().any(|(mark, _)| mark.starts_with(&self.raw));
+            if !may_become_mark {
+                return Ok(Encoding::Bytes);
+            }
+
+            let bytes_read = self.fill()?;
+            if bytes_read == 0 {
+                return Ok(Encoding::Bytes);
+            }
+        }
+    }
+
     /// Appends input to `raw`. Returns the number of new bytes, which is 0 at the end of the input.
     fn fill(&mut self) -> io::Result<usize> {
-        let before = self.raw.len();
-        self.raw.resize(before + CHUNK, 0);
-        let read = loop {
-            match self.inner.read(&mut self.raw[before..]) {
+        let old_length = self.raw.len();
+        self.raw.resize(old_length + CHUNK, 0);
+        let result = loop {
+            match self.inner.read(&mut self.raw[old_length..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                read => break read,
+                result => break result,
             }
         };
-        self.raw.truncate(before + read.as_ref().copied().unwrap_or(0));
-        read
+
+        // The unused space is removed after an error, too.
+        let bytes_read = result.as_ref().copied().unwrap_or(0);
+        self.raw.truncate(old_length + bytes_read);
+        result
     }
 
     /// Converts the complete characters of `raw` into `ready`. An incomplete character at the end stays in `raw`.
     fn convert(&mut self, big_endian: bool, input_ended: bool) -> io::Result<()> {
-        let unit = |pair: &[u8]| {
-            if big_endian { u16::from_be_bytes([pair[0], pair[1]]) } else { u16::from_le_bytes([pair[0], pair[1]]) }
-        };
-
-        // A unit has two bytes. A high surrogate is the first of the two units of a character.
-        let mut complete_bytes = self.raw.len() - self.raw.len() % 2;
-        let ends_with_high_surrogate =
-            complete_bytes >= 2 && HIGH_SURROGATES.contains(&unit(&self.raw[complete_bytes - 2..]));
-        if ends_with_high_surrogate && !input_ended {
-            complete_bytes -= 2;
-        }
-        if input_ended && self.raw.len() % 2 == 1 {
+        let odd_bytes = self.raw.len() % UNIT_BYTES;
+        if input_ended && odd_bytes != 0 {
             return Err(invalid("it begins like UTF-16, and its last character is incomplete"));
         }
 
-        let text: Result<String, _> =
-            char::decode_utf16(self.raw[..complete_bytes].chunks_exact(2).map(unit)).collect();
-        let text =
-            text.map_err(|_| invalid("it has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8"))?;
+        let mut complete_bytes = self.raw.len() - odd_bytes;
+        let last_unit = code_units(&self.raw, big_endian).next_back();
+        let ends_with_half_character = last_unit.is_some_and(|unit| HIGH_SURROGATES.contains(&unit));
+        if ends_with_half_character && !input_ended {
+            complete_bytes -= UNIT_BYTES;
+        }
+
+        let text = char::decode_utf16(code_units(&self.raw[..complete_bytes], big_endian))
+            .collect::<Result<String, _>>()
+            .map_err(|_| invalid("it has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8"))?;
 
         self.raw.drain(..complete_bytes);
         self.ready = text.into_bytes();
         self.at = 0;
         Ok(())
     }
+}
+
+/// The UTF-16 code units in `bytes`. An odd byte at the end is ignored.
+fn code_units(bytes: &[u8], big_endian: bool) -> impl DoubleEndedIterator<Item = u16> {
+    bytes.chunks_exact(UNIT_BYTES).map(move |pair| {
+        if big_endian { u16::from_be_bytes([pair[0], pair[1]]) } else { u16::from_le_bytes([pair[0], pair[1]]) }
+    })
 }
 
 impl<R: Read> Read for Utf8Reader<R> {
@@ -182,13 +199,14 @@ impl<R: Read> Read for Utf8Reader<R> {
             self.detect()?;
         }
 
+        // Refill `ready` if it is used up. Input that needs no conversion bypasses the buffers.
         while self.at == self.ready.len() {
             let Encoding::Utf16 { big_endian } = self.encoding else { return self.inner.read(into) };
-            let ended = self.fill()? == 0;
-            if ended && self.raw.is_empty() {
+            let input_ended = self.fill()? == 0;
+            if input_ended && self.raw.is_empty() {
                 return Ok(0);
             }
-            self.convert(big_endian, ended)?;
+            self.convert(big_endian, input_ended)?;
         }
 
         let length = into.len().min(self.ready.len() - self.at);

@@ -1,16 +1,18 @@
-//! Periodic checks wake the process together, because a wake-up costs an idle broker more than a check does.
+//! Aligns the sleeps of periodic checks to common points in time, the *ticks*, so that the checks share one wake-up of
+//! the process. A wake-up costs an idle broker more than a check does.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Tokio needs two wake-ups for a timer of this length, unless it ends a multiple of 64 ms after the runtime's start.
+/// The time between ticks. It is a multiple of 64 ms, because Tokio needs two wake-ups for a timer of this length
+/// unless the timer ends a multiple of 64 ms after the runtime's start.
 pub const TICK: Duration = Duration::from_millis(128);
 
 static FIRST_TICK: OnceLock<Instant> = OnceLock::new();
 
-/// Call it right before the runtime is created. Without it, sleeps are exact.
+/// Sets the first tick to now. Call this right before the runtime is created. Without the call, sleeps are not aligned.
 pub fn start() {
     FIRST_TICK.get_or_init(Instant::now);
 }
@@ -22,6 +24,7 @@ pub fn sleep_about(duration: Duration) -> Sleep {
 }
 
 fn nearest_tick(first: Instant, time: Instant) -> Instant {
+    // Adding half a tick and rounding down gives the nearest tick.
     let latest = time + TICK / 2;
     let since_tick = (latest - first).as_nanos() % TICK.as_nanos();
     latest - Duration::from_nanos(since_tick as u64)

@@ -1,5 +1,5 @@
-//! The topic configs with which other brokers move records to a bucket. They have no effect, which matters only on a single
-//! broker: its disk has to hold records that their owner expects elsewhere.
+//! The topic configs with which other Kafka implementations move records to a bucket. Lockgate ignores them. That
+//! matters only on a single broker, whose disk then has to hold records that the user expects in a bucket.
 
 /// Whether a topic config with this value asks for records in a bucket.
 pub fn is_requested(name: &str, value: &str) -> bool {

@@ -1,9 +1,9 @@
-//! What `lockgate --version` prints.
+//! The output of `lockgate --version`, and its parser.
 
 /// Follows the version of a build with the `dev` profile.
 const DEVELOPMENT_MARK: &str = " (development build)";
 
-/// What this build prints after the program's name.
+/// The text that this build prints after the program's name.
 pub const DESCRIPTION: &str = if cfg!(debug_assertions) {
     concat!(env!("CARGO_PKG_VERSION"), " (development build)")
 } else {
@@ -25,8 +25,10 @@ impl<'a> ProgramVersion<'a> {
     /// `None` for the output of another program.
     pub fn parse(output: &'a str) -> Option<Self> {
         let description = output.trim().strip_prefix("lockgate ")?;
-        let development = description.strip_suffix(DEVELOPMENT_MARK);
-        Some(Self { version: development.unwrap_or(description), is_development: development.is_some() })
+        Some(match description.strip_suffix(DEVELOPMENT_MARK) {
+            Some(version) => Self { version, is_development: true },
+            None => Self { version: description, is_development: false },
+        })
     }
 }
 

@@ -1,4 +1,7 @@
 //! AES in CBC mode with ciphertext stealing and a zero IV (RFC 3962, section 5).
+//!
+//! Ciphertext stealing makes the ciphertext exactly as long as the plaintext. It needs at least one whole block, which
+//! every Kerberos message has: the message begins with a random block, the *confounder*.
 
 use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes256, Block};
@@ -36,7 +39,8 @@ impl Aes {
         block.into()
     }
 
-    /// Encrypts the text, padded with zeros, in CBC mode. Then swaps the last two blocks, and cuts the result to the text's length.
+    /// Encrypts the text, padded with zeros, in CBC mode.
+    /// Then swaps the last two blocks, and cuts the result to the text's length.
     pub(super) fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
         assert!(plain.len() >= BLOCK, "a message begins with its confounder");
 
@@ -56,13 +60,15 @@ impl Aes {
     pub(super) fn decrypt(&self, cipher: &[u8]) -> Vec<u8> {
         assert!(cipher.len() >= BLOCK, "a message begins with its confounder");
 
-        // Undo the cut and the swap, which leaves plain CBC. The XOR with zeros only pads the last chunk.
-        let mut blocks: Vec<_> = cipher.chunks(BLOCK).map(|chunk| xor([0; BLOCK], chunk)).collect();
-        let kept = cipher.len() - (blocks.len() - 1) * BLOCK;
-        if let [.., last, cut] = blocks.as_mut_slice() {
-            // The padding was zeros, so the last block holds the bytes that were cut from the one before it.
-            cut[kept..].copy_from_slice(&self.decrypt_block(*last)[kept..]);
-            std::mem::swap(last, cut);
+        // Undo the cut and the swap, which leaves ordinary CBC.
+        let mut blocks: Vec<_> = cipher.chunks(BLOCK).map(padded_with_zeros).collect();
+        let cut_at = cipher.len() - (blocks.len() - 1) * BLOCK;
+        if let [.., final_cbc_block, cut_block] = blocks.as_mut_slice() {
+            // The final CBC block decrypts to the padded plaintext XOR the block that was cut. The padding is zeros, so
+            // from `cut_at` on, the result consists of exactly the bytes that were cut off.
+            let decrypted_block = self.decrypt_block(*final_cbc_block);
+            cut_block[cut_at..].copy_from_slice(&decrypted_block[cut_at..]);
+            std::mem::swap(final_cbc_block, cut_block);
         }
 
         let mut previous = [0; BLOCK];
@@ -76,6 +82,13 @@ impl Aes {
     }
 }
 
+fn padded_with_zeros(chunk: &[u8]) -> [u8; BLOCK] {
+    let mut block = [0; BLOCK];
+    block[..chunk.len()].copy_from_slice(chunk);
+    block
+}
+
+/// If `other` is shorter than a block, it counts as padded with zeros.
 fn xor(mut block: [u8; BLOCK], other: &[u8]) -> [u8; BLOCK] {
     for (byte, other) in block.iter_mut().zip(other) {
         *byte ^= other;

@@ -1,4 +1,8 @@
 //! Kerberos' encryption and checksums with AES and SHA-1 (RFC 3961, RFC 3962) or SHA-2 (RFC 8009).
+//!
+//! A [`Key`] is never used on a message directly: a separate key is derived for each [`Usage`] and [`Purpose`].
+//! Encryption puts a random block, the *confounder*, before the plaintext, encrypts both, and appends a truncated HMAC,
+//! the *integrity tag*.
 
 mod cts;
 
@@ -44,6 +48,7 @@ impl EncryptionType {
         matches!(self, Self::Aes128Sha1 | Self::Aes256Sha1)
     }
 
+    /// The first `length` bytes of the HMAC of the concatenated `parts`.
     fn hmac(self, key: &[u8], parts: &[&[u8]], length: usize) -> Vec<u8> {
         let algorithm = match self {
             Self::Aes128Sha1 | Self::Aes256Sha1 => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
@@ -75,7 +80,8 @@ pub(crate) fn type_name(number: i32) -> String {
     name.to_owned()
 }
 
-/// What a message is. Each kind has its own derived keys, so that one cannot stand in for another.
+/// The kind of a message, with its key usage number in the RFCs. Each kind has its own derived keys, so that a message
+/// of one kind cannot be passed off as another kind.
 #[derive(Clone, Copy)]
 pub(crate) enum Usage {
     Ticket = 2,
@@ -85,7 +91,7 @@ pub(crate) enum Usage {
     InitiatorWrap = 24,
 }
 
-/// What a derived key is for. The values are RFC 3961's constants for the last byte of the derivation's label.
+/// The use of a derived key. The values are RFC 3961's constants for the last byte of the derivation's label.
 #[derive(Clone, Copy, PartialEq)]
 enum Purpose {
     Checksum = 0x99,
@@ -146,28 +152,32 @@ impl Key {
 
     fn integrity_tag(&self, usage: Usage, plain: &[u8], cipher: &[u8]) -> Vec<u8> {
         // With SHA-1 the tag covers the plain text. With SHA-2 it covers the zero IV and the ciphertext.
-        let parts: [&[u8]; 2] = if self.kind.has_sha1() { [&[], plain] } else { [&[0; BLOCK], cipher] };
-        self.kind.hmac(&self.derive(usage, Purpose::Integrity), &parts, self.kind.checksum_bytes())
+        let parts: &[&[u8]] = if self.kind.has_sha1() { &[plain] } else { &[&[0; BLOCK], cipher] };
+        self.kind.hmac(&self.derive(usage, Purpose::Integrity), parts, self.kind.checksum_bytes())
     }
 
     fn derive(&self, usage: Usage, purpose: Purpose) -> Vec<u8> {
         // The label is the usage as a 32-bit big-endian number, followed by the purpose.
         let label = [0, 0, 0, usage as u8, purpose as u8];
-        if self.kind.has_sha1() {
-            return self.derive_with_aes(&label);
-        }
+        if self.kind.has_sha1() { self.derive_with_aes(&label) } else { self.derive_with_hmac(&label, purpose) }
+    }
 
-        // RFC 8009 hashes the counter 1, the label, a zero byte, and the key's length in bits.
+    /// Derives a key from this one with the function KDF-HMAC-SHA2 of RFC 8009.
+    fn derive_with_hmac(&self, label: &[u8], purpose: Purpose) -> Vec<u8> {
+        const COUNTER: [u8; 4] = 1_u32.to_be_bytes();
+        const SEPARATOR: [u8; 1] = [0];
+
         let length = if purpose == Purpose::Encryption { self.kind.key_bytes() } else { self.kind.checksum_bytes() };
-        let bits = (8 * length as u32).to_be_bytes();
-        self.kind.hmac(&self.bytes, &[&1_u32.to_be_bytes(), &label, &[0], &bits], length)
+        let length_in_bits = (8 * length as u32).to_be_bytes();
+        self.kind.hmac(&self.bytes, &[&COUNTER, label, &SEPARATOR, &length_in_bits], length)
     }
 
     /// Derives a key from this one with the function DK of RFC 3961.
     fn derive_with_aes(&self, label: &[u8]) -> Vec<u8> {
         let aes = Aes::new(&self.bytes);
-        let first = aes.encrypt_block(fold(label));
-        [first, aes.encrypt_block(first)].as_flattened()[..self.kind.key_bytes()].to_vec()
+        let first_block = aes.encrypt_block(fold(label));
+        let second_block = aes.encrypt_block(first_block);
+        [first_block, second_block].as_flattened()[..self.kind.key_bytes()].to_vec()
     }
 }
 

@@ -1,7 +1,10 @@
 //! Checks encoded requests against Kafka's message definitions before they are decoded.
 //!
-//! The decoder allocates memory for as many elements as a request claims to have. This check makes sure that the request really
-//! contains that many. It allocates nothing itself.
+//! The decoder allocates memory for as many elements as a request claims to have. This check makes sure that the
+//! request really contains that many. It allocates nothing itself.
+//!
+//! Newer versions of a request are *flexible* (KIP-482): their lengths are varints, called *compact* lengths, and each
+//! struct ends with a list of optional *tagged fields*, each with a tag, a size and a value.
 
 use lockgate_common::limits::REQUEST_ELEMENTS;
 use thiserror::Error;
@@ -19,6 +22,8 @@ const FIXED_HEADER: usize = 8;
 pub(super) const TEXT_LENGTH_BYTES: usize = 2;
 /// The size of the length of bytes or of an array in those versions.
 const ARRAY_LENGTH_BYTES: usize = 4;
+/// The length that stands for null.
+const NULL_LENGTH: i64 = -1;
 
 /// The values of the byte that precedes a nullable struct.
 const STRUCT_PRESENT: i8 = 1;
@@ -52,7 +57,7 @@ pub enum MalformedRequest {
 /// The type of a field.
 #[derive(Clone, Copy)]
 pub(super) enum FieldType {
-    /// A number of bytes.
+    /// A value of this many bytes, such as an integer or a UUID.
     Fixed(usize),
     Text,
     Bytes,
@@ -60,14 +65,23 @@ pub(super) enum FieldType {
     Struct(&'static [Field]),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Nullability {
+    Nullable,
+    NotNull,
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct Field {
     name: &'static str,
     kind: FieldType,
+    /// The first version that has the field.
     first: i16,
+    /// The last version that has the field.
     last: i16,
-    /// Versions in which the field may be null.
+    /// The first and the last version in which the field may be null.
     nullable: Option<(i16, i16)>,
+    /// `None` unless it is a tagged field.
     tag: Option<u32>,
 }
 
@@ -93,27 +107,45 @@ impl Field {
     fn may_be_null(&self, version: i16) -> bool {
         self.nullable.is_some_and(|(first, last)| first <= version && version <= last)
     }
+
+    fn nullability(&self, version: i16) -> Nullability {
+        if self.may_be_null(version) { Nullability::Nullable } else { Nullability::NotNull }
+    }
 }
 
 /// The fields of one request type.
 #[derive(Clone, Copy)]
 pub(super) struct RequestSchema {
+    /// The first version that the schema describes.
     pub(super) first: i16,
+    /// The last version that the schema describes.
     pub(super) last: i16,
     /// First version with compact lengths and tagged fields.
     pub(super) flexible: i16,
     pub(super) fields: &'static [Field],
 }
 
+impl RequestSchema {
+    fn has_version(&self, version: i16) -> bool {
+        self.first <= version && version <= self.last
+    }
+}
+
 fn request_schema(key: i16) -> Option<RequestSchema> {
-    SCHEMAS.iter().find(|(known, _)| *known == key).map(|(_, schema)| *schema)
+    SCHEMAS.iter().find(|(schema_key, _)| *schema_key == key).map(|(_, schema)| *schema)
+}
+
+fn schema_for_version(key: i16, version: i16) -> Option<RequestSchema> {
+    match request_schema(key) {
+        Some(schema) if schema.has_version(version) => Some(schema),
+        // The generated table lacks the newest version of ApiVersions.
+        _ => api_versions::schema(key).filter(|schema| schema.has_version(version)),
+    }
 }
 
 /// Checks a request body before it is decoded.
 pub fn check(key: i16, version: i16, body: &[u8]) -> Result<(), MalformedRequest> {
-    let has_version = |schema: &RequestSchema| schema.first <= version && version <= schema.last;
-    let known = request_schema(key).filter(has_version).or_else(|| api_versions::schema(key).filter(has_version));
-    let schema = known.ok_or(MalformedRequest::UnknownVersion { key, version })?;
+    let schema = schema_for_version(key, version).ok_or(MalformedRequest::UnknownVersion { key, version })?;
 
     let mut checker = SchemaChecker::new(body, version, version >= schema.flexible);
     checker.check_fields(schema.fields)?;
@@ -123,74 +155,94 @@ pub fn check(key: i16, version: i16, body: &[u8]) -> Result<(), MalformedRequest
     }
 }
 
-/// Bytes that may follow the end of a request. Apache Kafka ignores all of them, and clients rely on it: librdkafka (as of 2.12)
-/// sends three after Metadata 13 for all topics and one after AlterUserScramCredentials. More are an error, because they
-/// show a mistake in the schema.
+/// How many bytes may follow the end of a request. Apache Kafka ignores all trailing bytes, and clients rely on that:
+/// librdkafka (as of 2.12) sends three after Metadata 13 for all topics, and one after AlterUserScramCredentials.
+/// More are an error, because they show a mistake in the schema.
 pub const MAX_TRAILING_BYTES: usize = 4;
 
-/// Checks a request header before it is decoded, and returns its length. `frame` may have more bytes. Header version 0 has no
-/// client id, version 2 has tagged fields.
+/// Checks the request header at the start of `frame` before it is decoded, and returns the header's length.
+/// Header version 1 adds the client id, and version 2 adds tagged fields.
 pub fn check_header(header_version: i16, frame: &[u8]) -> Result<usize, MalformedRequest> {
     let mut checker = SchemaChecker::new(frame, header_version, header_version >= 2);
-    checker.take_bytes("RequestHeader", FIXED_HEADER)?;
+    checker.skip_bytes("RequestHeader", FIXED_HEADER)?;
 
     if header_version >= 1 {
         // The client id is never compact, so that brokers can read it in versions that they do not know.
         let length = i64::from(i16::from_be_bytes(checker.read_array("ClientId")?));
         if length >= 0 {
             checker.check_text("ClientId", length as usize)?;
-        } else if length != -1 {
+        } else if length != NULL_LENGTH {
             return Err(MalformedRequest::Length { field: "ClientId", length });
         }
     }
 
     if checker.flexible {
+        // A header defines no tagged fields, so all of its tags are unknown.
         checker.check_tags(&[])?;
     }
     Ok(frame.len() - checker.rest.len())
 }
 
+/// A cursor over an encoded request. Each method that checks or reads a value moves the cursor past that value.
+/// The names of fields are only used in errors.
 pub(super) struct SchemaChecker<'a> {
+    /// The bytes after the cursor.
     rest: &'a [u8],
     version: i16,
     flexible: bool,
+    /// How many more array elements and tagged fields the request may have.
     elements_left: usize,
 }
 
 impl<'a> SchemaChecker<'a> {
-    pub(super) fn new(rest: &'a [u8], version: i16, flexible: bool) -> Self {
+    fn new(rest: &'a [u8], version: i16, flexible: bool) -> Self {
         Self { rest, version, flexible, elements_left: REQUEST_ELEMENTS }
+    }
+
+    pub(super) fn for_flexible_version(rest: &'a [u8], version: i16) -> Self {
+        Self { rest, version, flexible: true, elements_left: REQUEST_ELEMENTS }
     }
 
     fn check_fields(&mut self, fields: &'static [Field]) -> Result<(), MalformedRequest> {
         let version = self.version;
         for field in fields.iter().filter(|field| field.tag.is_none() && field.in_version(version)) {
-            self.check_value(field.name, field.kind, field.may_be_null(version))?;
+            self.check_value(field.name, field.kind, field.nullability(version))?;
         }
         if self.flexible { self.check_tags(fields) } else { Ok(()) }
     }
 
-    fn check_value(&mut self, name: &'static str, kind: FieldType, nullable: bool) -> Result<(), MalformedRequest> {
+    fn check_value(
+        &mut self,
+        name: &'static str,
+        kind: FieldType,
+        nullability: Nullability,
+    ) -> Result<(), MalformedRequest> {
         match kind {
-            FieldType::Fixed(size) => self.take_bytes(name, size).map(drop),
-            FieldType::Text => match self.read_length(name, nullable, TEXT_LENGTH_BYTES)? {
+            FieldType::Fixed(size) => self.skip_bytes(name, size),
+            FieldType::Text => match self.read_length(name, nullability, TEXT_LENGTH_BYTES)? {
                 Some(length) => self.check_text(name, length as usize),
                 None => Ok(()),
             },
-            FieldType::Bytes => match self.read_length(name, nullable, ARRAY_LENGTH_BYTES)? {
-                Some(length) => self.take_bytes(name, length as usize).map(drop),
+            FieldType::Bytes => match self.read_length(name, nullability, ARRAY_LENGTH_BYTES)? {
+                Some(length) => self.skip_bytes(name, length as usize),
                 None => Ok(()),
             },
-            FieldType::Array(element) => match self.read_length(name, nullable, ARRAY_LENGTH_BYTES)? {
+            FieldType::Array(element) => match self.read_length(name, nullability, ARRAY_LENGTH_BYTES)? {
                 Some(count) => self.check_elements(name, *element, count),
                 None => Ok(()),
             },
-            FieldType::Struct(fields) if nullable => match i8::from_be_bytes(self.read_array(name)?) {
-                STRUCT_PRESENT => self.check_fields(fields),
-                STRUCT_NULL => Ok(()),
-                marker => Err(MalformedRequest::Length { field: name, length: i64::from(marker) }),
+            FieldType::Struct(fields) => match nullability {
+                Nullability::Nullable => self.check_nullable_struct(name, fields),
+                Nullability::NotNull => self.check_fields(fields),
             },
-            FieldType::Struct(fields) => self.check_fields(fields),
+        }
+    }
+
+    fn check_nullable_struct(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), MalformedRequest> {
+        match i8::from_be_bytes(self.read_array(name)?) {
+            STRUCT_PRESENT => self.check_fields(fields),
+            STRUCT_NULL => Ok(()),
+            marker => Err(MalformedRequest::Length { field: name, length: i64::from(marker) }),
         }
     }
 
@@ -203,12 +255,11 @@ impl<'a> SchemaChecker<'a> {
         self.count_elements(count)?;
 
         if let FieldType::Fixed(size) = element {
-            return self.take_bytes(name, count as usize * size).map(drop);
+            return self.skip_bytes(name, count as usize * size);
         }
 
-        let nullable = false;
         for _ in 0..count {
-            self.check_value(name, element, nullable)?;
+            self.check_value(name, element, Nullability::NotNull)?;
         }
         Ok(())
     }
@@ -221,8 +272,10 @@ impl<'a> SchemaChecker<'a> {
             FieldType::Text => TEXT_LENGTH_BYTES,
             FieldType::Bytes | FieldType::Array(_) => ARRAY_LENGTH_BYTES,
             FieldType::Struct(fields) => {
-                let present = fields.iter().filter(|field| field.tag.is_none() && field.in_version(self.version));
-                let sizes = present.map(|field| match field.kind {
+                let untagged_fields =
+                    fields.iter().filter(|field| field.tag.is_none() && field.in_version(self.version));
+                let sizes = untagged_fields.map(|field| match field.kind {
+                    // A null struct is only its marker byte.
                     FieldType::Struct(_) if field.may_be_null(self.version) => 1,
                     kind => self.min_size(kind),
                 });
@@ -232,8 +285,7 @@ impl<'a> SchemaChecker<'a> {
         }
     }
 
-    /// Checks the tagged fields of a struct. Tags have to ascend. A known field must have exactly the size that it claims, because
-    /// the decoder ignores that size, and would otherwise continue at another byte than this check.
+    /// Checks the tagged fields of a struct. Tags have to ascend. The value of an unknown tag is skipped.
     fn check_tags(&mut self, fields: &'static [Field]) -> Result<(), MalformedRequest> {
         const NAME: &str = "tagged fields";
         let count = self.read_varint(NAME)?;
@@ -249,27 +301,37 @@ impl<'a> SchemaChecker<'a> {
 
             let size = self.read_varint(NAME)? as usize;
             let value = self.take_bytes(NAME, size)?;
-            let Some(field) = fields.iter().find(|field| field.tag == Some(tag)) else { continue };
-            if !field.in_version(self.version) {
-                return Err(MalformedRequest::Tag { tag });
-            }
-
-            // The value is checked on its own, as if the request ended with it.
-            let after_value = std::mem::replace(&mut self.rest, value);
-            self.check_value(field.name, field.kind, field.may_be_null(self.version))?;
-            let unused = std::mem::replace(&mut self.rest, after_value);
-            if !unused.is_empty() {
-                return Err(MalformedRequest::Tag { tag });
+            if let Some(field) = fields.iter().find(|field| field.tag == Some(tag)) {
+                self.check_tagged_value(tag, field, value)?;
             }
         }
         Ok(())
     }
 
-    /// The length of a string, of bytes or of an array; `None` for null. `width` is its size in versions that are not flexible.
+    /// Checks the value of a known tag. The value must fill exactly the size that the request claims for it: the
+    /// decoder ignores that size, and would otherwise continue at another byte than this check.
+    fn check_tagged_value(&mut self, tag: u32, field: &Field, value: &'a [u8]) -> Result<(), MalformedRequest> {
+        if !field.in_version(self.version) {
+            return Err(MalformedRequest::Tag { tag });
+        }
+
+        let mut value_checker = Self { rest: value, ..*self };
+        value_checker.check_value(field.name, field.kind, field.nullability(self.version))?;
+        if !value_checker.rest.is_empty() {
+            return Err(MalformedRequest::Tag { tag });
+        }
+
+        // The value's elements count against the limit of the whole request.
+        self.elements_left = value_checker.elements_left;
+        Ok(())
+    }
+
+    /// Reads the length of a string, of bytes or of an array. Returns `None` for null.
+    /// `width` is the number of bytes that the length takes in versions that are not flexible.
     pub(super) fn read_length(
         &mut self,
         name: &'static str,
-        nullable: bool,
+        nullability: Nullability,
         width: usize,
     ) -> Result<Option<u32>, MalformedRequest> {
         let length = if self.flexible {
@@ -281,14 +343,16 @@ impl<'a> SchemaChecker<'a> {
             i64::from(i32::from_be_bytes(self.read_array(name)?))
         };
 
-        match u32::try_from(length) {
-            Ok(length) => Ok(Some(length)),
-            Err(_) if length == -1 && nullable => Ok(None),
-            Err(_) if length == -1 => Err(MalformedRequest::Null { field: name }),
-            Err(_) => Err(MalformedRequest::Length { field: name, length }),
+        if length == NULL_LENGTH {
+            return match nullability {
+                Nullability::Nullable => Ok(None),
+                Nullability::NotNull => Err(MalformedRequest::Null { field: name }),
+            };
         }
+        u32::try_from(length).map(Some).map_err(|_| MalformedRequest::Length { field: name, length })
     }
 
+    /// Counts elements against the limit of the request, and fails if they exceed it.
     fn count_elements(&mut self, elements: u32) -> Result<(), MalformedRequest> {
         let left = self.elements_left.checked_sub(elements as usize);
         self.elements_left = left.ok_or(MalformedRequest::TooManyElements)?;
@@ -299,7 +363,7 @@ impl<'a> SchemaChecker<'a> {
     fn read_varint(&mut self, field: &'static str) -> Result<u32, MalformedRequest> {
         let mut value = 0u64;
         for shift in [0, 7, 14, 21, 28] {
-            let byte = self.read_array::<1>(field)?[0];
+            let [byte] = self.read_array(field)?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return u32::try_from(value).map_err(|_| MalformedRequest::Varint { field });
@@ -310,9 +374,16 @@ impl<'a> SchemaChecker<'a> {
 
     fn check_text(&mut self, field: &'static str, length: usize) -> Result<(), MalformedRequest> {
         let bytes = self.take_bytes(field, length)?;
-        std::str::from_utf8(bytes).map(drop).map_err(|_| MalformedRequest::Text { field })
+        std::str::from_utf8(bytes).map_err(|_| MalformedRequest::Text { field })?;
+        Ok(())
     }
 
+    fn skip_bytes(&mut self, field: &'static str, size: usize) -> Result<(), MalformedRequest> {
+        self.take_bytes(field, size)?;
+        Ok(())
+    }
+
+    /// Reads the next `N` bytes.
     pub(super) fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], MalformedRequest> {
         let (head, rest) = self.rest.split_first_chunk().ok_or(MalformedRequest::Truncated { field })?;
         self.rest = rest;

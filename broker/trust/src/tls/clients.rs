@@ -1,9 +1,10 @@
-//! Verifies client certificates: accepts what Kafka accepts, as far as that is safe.
+//! Verifies client certificates. It accepts the certificates that Kafka accepts, as far as that is safe.
+//! A certificate is *listed* if it is in the listener's `client_ca_file`.
 //!
 //! rustls refuses two kinds of certificates that Kafka's users have: those of X.509 version 1 (`openssl x509 -req`
 //! without an extension file), and those marked as an authority (`openssl req -x509`). They are accepted if they are
-//! listed in `client_ca_file`, or if a listed authority signed them directly. A listed certificate that is marked as no
-//! authority only authenticates its own holder: otherwise one client could create certificates for all others.
+//! listed, or if a listed authority signed them directly. A listed certificate with `CA:FALSE` only authenticates its
+//! own holder: otherwise one client could create certificates for all others.
 //!
 //! Certificates of brokers are always refused. Otherwise they would be accepted whenever a listed authority has signed
 //! the cluster's authority.
@@ -33,30 +34,37 @@ const OPENSSL_REQ: &str = "openssl req -x509 -new -key client.key -subj /CN=NAME
 const NAME_CHARACTERS: usize = 100;
 
 tokio::task_local! {
-    /// Why the client certificate of this task's handshake was refused.
+    /// Why the client certificate of this task's handshake was refused. It is a task-local because all connections
+    /// share the verifier, and rustls passes it no state of the connection.
     static REFUSAL: RefCell<Option<String>>;
 }
 
 /// Runs a handshake. If the client certificate is refused, also returns the reason, which rustls's error does not
 /// contain.
 pub async fn with_refusal_reason<T>(handshake: impl Future<Output = T>) -> (T, Option<String>) {
-    let handshake = async {
-        let done = handshake.await;
-        (done, REFUSAL.with(RefCell::take))
-    };
-    REFUSAL.scope(RefCell::default(), handshake).await
+    REFUSAL
+        .scope(RefCell::default(), async {
+            let output = handshake.await;
+            let refusal_reason = REFUSAL.with(RefCell::take);
+            (output, refusal_reason)
+        })
+        .await
 }
 
-/// Stores the reason for [`with_refusal_reason`], if the handshake runs in it.
+/// Stores the explanation for [`with_refusal_reason`], if that function runs the handshake. Returns `error` unchanged.
 fn record_refusal(explanation: String, error: Error) -> Error {
     let _ = REFUSAL.try_with(|refusal| refusal.replace(Some(explanation)));
     error
 }
 
+/// Cuts a name for a message, since the client chooses its length.
+fn shortened(name: &str) -> String {
+    name.chars().take(NAME_CHARACTERS).collect()
+}
+
 /// The message for a handshake signature that cannot be verified.
 fn signature_refusal(certificate: &CertificateDer<'_>) -> String {
-    let name: String =
-        subject::subject_rfc2253(certificate).unwrap_or_default().chars().take(NAME_CHARACTERS).collect();
+    let name = shortened(&subject::subject_rfc2253(certificate).unwrap_or_default());
     format!(
         "the client certificate {name:?} is refused: its key did not make the client's signature, or is of a kind that is not \
          supported; make one with `openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out client.key`, and a \
@@ -73,6 +81,7 @@ pub(super) struct ClientCertificateVerifier {
     hints: Vec<DistinguishedName>,
     /// Verifies chains to listed authorities. `None` if there are none.
     chains: Option<Arc<dyn ClientCertVerifier>>,
+    /// Whether a client without a certificate is refused.
     required: bool,
     revocations: Arc<Revocations>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -88,10 +97,10 @@ impl ClientCertificateVerifier {
         revocations: Arc<Revocations>,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, String> {
-        let mut all = RootCertStore::empty();
+        let mut all_certificates = RootCertStore::empty();
         let mut authorities = RootCertStore::empty();
         for certificate in &listed {
-            all.add(certificate.clone()).map_err(|error| error.to_string())?;
+            all_certificates.add(certificate.clone()).map_err(|error| error.to_string())?;
             if parse_certificate(certificate)?.may_sign() {
                 authorities.add(certificate.clone()).map_err(|error| error.to_string())?;
             }
@@ -108,7 +117,7 @@ impl ClientCertificateVerifier {
         Ok(Self {
             file: file.to_owned(),
             listed,
-            hints: all.subjects(),
+            hints: all_certificates.subjects(),
             chains,
             required,
             revocations,
@@ -138,7 +147,7 @@ impl ClientCertificateVerifier {
             return if client.is_valid_at(now) { Ok(()) } else { Err(CertificateError::Expired.into()) };
         }
 
-        let refused = match &self.chains {
+        let chain_error = match &self.chains {
             Some(chains) => match chains.verify_client_cert(certificate, intermediates, now) {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
@@ -146,14 +155,16 @@ impl ClientCertificateVerifier {
             None => CertificateError::UnknownIssuer.into(),
         };
 
-        // rustls refuses certificates of version 1 and those marked as an authority. `is_authority` is true for both.
+        // rustls refuses certificates of version 1 and those marked as an authority, so these get a second check here.
+        // `is_authority` is true for both kinds.
         let has_refused_format = client.is_authority();
         if has_refused_format && client.is_valid_at(now) && client.is_for_clients() && self.signed_by_listed(&client) {
             return Ok(());
         }
-        Err(refused)
+        Err(chain_error)
     }
 
+    /// Warns the first time that a client presents a listed certificate that can also sign other certificates.
     fn warn_once_of_authority(&self, client: &ParsedCertificate<'_>, certificate: &CertificateDer<'_>) {
         if !client.may_sign() {
             return;
@@ -173,12 +184,17 @@ impl ClientCertificateVerifier {
     /// Whether a listed authority signed the certificate directly. Authorities with name constraints do not count,
     /// since those are not checked here.
     fn signed_by_listed(&self, client: &ParsedCertificate<'_>) -> bool {
-        let signers = self.listed.iter().filter_map(|listed| parse_certificate(listed).ok());
-        let mut signers = signers.filter(|signer| {
-            let constrained = !matches!(signer.0.name_constraints(), Ok(None));
-            signer.may_sign() && !constrained && client.names_as_issuer(signer)
-        });
-        signers.any(|signer| client.is_signed_by(&signer, &self.algorithms).unwrap_or(false))
+        self.parsed_listed_certificates().any(|signer| {
+            let has_no_name_constraints = matches!(signer.0.name_constraints(), Ok(None));
+            signer.may_sign()
+                && has_no_name_constraints
+                && client.names_as_issuer(&signer)
+                && client.is_signed_by(&signer, &self.algorithms)
+        })
+    }
+
+    fn parsed_listed_certificates(&self) -> impl Iterator<Item = ParsedCertificate<'_>> {
+        self.listed.iter().filter_map(|certificate| parse_certificate(certificate).ok())
     }
 
     /// The reason for the refusal, and what to do about it.
@@ -187,13 +203,11 @@ impl ClientCertificateVerifier {
             return "the client's certificate cannot be read".to_owned();
         };
 
-        // The client chooses both names, so they are cut.
-        let short = |name: String| name.chars().take(NAME_CHARACTERS).collect::<String>();
-        let name = short(subject::subject_rfc2253(certificate).unwrap_or_default());
-        let issuer = short(client.0.issuer().to_string());
+        let name = shortened(&subject::subject_rfc2253(certificate).unwrap_or_default());
+        let issuer = shortened(&client.0.issuer().to_string());
         let file = self.file.display();
-        let mut listed = self.listed.iter().filter_map(|listed| parse_certificate(listed).ok());
-        let signer = listed.find(|signer| client.names_as_issuer(signer));
+        let signer = self.parsed_listed_certificates().find(|signer| client.names_as_issuer(signer));
+        let is_self_issued = client.names_as_issuer(&client);
 
         let make = format!("make one with `{OPENSSL_REQ} -CA ca.pem -CAkey ca.key`");
         let reason = if client.belongs_to_brokers() {
@@ -203,7 +217,7 @@ impl ClientCertificateVerifier {
         } else if !client.is_valid_at(now) {
             let validity = client.0.validity();
             format!("it is valid from {} to {}; {make}", validity.not_before, validity.not_after)
-        } else if client.names_as_issuer(&client) {
+        } else if is_self_issued {
             format!("it is self-signed, and not in {file}; add it there, or {make}")
         } else if signer.as_ref().is_some_and(|signer| !signer.may_sign()) {
             format!(
@@ -255,8 +269,8 @@ impl ClientCertVerifier for ClientCertificateVerifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let client = parse_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        let fitting = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        let is_signed = fitting.is_some_and(|(_, algorithms)| {
+        let scheme_entry = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let is_signed = scheme_entry.is_some_and(|(_, algorithms)| {
             algorithms.iter().any(|algorithm| client.has_signed(*algorithm, message, signed.signature()))
         });
         if !is_signed {

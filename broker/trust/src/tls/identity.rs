@@ -1,7 +1,7 @@
 //! Pairs a listener's certificate from a file with its key.
 //!
 //! rustls does not parse certificates of X.509 version 1, which `openssl x509 -req` creates without an extension file
-//! and which Kafka serves. So the keys are compared here.
+//! and which Kafka serves. So this module, instead of rustls, checks that the certificate belongs to the key.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use x509_parser::prelude::X509Version;
 
 use super::TlsError;
 
+/// Pairs the chain with its key. The two paths are only used in messages.
 pub(super) fn from_files(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    (certificate_file, key_file): (&Path, &Path),
+    certificate_file: &Path,
+    key_file: &Path,
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
-    let unusable = |path: &Path, reason: String| TlsError::Unusable { path: path.to_owned(), reason };
     let key = provider.key_provider.load_private_key(key).map_err(|error| unusable(key_file, error.to_string()))?;
     let first = chain.first().ok_or_else(|| unusable(certificate_file, "it contains no certificate".to_owned()))?;
     let certificate = parse_certificate(first).map_err(|reason| unusable(certificate_file, reason))?.0;
@@ -42,4 +43,8 @@ pub(super) fn from_files(
     }
 
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
+}
+
+fn unusable(path: &Path, reason: String) -> TlsError {
+    TlsError::Unusable { path: path.to_owned(), reason }
 }

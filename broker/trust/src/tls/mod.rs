@@ -3,8 +3,8 @@
 //!
 //! [`ListenerTls`] owns the current `ServerConfig` of a listener; every connection keeps the one that it started with.
 //! Client certificates are checked against the listener's own authorities, never against the cluster's: otherwise a
-//! stolen broker key would authenticate a client. The same authority may have signed both, so certificates of brokers are
-//! refused in any case.
+//! stolen broker key would authenticate a client. A listener's authority may have signed the cluster's authority, so
+//! certificates of brokers are also refused explicitly.
 
 mod clients;
 mod identity;
@@ -105,11 +105,12 @@ impl ListenerTlsSettings {
             _ => return Err(TlsError::HalfPair),
         };
 
-        let authority = || listener.client_ca_file.clone().ok_or(TlsError::NoClientAuthority);
         let clients = match listener.client_certificates {
             ClientCertificates::None => None,
-            ClientCertificates::Optional => Some(ClientAuthentication { ca_file: authority()?, is_required: false }),
-            ClientCertificates::Required => Some(ClientAuthentication { ca_file: authority()?, is_required: true }),
+            ClientCertificates::Optional | ClientCertificates::Required => Some(ClientAuthentication {
+                ca_file: listener.client_ca_file.clone().ok_or(TlsError::NoClientAuthority)?,
+                is_required: matches!(listener.client_certificates, ClientCertificates::Required),
+            }),
         };
 
         let mapping = MappingRules::parse(&listener.principal_mapping_rules)?;
@@ -119,8 +120,10 @@ impl ListenerTlsSettings {
     /// Loads the files as [`ListenerTls::new`] does, without the checks that need the cluster's authority.
     pub fn check_files(&self) -> Result<(), TlsError> {
         let provider = Arc::new(crypto::provider());
-        if let Some((certificate, key)) = &self.files {
-            identity::from_files(read_certificates(certificate)?, read_key(key)?, (certificate, key), &provider)?;
+        if let Some((certificate_file, key_file)) = &self.files {
+            let chain = read_certificates(certificate_file)?;
+            let key = read_key(key_file)?;
+            identity::from_files(chain, key, certificate_file, key_file, &provider)?;
         }
 
         let revocations = Arc::new(Revocations::read(self)?);
@@ -146,7 +149,7 @@ impl ListenerTlsSettings {
     }
 }
 
-/// What the current configuration was built from, to find out when it is outdated.
+/// The inputs of the current configuration. Comparing them with the present ones shows whether it is outdated.
 struct ReloadState {
     /// The version of each of the settings' files. `None` for a file whose metadata cannot be read.
     files: Vec<Option<FileVersion>>,
@@ -267,7 +270,7 @@ impl ListenerTls {
     }
 
     pub async fn wait_until_revoked(&self, chain: &[CertificateDer<'_>]) {
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because the sender lives as long as `self`.
         let _ = self.revocations.subscribe().wait_for(|revocations| revocations.contains_any(chain)).await;
     }
 
@@ -297,7 +300,8 @@ fn versions_from(lowest: TlsVersion) -> &'static [&'static rustls::SupportedProt
     }
 }
 
-/// What shows that a file has changed. The time alone is not enough: an atomic replacement may keep the time of its source.
+/// The metadata that shows whether a file has changed. The modification time alone is not enough: a file that is
+/// renamed over the old one may have the same time.
 #[derive(PartialEq, Eq)]
 struct FileVersion {
     modified: SystemTime,
@@ -310,8 +314,8 @@ fn file_versions(settings: &ListenerTlsSettings) -> Vec<Option<FileVersion>> {
 }
 
 fn file_version(path: &Path) -> Option<FileVersion> {
-    let found = std::fs::metadata(path).ok()?;
-    Some(FileVersion { modified: found.modified().ok()?, inode: found.ino(), length: found.len() })
+    let metadata = std::fs::metadata(path).ok()?;
+    Some(FileVersion { modified: metadata.modified().ok()?, inode: metadata.ino(), length: metadata.len() })
 }
 
 /// A new configuration, with the renewal and the expiry of its certificate (milliseconds since 1970).
@@ -322,16 +326,31 @@ struct ListenerTlsConfig {
     revocations: Arc<Revocations>,
 }
 
+/// The certificate chain and the key that a listener presents to clients.
+struct ServerIdentity {
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    /// `None` if the certificate comes from a file.
+    renewal: Option<CertificateRenewal>,
+}
+
+impl ServerIdentity {
+    fn read(certificate_file: &Path, key_file: &Path) -> Result<Self, TlsError> {
+        Ok(Self { chain: read_certificates(certificate_file)?, key: read_key(key_file)?, renewal: None })
+    }
+
+    fn issue(trust: &ClusterTrust) -> Result<Self, TlsError> {
+        let IssuedCertificate { certificate, key, intermediates, use_ms, signer } = trust.issue_server_certificate()?;
+        let chain = [vec![certificate], intermediates].concat();
+        Ok(Self { chain, key, renewal: Some(CertificateRenewal { use_ms, signer }) })
+    }
+}
+
 fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<ListenerTlsConfig, TlsError> {
     let provider = Arc::new(crypto::provider());
-    let (chain, key, renewal) = match &settings.files {
-        Some((certificate, key)) => (read_certificates(certificate)?, read_key(key)?, None),
-        None => {
-            let IssuedCertificate { certificate, key, intermediates, use_ms, signer } =
-                trust.issue_server_certificate()?;
-            let chain = [vec![certificate], intermediates].concat();
-            (chain, key, Some(CertificateRenewal { use_ms, signer }))
-        }
+    let ServerIdentity { chain, key, renewal } = match &settings.files {
+        Some((certificate_file, key_file)) => ServerIdentity::read(certificate_file, key_file)?,
+        None => ServerIdentity::issue(trust)?,
     };
 
     let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -339,26 +358,27 @@ fn build(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Listene
     let revocations = Arc::new(Revocations::read(settings)?);
     let builder = match &settings.clients {
         Some(clients) => {
-            let listed = read_certificates(&clients.ca_file)?;
-            if listed.contains(&trust.authority_certificate()) {
+            let ca_certificates = read_certificates(&clients.ca_file)?;
+            if ca_certificates.contains(&trust.authority_certificate()) {
                 return Err(TlsError::ClusterAuthority(clients.ca_file.clone()));
             }
-            builder.with_client_cert_verifier(client_verifier(clients, listed, revocations.clone(), provider.clone())?)
+            let verifier = client_verifier(clients, ca_certificates, revocations.clone(), provider.clone())?;
+            builder.with_client_cert_verifier(verifier)
         }
         None => builder.with_no_client_auth(),
     };
 
     let expires_at_ms = chain.first().map_or(0, |certificate| certificate_expiry_ms(certificate));
     let config = match &settings.files {
-        Some((certificate, key_file)) => {
-            builder.with_cert_resolver(identity::from_files(chain, key, (certificate, key_file), &provider)?)
+        Some((certificate_file, key_file)) => {
+            builder.with_cert_resolver(identity::from_files(chain, key, certificate_file, key_file, &provider)?)
         }
         None => builder.with_single_cert(chain, key)?,
     };
     Ok(ListenerTlsConfig { config: Arc::new(config), renewal, expires_at_ms, revocations })
 }
 
-/// Expiry of a certificate, milliseconds since 1970.
+/// Expiry of a certificate, milliseconds since 1970. A certificate that cannot be parsed counts as expired, at 0.
 pub fn certificate_expiry_ms(certificate: &CertificateDer<'_>) -> i64 {
     use x509_parser::prelude::{FromDer, X509Certificate};
     X509Certificate::from_der(certificate).map_or(0, |(_, parsed)| parsed.validity().not_after.timestamp() * 1000)
@@ -366,12 +386,12 @@ pub fn certificate_expiry_ms(certificate: &CertificateDer<'_>) -> i64 {
 
 fn client_verifier(
     clients: &ClientAuthentication,
-    listed: Vec<CertificateDer<'static>>,
+    ca_certificates: Vec<CertificateDer<'static>>,
     revocations: Arc<Revocations>,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let path = clients.ca_file.as_path();
-    let verifier = ClientCertificateVerifier::new(path, listed, clients.is_required, revocations, provider);
+    let verifier = ClientCertificateVerifier::new(path, ca_certificates, clients.is_required, revocations, provider);
     Ok(Arc::new(verifier.map_err(|reason| TlsError::Unusable { path: path.to_owned(), reason })?))
 }
 

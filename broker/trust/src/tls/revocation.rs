@@ -1,6 +1,7 @@
 //! Revoked client certificates, from the revocation lists in `client_crl_file` and `client_ca_file`.
 //!
-//! The files come from the operator and can only refuse clients, so a list counts regardless of its signature and dates.
+//! A list applies regardless of its signature and dates. That is safe because the files come from the operator, and
+//! a list can only cause clients to be refused.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
@@ -16,7 +17,7 @@ use crate::certificate::{ParsedCertificate, parse_certificate};
 /// The tag of a DER sequence, with which no PEM text begins.
 const DER_START: u8 = 0x30;
 
-/// A distinguished name in the form in which RFC 5280, 7.1 compares it: for each of its parts, the set of types with their values.
+/// A distinguished name, normalized for comparison (RFC 5280, 7.1). Each part of the name is a set of `type=value`.
 type Name = Vec<BTreeSet<String>>;
 
 #[derive(Debug, Default)]
@@ -34,45 +35,51 @@ impl Revocations {
         let Some(clients) = &settings.clients else { return Ok(revocations) };
 
         let ca_file = &clients.ca_file;
-        let listed_der = read_certificates(ca_file)?;
-        let mut listed: Vec<_> = listed_der.iter().flat_map(|der| parse_certificate(der)).collect();
+        let authorities_der = read_certificates(ca_file)?;
+        let authorities: Vec<_> = authorities_der.iter().filter_map(|der| parse_certificate(der).ok()).collect();
 
-        // The names whose revocation lists are expected. Issuers count too: a root that is not in the file can revoke an
-        // authority that is in it.
-        let mut known = HashSet::new();
-        for ParsedCertificate(authority) in &listed {
-            known.insert(comparable(authority.subject()));
-            known.insert(comparable(authority.issuer()));
+        // The names whose revocation lists are expected. Issuers count too: a root that is not in the file can revoke
+        // an authority that is in it.
+        let mut expected_issuers = HashSet::new();
+        for ParsedCertificate(authority) in &authorities {
+            expected_issuers.insert(comparable(authority.subject()));
+            expected_issuers.insert(comparable(authority.issuer()));
         }
 
-        // A damaged list in `client_ca_file` is only a warning, because such a file has always been accepted.
+        // A damaged list in `client_ca_file` is only a warning, because earlier releases accepted such a file.
         let lists = pem::revocation_lists(&read(ca_file)?).map_err(|error| error.to_string());
-        let added = lists.and_then(|lists| revocations.add_all(ca_file, &lists, &known));
-        if let Err(reason) = added {
+        let result = lists.and_then(|lists| revocations.add_all(ca_file, &lists, &expected_issuers));
+        if let Err(reason) = result {
             warn_of_ignored(ca_file, &reason);
         }
 
-        if let Some(path) = &settings.revoked {
-            let added = read_lists(path).and_then(|lists| revocations.add_all(path, &lists, &known));
-            added.map_err(|reason| TlsError::Unusable { path: path.clone(), reason })?;
+        if let Some(crl_file) = &settings.revoked {
+            let result =
+                read_lists(crl_file).and_then(|lists| revocations.add_all(crl_file, &lists, &expected_issuers));
+            result.map_err(|reason| TlsError::Unusable { path: crl_file.clone(), reason })?;
         }
 
-        // Revoking an authority revokes those below it, so this repeats until no further one is found.
-        while let Some(index) = listed.iter().position(|authority| revocations.contains(authority)) {
-            let ParsedCertificate(revoked) = listed.remove(index);
-            revocations.authorities.insert(comparable(revoked.subject()));
-        }
+        revocations.add_revoked_authorities(authorities);
         Ok(revocations)
+    }
+
+    /// Records the names of the revoked authorities among `candidates`. Revoking an authority also revokes the
+    /// authorities that it has signed, so the search starts again after each find.
+    fn add_revoked_authorities(&mut self, mut candidates: Vec<ParsedCertificate<'_>>) {
+        while let Some(index) = candidates.iter().position(|authority| self.contains(authority)) {
+            let ParsedCertificate(authority) = candidates.remove(index);
+            self.authorities.insert(comparable(authority.subject()));
+        }
     }
 
     /// Adds all revocation lists that can be read. A block of DER may hold several lists. A block without any readable
     /// list is an error, but the other blocks are still added.
-    fn add_all(&mut self, path: &Path, blocks: &[Vec<u8>], known: &HashSet<Name>) -> Result<(), String> {
+    fn add_all(&mut self, path: &Path, blocks: &[Vec<u8>], expected_issuers: &HashSet<Name>) -> Result<(), String> {
         let mut result = Ok(());
         for block in blocks {
             let mut rest = &block[..];
             while let Ok((after, list)) = CertificateRevocationList::from_der(rest) {
-                self.add(path, &list, known);
+                self.add(path, &list, expected_issuers);
                 rest = after.trim_ascii_start();
             }
 
@@ -86,7 +93,8 @@ impl Revocations {
         result
     }
 
-    fn add(&mut self, path: &Path, list: &CertificateRevocationList<'_>, known: &HashSet<Name>) {
+    /// Adds the serial numbers that a list revokes, and warns if the list may not have the intended effect.
+    fn add(&mut self, path: &Path, list: &CertificateRevocationList<'_>, expected_issuers: &HashSet<Name>) {
         let warn =
             |problem| tracing::warn!(file = %path.display(), issuer = %list.issuer(), "revocation list {problem}");
         let issuer = comparable(list.issuer());
@@ -94,7 +102,7 @@ impl Revocations {
         if list.next_update().is_some_and(|next| next < ASN1Time::now()) {
             warn("has expired: it still applies");
         }
-        if !known.contains(&issuer) {
+        if !expected_issuers.contains(&issuer) {
             warn("matches no CA in client_ca_file: it applies only if clients send that CA");
         }
         for extension in list.extensions() {
@@ -108,16 +116,24 @@ impl Revocations {
             }
         }
 
-        let entries = list.iter_revoked_certificates();
-        let revoked =
-            entries.filter(|entry| entry.reason_code().is_none_or(|(_, code)| code != ReasonCode::RemoveFromCRL));
-        self.serials.entry(issuer).or_default().extend(revoked.map(|entry| entry.raw_serial().to_vec()));
+        let serials = self.serials.entry(issuer).or_default();
+        for entry in list.iter_revoked_certificates() {
+            let lifts_revocation = entry.reason_code().is_some_and(|(_, code)| code == ReasonCode::RemoveFromCRL);
+            if !lifts_revocation {
+                serials.insert(entry.raw_serial().to_vec());
+            }
+        }
     }
 
+    /// Whether any certificate of the chain is revoked.
     pub(super) fn contains_any(&self, chain: &[CertificateDer<'_>]) -> bool {
-        !self.serials.is_empty() && chain.iter().flat_map(|der| parse_certificate(der)).any(|it| self.contains(&it))
+        if self.serials.is_empty() {
+            return false;
+        }
+        chain.iter().filter_map(|der| parse_certificate(der).ok()).any(|certificate| self.contains(&certificate))
     }
 
+    /// Whether the certificate or its issuer is revoked.
     fn contains(&self, certificate: &ParsedCertificate<'_>) -> bool {
         let issuer = comparable(certificate.0.issuer());
         self.authorities.contains(&issuer)
@@ -136,14 +152,16 @@ fn comparable(name: &X509Name<'_>) -> Name {
         let attributes = part.iter().map(|attribute| {
             let value = attribute.attr_value();
             let text = subject::text(value).unwrap_or_else(|| format!("{:?}", value.data));
-            let text = ComposingNormalizerBorrowed::new_nfkc().normalize(&text).to_uppercase();
-            format!("{}={:?}", attribute.attr_type(), Vec::from_iter(text.split_whitespace()))
+            let normalized_text = ComposingNormalizerBorrowed::new_nfkc().normalize(&text).to_uppercase();
+            let words: Vec<_> = normalized_text.split_whitespace().collect();
+            format!("{}={words:?}", attribute.attr_type())
         });
         parts.push(attributes.collect());
     }
     parts
 }
 
+/// Reads a file of revocation lists in DER or PEM, and returns its blocks of DER.
 fn read_lists(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     if bytes.first() == Some(&DER_START) {

@@ -35,6 +35,7 @@ pub fn subject_rfc2253(certificate: &[u8]) -> Option<String> {
     Some(parts.join(","))
 }
 
+/// Formats an attribute as `KEYWORD=text`. Without a keyword or a string value, the value is written as `#` and hex.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let kind = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(oid, _)| *oid == kind).map(|(_, keyword)| *keyword);
@@ -52,6 +53,7 @@ pub(super) fn text(value: &Any<'_>) -> Option<String> {
     let octets = value.data;
     match value.tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => String::from_utf8(octets.to_vec()).ok(),
+        // Each octet is read as a character of Latin-1.
         Tag::T61String => Some(octets.iter().map(|octet| char::from(*octet)).collect()),
         Tag::BmpString => {
             let units: Vec<u16> = octets.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
@@ -61,7 +63,8 @@ pub(super) fn text(value: &Any<'_>) -> Option<String> {
     }
 }
 
-/// The value's DER encoding. Its length fits in two octets, since subjects are bounded by the handshake.
+/// The value's DER encoding (tag, length and content) in hex. `None` if the length needs more than two octets, which
+/// the size limit of a TLS handshake rules out.
 fn hex(value: &Any<'_>) -> Option<String> {
     let length = value.data.len();
     let tag = match value.header.raw_tag() {
@@ -83,15 +86,16 @@ fn hex(value: &Any<'_>) -> Option<String> {
 
 fn escape(value: &str) -> String {
     // Spaces and carriage returns are escaped only at the start and at the end.
-    let start = value.len() - value.trim_start_matches([' ', '\r']).len();
-    let end = value.trim_end_matches([' ', '\r']).len();
+    let trimmed_start = value.len() - value.trim_start_matches([' ', '\r']).len();
+    let trimmed_end = value.trim_end_matches([' ', '\r']).len();
 
     let mut escaped = String::with_capacity(value.len());
     for (at, character) in value.char_indices() {
         match character {
             '\0' => escaped.push_str("\\00"),
             _ => {
-                if ESCAPED.contains(character) || at < start || at >= end {
+                let is_outer_whitespace = at < trimmed_start || at >= trimmed_end;
+                if ESCAPED.contains(character) || is_outer_whitespace {
                     escaped.push('\\');
                 }
                 escaped.push(character);

@@ -1,4 +1,4 @@
-//! What lies ahead of a consumer's offset.
+//! The query for a consumer's *backlog*: the records of a partition that it has not read yet.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ impl Command for BacklogQuery {
     const TAG: i32 = BACKLOG_TAG;
     const SUBJECT: &str = "lag";
     const GUARD: Guard = Guard::Authenticated;
-    /// One for each position; `None` if its leader has not told it.
+    /// One entry for each position. It is `None` if the partition's leader has not reported a backlog.
     type Response = Vec<Option<Backlog>>;
 }
 
@@ -37,9 +37,11 @@ pub struct Backlog {
     pub log_start: i64,
     /// The age of the first record. It is 0 without a record, and `None` if the record has no timestamp.
     pub seconds: Option<u64>,
-    /// How much of `retention.ms` or `retention.bytes` the first record has used up, whichever is more. From 1 on, it may be deleted.
+    /// The fraction of `retention.ms` or `retention.bytes` that the first record has used up, whichever is larger.
+    /// At 1 or more, retention may delete the record.
     pub retention_used: f64,
-    /// The first record's offset, or the high watermark if only markers and aborted records are left. Releases before 0.5.0 omit it.
+    /// The first record's offset, or the high watermark if only transaction markers and aborted records are left.
+    /// Releases before 0.5.0 omit it.
     #[serde(default)]
     pub next_offset: Option<i64>,
 }

@@ -1,12 +1,14 @@
 //! Requests about restore points, and the reports of copies and restores.
 //!
-//! A *restore point* preserves the state of a cluster at one time. A *backup* is another location to which points are copied.
+//! A *restore point* preserves the state of a cluster at one time.
+//! A *backup* is another location to which points are copied.
 
 use serde::{Deserialize, Serialize};
 
 use super::{DamageReport, DamagedObject};
 
-/// A request in [`BACKUP_TAG`](super::BACKUP_TAG). The response has the new point, all points, or none.
+/// A request in [`BACKUP_TAG`](super::BACKUP_TAG).
+/// The response has the new point for `Create`, all points for `List`, and no point for `Delete`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum BackupRequest {
@@ -31,13 +33,14 @@ pub struct RestorePointStatus {
     /// `manual`, `schedule` or `rollout`.
     pub reason: String,
     pub cluster_id: String,
-    /// Tells apart the clusters whose points are in one backup. A restored cluster has the original's id, but a new origin.
+    /// Tells apart the clusters whose points are in one backup.
+    /// A restored cluster has the original's id, but a new origin.
     pub origin: String,
     /// The shards that lack objects of this point, or no longer keep them.
     pub missing_shards: Vec<u32>,
     /// The first damaged objects of each shard.
     pub damaged_objects: Vec<DamagedObject>,
-    /// Whether a listing has given up the search for damage.
+    /// Whether the check for damage was not completed for this listing, so that the two lists may be incomplete.
     pub unverified: bool,
 }
 
@@ -63,15 +66,17 @@ pub struct TransferProgress {
     /// The size of the objects that have to be copied or read. It is 0 while they are listed.
     pub total_bytes: u64,
     pub done_bytes: u64,
+    /// Whether the transfer waits for a lock that another command holds.
     pub waits_for_lock: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CopyOptions {
-    /// The number of the origin's newest points that stay in the backup.
+    /// How many of the source cluster's newest points stay in the backup.
     pub keep: Option<usize>,
     /// Whether the objects that earlier copies have verified are read again.
     pub checksums: bool,
+    /// Whether the copy is recorded in the source's `admin/last-copy.json`, for the alert on outdated backups.
     pub notify_cluster: bool,
 }
 
@@ -89,7 +94,7 @@ pub struct RestoreOptions {
     pub disable_retention: bool,
 }
 
-/// What comes back with a restore point.
+/// The result of a restore, with a summary of the restored cluster.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct RestoreReport {
     pub point: RestorePointStatus,
@@ -105,9 +110,9 @@ pub struct RestoreReport {
     /// Topics that got `retention.ms=-1`.
     pub retention_disabled: Vec<String>,
     pub copied: CopiedObjects,
-    /// The size of the objects that the command reads, because no checksum of the store vouches for their copies.
+    /// The size of the objects that have to be read to verify their copies, since no checksum of the store does that.
     pub bytes_to_read: u64,
-    /// `None` in a dry run.
+    /// The result of checking the restored cluster for damage. `None` in a dry run.
     pub check: Option<DamageReport>,
 }
 

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the controller's balancer does, and what has moved.
+/// The state of the controller's balancer, and the recent moves of partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalancerStatus {
     /// The controller's `cluster.balance`.
     pub enabled: bool,
     /// A phrase for operators.
     pub state: String,
-    /// The controller's requests to the bucket take so long that no shard moves for balance.
+    /// Whether the balancer moves no shards because the controller's requests to the bucket are too slow.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bucket_is_slow: bool,
     /// The brokers' loads in the last poll, sorted by broker id. Empty while loads are not polled.
@@ -51,11 +51,12 @@ pub struct RebalanceRequest {
     pub dry_run: bool,
 }
 
-/// What a rebalance does, or would do.
+/// The changes that a rebalance makes, or would make in a dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebalancePlan {
     pub dry_run: bool,
-    /// The number of new shards. If there are any, no move has started: the request has to be repeated when the shards have owners.
+    /// The number of new shards.
+    /// If there are any, no move has started: the request has to be repeated when the shards have owners.
     pub added_shards: u32,
     pub moves: Vec<PlannedMove>,
 }

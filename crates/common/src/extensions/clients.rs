@@ -1,4 +1,4 @@
-//! What the clients of a cluster do, and its table for the command line and the console.
+//! Statistics about a cluster's clients, and the table in which the command line and the console show them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub struct ClientsResponse {
     pub missing_brokers: Vec<String>,
 }
 
-/// What the connections of one client have in common.
+/// Identifies a client. Connections with the same values count as one client.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClientName {
     pub principal: String,
@@ -102,11 +102,12 @@ impl ClientStatus {
     pub fn sort(clients: &mut [Self], column: &str) {
         match column {
             "connections" => clients.sort_by_key(|client| Reverse(client.connections)),
-            // Clients without an error come last.
-            "latest_error" => {
-                clients.sort_by_cached_key(|client| (client.latest_error.is_none(), client.latest_error.clone()))
-            }
-            // For a column of text all counts are 0, so the text decides.
+            "latest_error" => clients.sort_by_cached_key(|client| {
+                // `false` sorts before `true`, so clients without an error come last.
+                let has_no_error = client.latest_error.is_none();
+                (has_no_error, client.latest_error.clone())
+            }),
+            // Sorts by count, and equal counts by text. A text column has no count, so there only the text matters.
             _ => clients.sort_by_cached_key(|client| (Reverse(client.count(column)), client.cell(column))),
         }
     }
@@ -132,10 +133,11 @@ impl ClientStatus {
             *self.counts.entry(name).or_default() += count;
         }
 
-        if let Some(error) = other.latest_error
-            && self.latest_error.as_ref().is_none_or(|latest| error < *latest)
+        // The newer of two events is the smaller one.
+        if let Some(other_error) = other.latest_error
+            && self.latest_error.as_ref().is_none_or(|own_error| other_error < *own_error)
         {
-            self.latest_error = Some(error);
+            self.latest_error = Some(other_error);
         }
     }
 }

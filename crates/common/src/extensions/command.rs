@@ -1,11 +1,14 @@
 //! The envelope of Lockgate's own commands: JSON in a tagged field of DescribeCluster, and JSON in the response.
+//!
+//! A broker checks the caller's permission twice: [`Command::GUARD`] before it parses the command, and
+//! [`Command::further_guard`] afterwards. Permissions on single topics, groups or namespaces are left to the handler.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::*;
 
-/// Who may send a command.
+/// The permission that a caller needs to send a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
     Authenticated,
@@ -15,20 +18,21 @@ pub enum Guard {
 }
 
 pub trait Command: Serialize + DeserializeOwned + Send + Sync {
+    /// The number of the tagged field that carries the command.
     const TAG: i32;
-    /// What messages say that it is about.
+    /// The subject of the command in error messages, such as "mirrors".
     const SUBJECT: &str;
-    /// Checked before the command is parsed.
+    /// The permission that is checked before the command is parsed.
     const GUARD: Guard;
     type Response: Serialize + DeserializeOwned;
 
-    /// The permission that the command's content needs in addition.
+    /// An additional permission that depends on the command's content. The default, `Authenticated`, adds nothing.
     fn further_guard(&self) -> Guard {
         Guard::Authenticated
     }
 }
 
-/// Logs name all users, addresses and topics.
+/// Reading logs needs more than Describe, because they reveal all users, addresses and topics.
 impl Command for LogQuery {
     const TAG: i32 = LOGS_TAG;
     const SUBJECT: &str = "logs";
@@ -36,7 +40,7 @@ impl Command for LogQuery {
     type Response = LogPage;
 }
 
-/// Its handler requires Alter on the cluster, or an owner.
+/// The handler requires that the caller has Alter on the cluster, or owns a namespace.
 impl Command for DeletedTopicsRequest {
     const TAG: i32 = DELETED_TOPICS_TAG;
     const SUBJECT: &str = "deleted topics";
@@ -78,7 +82,7 @@ impl Command for MirrorRequest {
 
     fn further_guard(&self) -> Guard {
         match self {
-            // It shows only topics that the caller may describe, and nothing of a mirror's spec.
+            // The response has only topics that the caller may describe, and nothing of a mirror's spec.
             Self::Origins => Guard::Authenticated,
             Self::List | Self::Status { .. } => Guard::DescribeCluster,
             _ => Guard::AlterCluster,
@@ -118,14 +122,14 @@ impl Command for NamespaceRequest {
 
     fn further_guard(&self) -> Guard {
         match self {
-            // Without Describe on the cluster, it has only the caller's own.
+            // A caller without Describe on the cluster gets only the namespaces that it owns.
             Self::List { .. } => Guard::Authenticated,
-            _ => Guard::AlterCluster,
+            Self::Create { .. } | Self::Update { .. } | Self::Delete { .. } => Guard::AlterCluster,
         }
     }
 }
 
-/// Its handler requires Describe on the cluster, or an owner.
+/// The handler requires that the caller has Describe on the cluster, or owns a namespace.
 impl Command for UsageQuery {
     const TAG: i32 = USAGE_TAG;
     const SUBJECT: &str = "usage";
@@ -133,7 +137,7 @@ impl Command for UsageQuery {
     type Response = Usage;
 }
 
-/// It removes only what the caller may remove.
+/// The handler deletes only the groups and transactional ids that the caller may delete.
 impl Command for FreeRequest {
     const TAG: i32 = FREE_TAG;
     const SUBJECT: &str = "unused groups and transactional ids";
@@ -151,7 +155,7 @@ impl Command for ClientsRequest {
         match self {
             Self::List => Guard::DescribeCluster,
             Self::Disconnect { .. } => Guard::AlterCluster,
-            // It is empty without Describe on the group.
+            // The response is empty if the caller lacks Describe on the group.
             Self::Rebalances { .. } => Guard::Authenticated,
         }
     }

@@ -1,4 +1,4 @@
-//! Damage in a cluster's bucket: what brokers have noticed, and what a check or a repair finds.
+//! Damage in a cluster's bucket: the requests and reports of checks and repairs, and the damage that brokers notice.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,11 +7,12 @@ use super::RestorePointStatus;
 /// A request in [`DAMAGE_TAG`](super::DAMAGE_TAG). The response is a [`DamageProgress`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamageRequest {
-    /// A random number of the client. Requests with the same one wait for the same result.
+    /// A random number that the client chooses for the task. Requests with the same id wait for the same result.
     pub id: u64,
     /// The task to start, which only the first request has.
     pub start: Option<DamageTask>,
-    /// The fingerprint of the bucket that the client means. It tells the bucket from its copies, which name the same brokers.
+    /// The fingerprint of the bucket that the client wants to check. A copy of a bucket lists the same brokers as the
+    /// original, so a request about the copy would otherwise be run on the original.
     pub bucket: Option<String>,
 }
 
@@ -47,7 +48,7 @@ pub struct DamagedShard {
     pub shard: u32,
     pub objects: Vec<DamagedObject>,
     pub records: Vec<UnreadableRecords>,
-    /// What else a repair means, as sentences.
+    /// Further effects of a repair, as sentences for the operator.
     pub consequences: Vec<String>,
     /// After a repair: the folder below the cluster's URL with this report and the damaged objects.
     pub set_aside: Option<String>,
@@ -81,7 +82,7 @@ pub struct UnreadableRecords {
     pub state: String,
 }
 
-/// What a broker has noticed by itself.
+/// Damage that a broker has noticed in normal operation, without a check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NoticedDamage {
     pub shard: u32,

@@ -1,4 +1,4 @@
-//! Questions about the dead letters of share groups.
+//! Queries about *dead letters*: the records that a share group has given up, and writes to its dead letter topic.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 /// New values of configs by name; `None` resets one.
 pub type ConfigValues = BTreeMap<String, Option<String>>;
 
-/// A change in [`DEAD_LETTER_CHECK_TAG`](super::DEAD_LETTER_CHECK_TAG), planned or made. The response warns of each share group
-/// that it concerns and whose dead letters would wait afterwards. Nothing is changed.
+/// A request in [`DEAD_LETTER_CHECK_TAG`](super::DEAD_LETTER_CHECK_TAG). It describes a planned or completed change,
+/// and changes nothing itself. The response warns of each affected share group that cannot store its dead letters
+/// after that change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum DeadLetterCheck {

@@ -29,10 +29,11 @@ pub enum LogLevel {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogPosition {
     pub time_ms: i64,
-    /// A random number of the broker's process.
+    /// A random number that identifies the broker process that wrote the entry.
     pub process: u64,
-    /// The number of the object among those of the process.
+    /// The number of the log object in the bucket, among the objects of that process.
     pub object: u64,
+    /// The entry's line in that object.
     pub line: u64,
 }
 
@@ -50,17 +51,17 @@ pub struct LogQuery {
     pub stream: LogStream,
     /// The first position that may be returned.
     pub from: LogPosition,
-    /// The end of the period, which is not part of it.
+    /// Selects entries before this time.
     pub until_ms: Option<i64>,
     pub broker: Option<i32>,
     pub host: Option<String>,
-    /// This level and the more severe ones.
+    /// Selects entries of this level and of more severe levels.
     pub level: LogLevel,
-    /// The field `principal`, with or without `User:`.
+    /// Selects entries whose field `principal` has this value. The prefix `User:` is optional.
     pub principal: Option<String>,
     /// Omits denied operations and failed authentications.
     pub only_changes: bool,
-    /// Part of the target, the message or a field as `name=value`, in any case.
+    /// Selects entries with this text in the target, the message or a field (as `name=value`), ignoring case.
     pub text: Option<String>,
 }
 

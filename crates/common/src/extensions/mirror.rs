@@ -1,8 +1,13 @@
 //! Requests about mirrors, and their responses.
+//!
+//! A *mirror* copies topics from another cluster, its *source*, into read-only local topics. Its *spec* holds its
+//! settings. A *promotion* waits until the copies are complete, and then makes them writable. A *failover* makes them
+//! writable without waiting.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::secret::{Secret, serialize_exposed};
 
@@ -16,7 +21,7 @@ pub enum MirrorRequest {
     Status {
         name: String,
     },
-    /// Where topics were copied from and where those copies ended, also of deleted mirrors. The statuses have no spec.
+    /// The source and the final offsets of copied topics, including those of deleted mirrors. The response has no spec.
     Origins,
     /// Checks the source and the topics, then creates the mirror. A dry run only reports what would be mirrored.
     Create {
@@ -37,8 +42,8 @@ pub enum MirrorRequest {
     Resume {
         name: String,
     },
-    /// Begins to promote these topics, or the whole mirror if there are none. The status shows the progress.
-    /// It is refused while they have problems, unless it is forced. A dry run only reports them.
+    /// Begins to promote these topics, or the whole mirror if `topics` is empty. The status shows the progress.
+    /// Without `force`, the request is refused while the topics have problems. A dry run only reports the problems.
     Promote {
         name: String,
         topics: Vec<String>,
@@ -52,7 +57,8 @@ pub enum MirrorRequest {
         name: String,
         topics: Vec<String>,
     },
-    /// Stops a topic if the source has it, so that the caller can delete it. The mirror then copies it again.
+    /// Stops mirroring a topic that the source still has, so that the caller can delete the local copy. The mirror then
+    /// copies the topic again.
     Recopy {
         name: String,
         topic: String,
@@ -62,7 +68,7 @@ pub enum MirrorRequest {
     },
 }
 
-/// Fields that earlier releases refuse are left out unless they are used.
+/// Omits a flag that is not set, because earlier releases refuse fields that they do not know.
 fn is_false(value: &bool) -> bool {
     !value
 }
@@ -75,12 +81,12 @@ pub struct CredentialsQuery {
     pub known: Option<u64>,
 }
 
-/// It has secrets, and so no `Debug`.
+/// The response to a [`CredentialsQuery`]. It does not implement `Debug`, because it contains secrets.
 #[derive(Serialize, Deserialize)]
 pub struct Credentials {
     pub fingerprint: u64,
     /// SCRAM credentials by name and mechanism; `None` if the query had the current fingerprint.
-    pub users: Option<serde_json::Value>,
+    pub users: Option<Value>,
 }
 
 /// What a mirror copies, and from where. It has no secret, and names no file or command.
@@ -108,7 +114,8 @@ pub struct MirrorSpec {
     /// Limit for the whole cluster.
     pub max_bytes_per_second: Option<u64>,
     pub deletion_protection: bool,
-    /// Ends of single partitions, by `TOPIC:PARTITION` at the source. Without `stop_at_ms`, the mirror stops at its creation.
+    /// The offsets at which single partitions stop, by `TOPIC:PARTITION` at the source. If `stop_at_ms` is not set, the
+    /// time of the mirror's creation takes its place.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stop_at_offsets: BTreeMap<String, i64>,
     /// Whether the source's ACLs are followed, except those on the cluster.
@@ -127,6 +134,7 @@ impl MirrorSpec {
         self.stop_at_offsets.get(&format!("{source_name}:{partition}")).copied()
     }
 
+    /// Whether the mirror copies any ACLs, quotas or users.
     pub fn follows_access(&self) -> bool {
         self.acls || self.cluster_acls || self.quotas || self.users
     }
@@ -134,13 +142,14 @@ impl MirrorSpec {
 
 /// Whether a pattern of a spec, in which `*` stands for any text, describes the whole name.
 pub fn matches_pattern(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let Some(mut between) = name.strip_prefix(first).and_then(|name| name.strip_suffix(last)) else { return false };
+    let Some((prefix, after_first_star)) = pattern.split_once('*') else { return pattern == name };
+    let (between_stars, suffix) = after_first_star.rsplit_once('*').unwrap_or(("", after_first_star));
+    let Some(mut rest) = name.strip_prefix(prefix).and_then(|name| name.strip_suffix(suffix)) else { return false };
 
-    for part in middle.split('*') {
-        let Some((_, after)) = between.split_once(part) else { return false };
-        between = after;
+    // The literals between the stars have to occur in the rest of the name, in their order.
+    for literal in between_stars.split('*') {
+        let Some((_, after_literal)) = rest.split_once(literal) else { return false };
+        rest = after_literal;
     }
     true
 }
@@ -200,7 +209,7 @@ pub enum MirrorState {
     #[default]
     Mirroring,
     Paused,
-    /// Waits for the source's end. Pausing the mirror cancels that.
+    /// The copies are catching up with the source's end offsets. Pausing the mirror cancels the promotion.
     Promoting,
     FailingOver,
     /// Final: the topics are writable.
@@ -302,12 +311,12 @@ pub struct MirrorTopicStatus {
     /// Why it is stopped, skipped or incomplete, or what its promotion waits for.
     pub reason: Option<String>,
     pub partition_count: i32,
-    /// Sum over the partitions; `None` if that of one is unknown.
+    /// The sum of the partitions' lags. `None` if the lag of any partition is unknown.
     pub lag_records: Option<i64>,
     /// Maximum over the partitions.
     pub lag_seconds: Option<u64>,
     pub partitions: Vec<MirrorPartitionStatus>,
-    /// Set if the topic of the source's name could not be continued in place.
+    /// Set if a local topic already had the source topic's name, and the mirror could not append to that topic.
     pub diverged: Option<DivergedTopic>,
 }
 
@@ -315,20 +324,22 @@ pub struct MirrorTopicStatus {
 #[serde(default)]
 pub struct MirrorPartitionStatus {
     pub partition: i32,
-    /// Offsets below this are mirrored. After a promotion or failover, the recorded end. `None` without a leader.
+    /// The end offset of the mirrored records. After a promotion or failover, it is the end offset at that time.
+    /// `None` if the partition has no leader.
     pub end: Option<i64>,
     /// The source's high watermark when it was last seen.
     pub source_end: Option<i64>,
-    /// Time since this partition last had all that the source had.
+    /// The time since this partition was last caught up with the source.
     pub lag_seconds: Option<u64>,
     pub error: Option<String>,
 }
 
-/// A local topic with records that its promoted copy never got.
+/// A local topic that was once mirrored to the present source, and has diverged from the promoted copy there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DivergedTopic {
     pub name: String,
+    /// The records that the copy never got.
     pub only_here: Vec<OffsetRange>,
 }
 
@@ -343,32 +354,38 @@ pub struct OffsetRange {
 /// Reads a spec from a response. Brokers refuse unknown fields, but clients have to ignore those of later releases.
 fn known_fields<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<MirrorSpec, D::Error> {
     use serde::de::Error;
-    use serde_json::Value;
 
-    fn retain_known(value: &mut Value, known: &Value) {
-        let (Value::Object(fields), Value::Object(known)) = (value, known) else { return };
-        // An empty object in `known` is a map, whose keys are all kept.
-        if known.is_empty() {
-            return;
-        }
+    let template = spec_with_all_fields().map_err(D::Error::custom)?;
+    let mut spec = Value::deserialize(deserializer)?;
+    retain_known(&mut spec, &template);
+    serde_json::from_value(spec).map_err(D::Error::custom)
+}
 
-        fields.retain(|name, _| known.contains_key(name));
-        for (name, field) in fields {
-            retain_known(field, &known[name]);
-        }
-    }
-
-    // In this spec every optional part is set, so that its JSON names all fields of this release.
+/// The JSON of a spec in which every optional part is set, so that it names all fields of this release.
+fn spec_with_all_fields() -> serde_json::Result<Value> {
     let source =
         MirrorSource { tls: Some(MirrorTls::default()), sasl: Some(MirrorSasl::default()), ..MirrorSource::default() };
-    let all = MirrorSpec { source, acls: true, cluster_acls: true, quotas: true, users: true, ..MirrorSpec::default() };
-    let mut known = serde_json::to_value(all).map_err(D::Error::custom)?;
+    let spec =
+        MirrorSpec { source, acls: true, cluster_acls: true, quotas: true, users: true, ..MirrorSpec::default() };
+    let mut json = serde_json::to_value(spec)?;
     // An empty `stop_at_offsets` is not serialized, so its name is added here.
-    known["stop_at_offsets"] = Value::Null;
+    json["stop_at_offsets"] = Value::Null;
+    Ok(json)
+}
 
-    let mut spec = Value::deserialize(deserializer)?;
-    retain_known(&mut spec, &known);
-    serde_json::from_value(spec).map_err(D::Error::custom)
+/// Removes the fields of `value` that `template` does not have, at every depth.
+fn retain_known(value: &mut Value, template: &Value) {
+    let Value::Object(fields) = value else { return };
+    let Value::Object(template_fields) = template else { return };
+    // An empty object in the template is a map such as `rename`. Its keys are data, and are all kept.
+    if template_fields.is_empty() {
+        return;
+    }
+
+    fields.retain(|name, _| template_fields.contains_key(name));
+    for (name, field) in fields {
+        retain_known(field, &template_fields[name]);
+    }
 }
 
 #[cfg(test)]

@@ -56,21 +56,27 @@ macro_rules! tagged_fields {
     };
 }
 
-// Kafka numbers its own fields from 0. A number is never reused.
+// These tags start at 10,000 to stay clear of Kafka's own, which start at 0. A number is never reused.
 tagged_fields! {
-    /// In DescribeCluster, asks for the [`ClusterStatus`]. In ElectLeaders, drains a broker. In an upsertion of
-    /// AlterUserScramCredentials, only creates. In responses, has the result of every extension.
+    /// The meaning of this tag depends on the message:
+    ///
+    /// - In DescribeCluster, it asks for the [`ClusterStatus`].
+    /// - In ElectLeaders, it drains a broker.
+    /// - In an upsertion of AlterUserScramCredentials, it allows only a creation, and no replacement.
+    /// - In a response, it carries the result of any extension.
     LOCKGATE_TAG = 10_000;
     /// In ElectLeaders: a [`Rotation`] as JSON.
     ROTATION_TAG = 10_001;
-    /// In DescribeCluster: a request for one broker, with its id (4 bytes), the API key and version (2 bytes each), and the body.
+    /// In DescribeCluster: a request to relay to one broker. It has the broker's id (4 bytes), the API key and version
+    /// (2 bytes each), and the body.
     RELAY_TAG = 10_002;
     /// In ElectLeaders: the address of a lost broker.
     FORGET_TAG = 10_003;
-    /// In DescribeCluster: a request of the registry's REST API, with method, target and body separated by spaces. The response has
-    /// the status (2 bytes) and the body.
+    /// In DescribeCluster: a request of the registry's REST API, with method, target and body separated by spaces.
+    /// The response has the status (2 bytes) and the body.
     REGISTRY_TAG = 10_004;
-    /// In the filters of DescribeAcls and DeleteAcls: "any resource type" includes subjects, which Kafka's tools do not know.
+    /// In the filters of DescribeAcls and DeleteAcls: makes "any resource type" include the registry's subjects, which
+    /// Kafka's tools do not know.
     SUBJECT_ACLS_TAG = 10_005;
     /// In DescribeCluster: a request for a page of the console, as JSON.
     CONSOLE_TAG = 10_006;

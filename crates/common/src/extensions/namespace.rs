@@ -1,10 +1,11 @@
-//! Namespaces, the requests about them, and who the caller is.
+//! Namespaces, the requests about them, and the query for the caller's identity.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// The names with one prefix, their owners, and the rules for them. The catalog stores it in this form.
+/// A namespace: all resources whose names have one prefix, with their owners, limits and rules.
+/// The catalog stores it in this form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Namespace {
@@ -15,8 +16,9 @@ pub struct Namespace {
     pub topics: TopicRules,
     /// Violations of limits and rules are logged, but not refused. The limit of ACLs always holds.
     pub report_only: bool,
-    /// Whether owners may purge the namespace's deleted topics. In an update, `None` keeps the stored value; in a response, it
-    /// means false. Brokers of 0.3.0 refuse the field, so the catalog stores the value outside of this struct.
+    /// Whether owners may purge the namespace's deleted topics.
+    /// In an update, `None` keeps the stored value; in a response, it means false.
+    /// Brokers of 0.3.0 refuse the field, so the catalog stores the value outside of this struct.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owners_may_purge: Option<bool>,
 }
@@ -63,13 +65,13 @@ pub enum NamespaceRequest {
 pub struct NamespaceStatus {
     #[serde(flatten)]
     pub namespace: Namespace,
-    /// How the names of its dead letter topics begin.
+    /// The prefix of the names of the namespace's dead letter topics.
     pub dead_letter_prefix: Option<String>,
-    /// What violates its rules and limits now.
+    /// The current violations of the namespace's rules and limits.
     pub violations: Vec<String>,
-    /// What existed before a creation, and now belongs to the owners.
+    /// The resources that existed before the namespace was created, and now belong to its owners.
     pub taken_over: Vec<String>,
-    /// ACLs inside it that stay although the namespace or an owner is removed.
+    /// The ACLs in the namespace that stay although the namespace or an owner is removed.
     pub remaining_acls: Vec<String>,
     /// Settings of a change that are probably mistakes.
     pub warnings: Vec<String>,
@@ -88,13 +90,14 @@ pub struct Identity {
     pub is_super_user: bool,
     /// The prefixes of the namespaces that the caller owns.
     pub namespaces: Vec<String>,
-    /// Expiry of its token or certificate, milliseconds since 1970.
+    /// Expiry of the caller's token or certificate, milliseconds since 1970.
     pub expires_ms: Option<i64>,
     pub host: String,
     pub listener: String,
     /// Whether the cluster has namespaces, so that the rules for a topic may depend on its name.
     pub cluster_has_namespaces: bool,
-    /// When the cluster was last restored from a backup, which may have brought back old passwords (milliseconds since 1970).
+    /// When the cluster was last restored from a backup (milliseconds since 1970).
+    /// The restore may have brought back old passwords.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_restored_ms: Option<i64>,
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What is to be replaced.
+/// A command that replaces the certificate authority or a password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rotation {
@@ -10,10 +10,10 @@ pub enum Rotation {
     Authority(AuthorityStep),
     /// Asks for a certificate signing request for the next authority, and replaces nothing yet. The answer is PEM text.
     AuthorityRequest,
-    /// Begins to replace the authority, with the certificate that another PKI has issued for that request. It is PEM text,
-    /// followed by its issuers.
+    /// Begins to replace the authority, with the certificate that another PKI has issued for that request.
+    /// The string is PEM text: the certificate, followed by its issuers.
     AuthorityCertificate(String),
-    /// The password of a user whose credential is stored under the cluster URL.
+    /// Replaces the password of the user with this name, whose credential is stored under the cluster URL.
     Password(String),
 }
 
@@ -44,7 +44,7 @@ pub enum AuthorityStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityProgress {
     pub stage: AuthorityStage,
-    /// If not 0, the step is still to be done, and can be done after this time (seconds). Until then a broker may not have
-    /// heard of the previous step.
+    /// 0 if the step is done. Otherwise the step has to be requested again after this many seconds, by when all brokers
+    /// have seen the previous step.
     pub wait_seconds: u64,
 }

@@ -12,10 +12,11 @@ pub struct ClusterStatus {
     pub cluster_id: String,
     /// The broker that leads the catalog.
     pub controller: Option<i32>,
-    /// Whether all brokers respond, all shards are served, and no shard has to change its owner. Partitions may still move.
+    /// Whether all brokers respond, all shards are served, and no shard has to change its owner.
+    /// Partitions may still move.
     pub balanced: bool,
     pub catalog_version: u64,
-    /// Versions that all brokers of the cluster have activated; empty for a single broker.
+    /// Versions that all brokers of the cluster have activated. `None` for a single broker.
     pub active_versions: Option<ActiveVersions>,
     /// The brokers, sorted by id.
     pub brokers: Vec<BrokerStatus>,
@@ -38,7 +39,8 @@ pub struct ClusterStatus {
     pub remembered_defaults: Vec<RememberedDefault>,
 }
 
-/// A default of topics that stays in force after it was removed, because the built-in one would delete records.
+/// A topic default that still applies after its removal from the config file, because the built-in default would
+/// delete records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RememberedDefault {
     /// The name of the topic config.
@@ -68,7 +70,7 @@ pub struct SettingValue {
     pub brokers: Vec<String>,
 }
 
-/// Ends the hold on the features of this release. The response names those that were held.
+/// Finalizes an upgrade, which allows the [`ClusterStatus::held_features`]. The response names these features.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct FinalizeRequest {}
 
@@ -88,7 +90,7 @@ pub struct BrokerStatus {
     pub zone: String,
     /// The version of Lockgate that it runs.
     pub release: String,
-    /// Its setting `revision`. Also `None` if it or the controller is of a release without that setting.
+    /// The broker's setting `revision`. `None` if it is not set, or if the broker or the controller predates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
     /// Where other brokers reach it.
@@ -98,11 +100,12 @@ pub struct BrokerStatus {
     pub up_seconds: u64,
     /// Whether the broker is handing over its shards, or has done so. It gets no new ones.
     pub draining: bool,
-    /// How much of the catalog it has applied.
+    /// The version of the catalog that the broker has applied.
     pub catalog_version: u64,
     /// How far its clock is ahead of the controller's; negative when behind.
     pub clock_ahead_ms: i64,
-    /// The broker's problems. They are missing if this broker, or the one that was asked for the status, runs an earlier release.
+    /// The broker's problems.
+    /// They are missing if this broker, or the one that was asked for the status, runs an earlier release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<BrokerProblem>,
 }
@@ -117,8 +120,9 @@ pub struct BrokerProblem {
 
 impl BrokerProblem {
     pub const BUCKET: &str = "bucket";
-    /// The start of the text with which a broker tells Lockgate's own client why it closes a new connection. It stands in the
-    /// place of the correlation id, so clients of earlier releases see a malformed response, and try the next server.
+    /// The prefix of the text that a broker sends to Lockgate's own client, in place of the first response, to explain
+    /// why it closes the connection. Clients of earlier releases read the text as a wrong correlation id, and try the
+    /// next server.
     pub const REFUSAL: &str = "the broker runs, but ";
 
     pub fn new(kind: &str, message: String) -> Self {
@@ -129,14 +133,14 @@ impl BrokerProblem {
 /// One shard of the bucket, with the partitions that lie in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardStatus {
-    /// 0 holds the catalog.
+    /// The shard's number. Shard 0 holds the catalog.
     pub shard: u32,
     /// The broker that serves it, when one does.
     pub owner: Option<i32>,
     /// The leader epoch of its partitions.
     pub epoch: Option<u64>,
     pub partitions: u64,
-    /// How long its oldest write waits to be durable; 0 when none waits.
+    /// The age of the shard's oldest write that is not durable yet. 0 if all writes are durable.
     pub oldest_write_ms: u64,
     /// The journal members whose writes the next owner waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -168,7 +172,7 @@ pub struct JournalMemberStatus {
 }
 
 impl JournalMemberStatus {
-    /// What to do about a member that is `running`.
+    /// The advice for operators when a shard waits for a member that is `running`.
     pub const WAY_OUT: &str = "A running member still has the records. To lose none, restore its access to the bucket and to \
         the other brokers while it runs: make its keys valid again, or rewrite its credentials file. Restart it only if it \
         has a journal folder, and do not replace its machine or pod.";

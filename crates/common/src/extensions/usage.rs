@@ -1,4 +1,4 @@
-//! Who uses how much of a cluster, and the request to remove what is no longer used.
+//! The usage of a cluster by principal and namespace, and the request to delete unused groups and transactional ids.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub struct LimitUsage {
     pub broker: Option<i32>,
     pub used: u64,
     pub max: Option<u64>,
-    /// The largest holders with their amounts.
+    /// The principals that use the most of this limit, each with the amount that it uses.
     pub holders: Vec<(String, u64)>,
 }
 
@@ -66,27 +66,29 @@ impl LimitUsage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FreeRequest {
-    /// If set, only what this principal holds is deleted.
+    /// If set, only groups and transactional ids that count against this principal are deleted.
     pub holder: Option<String>,
     pub prefix: String,
     pub idle_ms: i64,
     /// Whether the configs of groups that do not exist are deleted, too.
     pub group_configs: bool,
-    /// Spares groups with offsets. It is only sent if set, because a broker that does not know it refuses the request.
+    /// Whether groups with committed offsets are kept. It is only sent if true, because older brokers refuse the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_offsets: bool,
     pub dry_run: bool,
 }
 
+/// The response to a [`FreeRequest`]: how many resources of each kind were deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Freed {
     pub groups: u64,
-    /// The ids of these groups. The list may be incomplete: each broker sends a limited number, and release 0.3.0 sends none.
+    /// The ids of these groups.
+    /// The list may be incomplete: each broker sends a limited number, and release 0.3.0 sends none.
     pub group_names: BTreeSet<String>,
     pub transactional_ids: u64,
     pub group_configs: u64,
-    /// Matches that the caller may not delete.
+    /// The number of matching resources that the caller may not delete.
     pub denied: u64,
     /// Why the numbers are incomplete.
     pub errors: Vec<String>,

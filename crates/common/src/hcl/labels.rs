@@ -2,34 +2,35 @@
 
 use std::collections::BTreeSet;
 
-/// A unique valid label for each text. Texts that are valid labels are used unchanged. If others have the same label,
-/// all but the first get a number.
+/// Returns a unique valid label for each text, in the same order. A text that is a valid label is used unchanged.
+/// Other texts, and repetitions, are converted and get a number if their label is taken.
 pub fn labels(texts: &[String]) -> Vec<String> {
     // Valid texts reserve their labels first, so that no converted text takes one of them.
-    let mut taken: BTreeSet<String> = texts.iter().filter(|text| label(text) == **text).cloned().collect();
-    let mut used = BTreeSet::new();
+    let mut unclaimed_reservations: BTreeSet<String> =
+        texts.iter().filter(|text| label(text) == **text).cloned().collect();
+    let mut taken_labels = unclaimed_reservations.clone();
 
     let mut labels = Vec::with_capacity(texts.len());
     for text in texts {
-        let plain = label(text);
-        if plain == *text && used.insert(plain.clone()) {
-            labels.push(plain);
+        let had_reservation = unclaimed_reservations.remove(text);
+        if had_reservation {
+            labels.push(text.clone());
         } else {
-            let free = first_free(&plain, &taken);
-            taken.insert(free.clone());
-            labels.push(free);
+            let free_label = first_free(&label(text), &taken_labels);
+            taken_labels.insert(free_label.clone());
+            labels.push(free_label);
         }
     }
     labels
 }
 
-/// The first of `plain`, `plain_2`, `plain_3` and so on that is not taken.
-fn first_free(plain: &str, taken: &BTreeSet<String>) -> String {
-    let mut candidate = plain.to_owned();
+/// The first of `base`, `base_2`, `base_3` and so on that is not taken.
+fn first_free(base: &str, taken_labels: &BTreeSet<String>) -> String {
+    let mut candidate = base.to_owned();
     let mut number = 1_u64;
-    while taken.contains(&candidate) {
+    while taken_labels.contains(&candidate) {
         number += 1;
-        candidate = format!("{plain}_{number}");
+        candidate = format!("{base}_{number}");
     }
     candidate
 }
@@ -45,8 +46,8 @@ fn label(text: &str) -> String {
         }
     }
 
-    let has_added_underscore = !text.ends_with('_');
-    if has_added_underscore && label.ends_with('_') {
+    let ends_with_added_underscore = label.ends_with('_') && !text.ends_with('_');
+    if ends_with_added_underscore {
         label.pop();
     }
 

@@ -19,6 +19,12 @@ pub enum HclExpression {
     Object(Vec<(String, HclExpression)>),
 }
 
+impl HclExpression {
+    fn is_object(&self) -> bool {
+        matches!(self, Self::Object(_))
+    }
+}
+
 /// `head { … }`.
 #[derive(Debug)]
 pub struct HclBlock {
@@ -47,11 +53,11 @@ impl fmt::Display for HclBlock {
 fn format_attributes(attributes: &[(String, HclExpression)], depth: usize) -> String {
     let indent = "  ".repeat(depth);
     let mut text = String::new();
-    let is_object = |(_, value): &(String, HclExpression)| matches!(value, HclExpression::Object(_));
 
     // A group is a single object, or a run of other attributes.
-    for (at, group) in attributes.chunk_by(|a, b| !is_object(a) && !is_object(b)).enumerate() {
-        if at > 0 {
+    let groups = attributes.chunk_by(|(_, value), (_, next_value)| !value.is_object() && !next_value.is_object());
+    for (index, group) in groups.enumerate() {
+        if index > 0 {
             text.push('\n');
         }
         let width = group.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
@@ -89,12 +95,7 @@ pub fn quoted(text: &str) -> String {
             // `${` and `%{` would start a template. HCL escapes them as `$${` and `%%{`.
             '$' | '%' if letters.peek() == Some(&'{') => literal.extend([letter, letter]),
             // Characters that are invisible or change the order of the text are escaped, too.
-            _ if letter.is_control() || is_invisible(letter) => {
-                let _ = match u32::from(letter) {
-                    code @ 0..=0xffff => write!(literal, "\\u{code:04x}"),
-                    code => write!(literal, "\\U{code:08x}"),
-                };
-            }
+            _ if letter.is_control() || is_invisible(letter) => literal.push_str(&unicode_escape(letter)),
             _ => literal.push(letter),
         }
     }
@@ -103,13 +104,20 @@ pub fn quoted(text: &str) -> String {
     literal
 }
 
+fn unicode_escape(letter: char) -> String {
+    match u32::from(letter) {
+        code @ 0..=0xffff => format!("\\u{code:04x}"),
+        code => format!("\\U{code:08x}"),
+    }
+}
+
 /// Line and paragraph separators, directional formatting, zero-width letters, the byte order mark.
 fn is_invisible(letter: char) -> bool {
     matches!(letter, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// Whether the text is in Unicode normalization form C. Terraform converts all text to it, which would change other
-/// names.
+/// Whether the text is in Unicode normalization form C. Terraform converts all text to that form, so it would change a
+/// name that is in another form.
 pub fn is_nfc(text: &str) -> bool {
     ComposingNormalizerBorrowed::new_nfc().is_normalized(text)
 }

@@ -1,5 +1,5 @@
-//! Certificates and private keys as PEM text, also in the forms that environment variables and CI systems make of it: with line
-//! breaks that are written as `\n`, are spaces, or are missing.
+//! Reads and writes certificates and private keys as PEM text. It also reads text that environment variables or CI
+//! systems have mangled: line breaks may be written as `\n`, be replaced by spaces, or be missing.
 //!
 //! The parsers of libraries quote the text in their errors, and so would show a private key. No error here does.
 
@@ -90,23 +90,24 @@ pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     Err(PemError::NoKey)
 }
 
-/// Returns the certificates as text that every parser accepts. Text that is valid already, and has no private key, is unchanged.
+/// Returns the certificates as standard PEM text. Text that is standard already, and has no private key, is unchanged.
 pub fn certificate_bundle(text: &str) -> Result<String, PemError> {
     let certificates = certificates(text)?;
-    let plain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    if plain.is_ok_and(|plain| plain == certificates) && !text.contains("PRIVATE KEY") {
+    let strict_result = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let is_standard_pem = strict_result.is_ok_and(|strict_certificates| strict_certificates == certificates);
+    if is_standard_pem && !text.contains("PRIVATE KEY") {
         Ok(text.to_owned())
     } else {
         Ok(certificate_text(&certificates))
     }
 }
 
-/// PEM text as every parser takes it.
+/// The certificates as standard PEM text.
 pub fn certificate_text(certificates: &[CertificateDer<'_>]) -> String {
     certificates.iter().map(|certificate| encode("CERTIFICATE", certificate)).collect()
 }
 
-/// A private key as PEM text that every parser takes. The text is secret.
+/// A private key as standard PEM text. The text is secret.
 pub fn private_key_text(key: &PrivateKeyDer<'_>) -> String {
     let label = match key {
         PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
@@ -149,7 +150,7 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, PemError> {
 
 impl Block<'_> {
     fn der(&self) -> Result<Vec<u8>, PemError> {
-        // Header lines have a colon, which base64 does not.
+        // Header lines such as `Proc-Type: …` are skipped. Only they can contain a colon.
         let lines = self.body.lines().filter(|line| !line.contains(':'));
         let mut base64 = String::with_capacity(self.body.len());
         for line in lines {
