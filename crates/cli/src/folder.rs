@@ -36,6 +36,7 @@ impl NewFile {
 
 pub(super) struct OutputFolder {
     path: PathBuf,
+    /// Whether existing files are overwritten.
     force: bool,
     /// What the user can do instead of naming another folder, for error messages.
     alternative: &'static str,
@@ -45,6 +46,11 @@ impl OutputFolder {
     /// With `force`, existing files are overwritten.
     pub(super) fn new(path: PathBuf, force: bool, alternative: &'static str) -> Self {
         Self { path, force, alternative }
+    }
+
+    /// A folder in which an existing file is an error.
+    pub(super) fn without_overwriting(path: &Path, alternative: &'static str) -> Self {
+        Self { path: path.to_owned(), force: false, alternative }
     }
 
     /// A folder whose files are always overwritten, so that no error has to suggest an alternative.
@@ -66,8 +72,8 @@ impl OutputFolder {
         if existing_files.len() <= LISTED_FILES {
             return Err(self.exists(&existing_files.join(", ")));
         }
-        let (listed, others) = existing_files.split_at(LISTED_FILES);
-        Err(self.exists(&format!("{} and {} more files", listed.join(", "), others.len())))
+        let (listed_files, other_files) = existing_files.split_at(LISTED_FILES);
+        Err(self.exists(&format!("{} and {} more files", listed_files.join(", "), other_files.len())))
     }
 
     /// Writes a text. `file` is a relative path, whose folders are created.
@@ -89,11 +95,11 @@ impl OutputFolder {
             options.create_new(true);
         }
 
-        let failed = |error| CliError::File(format!("The file {} cannot be written", path.display()), error);
+        let write_error = |error| CliError::File(format!("The file {} cannot be written", path.display()), error);
         match options.open(&path) {
-            Ok(mut opened) => opened.write_all(&file.content).map_err(failed),
+            Ok(mut open_file) => open_file.write_all(&file.content).map_err(write_error),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(self.exists(&file.name)),
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(write_error(error)),
         }
     }
 

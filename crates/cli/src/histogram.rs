@@ -15,11 +15,13 @@ use serde::Serialize;
 
 /// Buckets per power of two.
 const STEPS: u64 = 32;
+/// The bits after a value's highest set bit that select one of the `STEPS` buckets.
 const STEP_BITS: u32 = STEPS.trailing_zeros();
 /// Enough for every `u64`: `STEPS` buckets for each power of two from `STEPS` up, and as many for the values below.
 const BUCKETS: usize = (64 - STEP_BITS as usize + 1) * STEPS as usize;
 
 pub(super) struct Histogram {
+    /// The number of values in each bucket.
     buckets: Vec<u64>,
     count: u64,
     max_micros: u64,
@@ -53,8 +55,9 @@ impl Histogram {
         }
     }
 
-    /// The upper end of the bucket that holds the quantile.
+    /// The quantile in microseconds, rounded up to the end of its bucket, but not above the largest recorded value.
     fn quantile(&self, fraction: f64) -> u64 {
+        // The quantile's position among the sorted values, counted from 1.
         let rank = ((self.count as f64 * fraction).ceil() as u64).max(1);
         let mut values_so_far = 0;
         for (index, count) in self.buckets.iter().enumerate() {
@@ -74,12 +77,14 @@ fn bucket_index(micros: u64) -> usize {
 
     let dropped_bits = micros.ilog2() - STEP_BITS;
     let leading_bits = micros >> dropped_bits;
+    // Each dropped bit moves on by one row of the table above, which has `STEPS` buckets.
     (u64::from(dropped_bits) * STEPS + leading_bits) as usize
 }
 
 /// The largest value that [`bucket_index`] puts into this bucket.
 fn upper_bound(index: usize) -> u64 {
     let index = index as u64;
+    // In the table's first row no bits are dropped, so each value has a bucket of its own.
     if index < 2 * STEPS {
         return index;
     }

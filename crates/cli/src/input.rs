@@ -10,13 +10,13 @@ use tokio::sync::mpsc;
 
 use super::failure::{CliError, CliResult};
 
-/// Longest line (bytes). The default limit of brokers is 1 MiB.
+/// The longest line that is read. It is well above the 1 MiB that brokers accept for a record by default.
 const MAX_LINE_BYTES: u64 = 64 << 20;
 /// Lines that are read in advance.
 const READ_AHEAD_LINES: usize = 1024;
 const READ_BUFFER_BYTES: usize = 256 << 10;
 
-/// Asks for confirmation of a deletion. Without a terminal the command itself is the confirmation.
+/// Asks a question, and fails unless the user agrees. Nothing is asked with `yes` (`--yes`) or without a terminal.
 pub(super) fn confirm(question: &str, yes: bool) -> CliResult {
     if yes || !io::stdin().is_terminal() {
         return Ok(());
@@ -36,25 +36,30 @@ pub(super) fn confirm(question: &str, yes: bool) -> CliResult {
 /// Input lines without their line ends.
 pub(super) type Lines = mpsc::Receiver<io::Result<Bytes>>;
 
-/// Reads lines on a separate thread, since reading a terminal cannot be cancelled. Also returns the size of a file.
-pub(super) fn read_lines(file: Option<&Path>) -> CliResult<(Lines, Option<u64>)> {
-    let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
-    let (input, size): (Box<dyn Read + Send>, _) = match file {
-        Some(path) => {
-            let failed = |error| CliError::File(format!("The file {} cannot be read", path.display()), error);
-            let file = File::open(path).map_err(failed)?;
-            let meta = file.metadata().map_err(failed)?;
-            if meta.is_dir() {
-                return Err(failed(io::ErrorKind::IsADirectory.into()));
-            }
-            let size = if meta.is_file() { Some(meta.len()) } else { None };
-            (Box::new(file), size)
-        }
-        None => (Box::new(io::stdin()), None),
+/// Reads the lines of a file, or else of standard input. Also returns the size in bytes if the input is a regular file.
+pub(super) fn read_lines(path: Option<&Path>) -> CliResult<(Lines, Option<u64>)> {
+    let Some(path) = path else {
+        let lines = spawn_reader(Box::new(io::stdin()))?;
+        return Ok((lines, None));
     };
 
+    let read_error = |error| CliError::File(format!("The file {} cannot be read", path.display()), error);
+    let file = File::open(path).map_err(read_error)?;
+    let metadata = file.metadata().map_err(read_error)?;
+    if metadata.is_dir() {
+        return Err(read_error(io::ErrorKind::IsADirectory.into()));
+    }
+
+    let file_bytes = if metadata.is_file() { Some(metadata.len()) } else { None };
+    let lines = spawn_reader(Box::new(file))?;
+    Ok((lines, file_bytes))
+}
+
+/// Reads lines on a separate thread, since reading a terminal cannot be cancelled.
+fn spawn_reader(input: Box<dyn Read + Send>) -> io::Result<Lines> {
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     std::thread::Builder::new().name("lines".to_owned()).spawn(move || send_lines(input, &sender))?;
-    Ok((receiver, size))
+    Ok(receiver)
 }
 
 /// Sends lines until the input ends or fails, or the receiver is gone.
@@ -69,7 +74,7 @@ fn send_lines(input: Box<dyn Read + Send>, sender: &mpsc::Sender<io::Result<Byte
     }
 }
 
-/// Reads a line without its end (`\n` or `\r\n`).
+/// Reads a line without its `\n` or `\r\n`. Returns `None` at the end of the input.
 fn next_line(input: &mut impl BufRead) -> Option<io::Result<Bytes>> {
     let mut line = Vec::new();
     match input.take(MAX_LINE_BYTES).read_until(b'\n', &mut line) {

@@ -1,4 +1,5 @@
-//! The commands that are clients of a cluster or of its hosts. The program `lockgate` adds those that need the broker's crates.
+//! The commands that are clients of a cluster or of its hosts. The program `lockgate` adds those that need the broker's
+//! crates.
 
 mod acl;
 mod apply;
@@ -160,7 +161,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether it fails without connection settings.
+    /// Whether the command fails without connection settings.
     pub fn needs_cluster(&self) -> bool {
         match self {
             Self::Fleet(_) | Self::Init(_) | Self::Provider(_) => false,
@@ -182,35 +183,50 @@ const WORKER_THREADS: usize = 2;
 
 /// Why a command takes no connection settings.
 pub const NO_CLUSTER: &str = "this command does not connect to a cluster, so it takes no connection settings";
+/// Why `lockgate fleet` takes no connection settings.
 const IN_FILE: &str = "the fleet file names the cluster and its hosts, so this command takes no connection settings";
 
 /// Runs the command, and returns the exit status.
 pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> ExitCode {
     let output = Output::detect(global.json, global.wide);
     match command {
-        Command::Init(args) => global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(init::run(args, output))),
+        Command::Init(args) => global.run_without_connection(NO_CLUSTER, || report(init::run(args, output))),
         Command::Provider(command) => {
-            global.refuse_connection(NO_CLUSTER).unwrap_or_else(|| report(init::install::run(command, output)))
+            global.run_without_connection(NO_CLUSTER, || report(init::install::run(command, output)))
         }
-        Command::Fleet(args) => global.refuse_connection(IN_FILE).unwrap_or_else(|| fleet::run(args, output)),
-        Command::Consume(args) if args.needs_one_thread() => {
-            report(block_on_threads(1, run_client_command(global, Command::Consume(args), bucket)))
+        Command::Fleet(args) => global.run_without_connection(IN_FILE, || fleet::run(args, output)),
+        command => {
+            let worker_threads = match &command {
+                Command::Consume(args) if args.needs_one_thread() => 1,
+                _ => WORKER_THREADS,
+            };
+            let outcome = block_on_threads(worker_threads, run_client_command(global, command, bucket));
+            report(outcome)
         }
-        command => report(block_on(run_client_command(global, command, bucket))),
     }
 }
 
 impl GlobalArgs {
-    /// If there are connection flags, prints `reason` as an error and returns the exit status. `None` lets the command run.
+    /// Runs a command that takes no connection flags. If there are any, it fails with `reason` instead.
+    fn run_without_connection(&self, reason: &str, run_command: impl FnOnce() -> ExitCode) -> ExitCode {
+        match self.refuse_connection(reason) {
+            Some(usage_status) => usage_status,
+            None => run_command(),
+        }
+    }
+
+    /// If there are connection flags, prints `reason` as an error and returns the exit status. `None` lets the command
+    /// run.
     pub fn refuse_connection(&self, reason: &str) -> Option<ExitCode> {
         if !self.connection.is_given() {
             return None;
         }
-        Some(report(Err(CliError::Usage(reason.to_owned()))))
+        let error = CliError::Usage(reason.to_owned());
+        Some(report(Err(error)))
     }
 }
 
-/// Runs a command that connects to other machines.
+/// Starts the client log and a Tokio runtime, and runs `work` to its end.
 pub fn block_on<T>(work: impl Future<Output = CliResult<T>>) -> CliResult<T> {
     block_on_threads(WORKER_THREADS, work)
 }
@@ -221,6 +237,7 @@ fn block_on_threads<T>(workers: usize, work: impl Future<Output = CliResult<T>>)
 
     // In a container this may be process 1, and the kernel drops signals for which process 1 has no handler.
     if std::process::id() == 1 {
+        // A signal handler can only be registered inside the runtime.
         let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
         runtime.spawn(async move {
             if terminate.recv().await.is_some() {
@@ -293,7 +310,8 @@ pub async fn until_interrupted(work: impl Future<Output = CliResult>) -> CliResu
     }
 }
 
-/// Enables the log of client libraries if LOCKGATE_CLIENT_LOG is set. Their errors are printed anyway.
+/// Enables the log of client libraries if LOCKGATE_CLIENT_LOG is set. It is off by default, because the commands print
+/// the libraries' errors themselves.
 fn init_log() {
     let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("LOCKGATE_CLIENT_LOG") else { return };
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);

@@ -13,6 +13,7 @@ use super::output::{Output, Table, or_dash};
 
 /// How many holders a row of the table shows. The JSON output has more.
 const SHOWN_HOLDERS: usize = 3;
+const MILLIS_PER_MINUTE: i64 = 60_000;
 
 #[derive(Debug, Subcommand)]
 pub enum LimitCommand {
@@ -76,14 +77,14 @@ pub(super) fn require_all_brokers(errors: &[String]) -> CliResult {
 fn table(limits: &[LimitUsage]) -> Table {
     let mut table = Table::new(&["LIMIT", "BROKER", "USED", "MAX", "LARGEST HOLDERS"]);
     for limit in limits {
-        let holders = limit.holders.iter().take(SHOWN_HOLDERS).map(|(holder, amount)| format!("{holder}={amount}"));
-        let holders = Vec::from_iter(holders).join(" ");
+        let largest_holders = limit.holders.iter().take(SHOWN_HOLDERS);
+        let holder_texts: Vec<_> = largest_holders.map(|(holder, amount)| format!("{holder}={amount}")).collect();
         table.add_row(vec![
             limit.name.clone(),
             or_dash(limit.broker),
             limit.used.to_string(),
             or_dash(limit.max),
-            holders,
+            holder_texts.join(" "),
         ]);
     }
     table
@@ -93,23 +94,26 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
     let mut request = FreeRequest {
         holder: args.holder.map(|name| if name.starts_with("User:") { name } else { format!("User:{name}") }),
         prefix: args.prefix.unwrap_or_default(),
-        idle_ms: i64::from(args.idle_minutes) * 60_000,
+        idle_ms: i64::from(args.idle_minutes) * MILLIS_PER_MINUTE,
         group_configs: args.group_configs,
         keep_offsets: args.keep_offsets,
         dry_run: true,
     };
 
     // A dry run comes first, so that the question can say what will be deleted.
-    let mut freed = admin.free(&request).await?;
-    if !args.dry_run && freed.total() > 0 {
+    let preview = admin.free(&request).await?;
+    let freed = if args.dry_run || preview.total() == 0 {
+        preview
+    } else {
         let asked_at = Instant::now();
-        confirm(&format!("{}Delete {}?", group_lines(&freed), counts_text(&freed, args.keep_offsets)), args.yes)?;
+        let question = format!("{}Delete {}?", group_lines(&preview), counts_text(&preview, args.keep_offsets));
+        confirm(&question, args.yes)?;
 
         // Spare the groups that reached the idle time while the question was open: the user has not seen them.
         request.idle_ms += asked_at.elapsed().as_millis() as i64;
         request.dry_run = false;
-        freed = free_in_parts(admin, &request, &freed).await?;
-    }
+        free_in_parts(admin, &request, &preview).await?
+    };
 
     let verb = if args.dry_run { "Would delete" } else { "Deleted" };
     output.print_line(&freed, &format!("{}{verb} {}.", group_lines(&freed), counts_text(&freed, args.keep_offsets)))?;
@@ -117,6 +121,7 @@ async fn free(admin: &Admin, args: FreeArgs, output: Output) -> CliResult {
     if freed.denied > 0 {
         return Err(CliError::Text(format!("{} more match, but you may not delete them.", freed.denied)));
     }
+    // An older broker refuses a request with a field that it does not know, and names that field in its error.
     if freed.errors.iter().any(|error| error.contains("`keep_offsets`")) {
         return Err(CliError::Text(
             "Brokers of 0.3.0 refuse --keep-offsets and delete nothing. Upgrade them.".to_owned(),
@@ -150,6 +155,7 @@ fn counts_text(freed: &Freed, keep_offsets: bool) -> String {
     )
 }
 
+/// A line for each group that the response names, and one for the number of groups that it only counts.
 fn group_lines(freed: &Freed) -> String {
     let mut lines = String::new();
     for name in &freed.group_names {

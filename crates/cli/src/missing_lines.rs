@@ -6,17 +6,18 @@ use krafka::KrafkaError;
 
 #[derive(Default)]
 pub(super) struct MissingLines {
+    /// The numbers of the lines that were certainly not written.
     refused: Vec<Range<u64>>,
-    /// Lines that were sent without a response.
+    /// The numbers of the lines that failed, but may have been written.
     unknown: Vec<Range<u64>>,
-    /// The number of the last line that the producer got, or 0.
+    /// The number of the last line that the producer got. Lines count from 1, so it is 0 before the first.
     pub(super) last_sent: u64,
     /// Whether sending has stopped before the end of the input.
     pub(super) has_stopped_early: bool,
 }
 
 impl MissingLines {
-    /// Adds a line that comes after all earlier ones.
+    /// Adds a line whose delivery has failed. Lines must be added in ascending order, so that neighbours form a range.
     pub(super) fn add(&mut self, line: u64, error: &KrafkaError) {
         let is_refused = match error {
             KrafkaError::Broker { .. } => !error.is_retriable(),
@@ -47,6 +48,7 @@ impl MissingLines {
     }
 }
 
+/// Formats line numbers like `3, 7-9`.
 fn list(ranges: &[Range<u64>]) -> String {
     let mut parts = Vec::new();
     for range in ranges {

@@ -1,8 +1,8 @@
-//! `lockgate namespace`.
+//! `lockgate namespace`. A namespace is a prefix of names that belongs to a team, with owners, limits and topic rules.
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
-use lockgate_client::admin::{ConfigRule, Namespace, NamespaceRequest, NamespaceStatus};
+use lockgate_client::admin::{ConfigRule, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus};
 use lockgate_common::extensions::{LimitUsage, Usage};
 
 use super::config::{key_value, warn};
@@ -89,27 +89,21 @@ impl ChangeArgs {
         namespace.prefix = self.prefix;
         namespace.owners.extend(self.owner);
         namespace.report_only = self.report_only.unwrap_or(namespace.report_only);
+        // Without the flag this is `None`, for which the brokers keep the stored value.
         namespace.owners_may_purge = self.owners_may_purge;
 
-        let limits = &mut namespace.limits;
-        for (key, value) in self.limit {
-            let limit = match key.replace('-', "_").as_str() {
-                "partitions" => &mut limits.partitions,
-                "groups" => &mut limits.groups,
-                "transactional_ids" => &mut limits.transactional_ids,
-                "acls" => &mut limits.acls,
-                _ => {
-                    return Err(CliError::Usage(format!(
-                        "{key:?} is not partitions, groups, transactional_ids or acls"
-                    )));
-                }
-            };
-            *limit = number(&value)?;
+        for (key, value) in &self.limit {
+            set_limit(&mut namespace.limits, key, value)?;
         }
 
+        // For each of these flags, an empty value removes the setting.
         let topics = &mut namespace.topics;
-        let name_pattern = self.name_pattern.or(topics.name_pattern.take());
-        topics.name_pattern = name_pattern.filter(|pattern| !pattern.is_empty());
+        if let Some(pattern) = self.name_pattern {
+            topics.name_pattern = Some(pattern);
+        }
+        if topics.name_pattern.as_deref() == Some("") {
+            topics.name_pattern = None;
+        }
         if !self.exempt.is_empty() {
             topics.exempt = self.exempt.into_iter().filter(|pattern| !pattern.is_empty()).collect();
         }
@@ -123,6 +117,21 @@ impl ChangeArgs {
         }
         Ok(namespace)
     }
+}
+
+/// Applies `--limit KEY=VALUE`. An empty value removes the limit.
+fn set_limit(limits: &mut NamespaceLimits, key: &str, value: &str) -> CliResult {
+    let limit = match key.replace('-', "_").as_str() {
+        "partitions" => &mut limits.partitions,
+        "groups" => &mut limits.groups,
+        "transactional_ids" => &mut limits.transactional_ids,
+        "acls" => &mut limits.acls,
+        _ => {
+            return Err(CliError::Usage(format!("{key:?} is not partitions, groups, transactional_ids or acls")));
+        }
+    };
+    *limit = number(value)?;
+    Ok(())
 }
 
 /// Parses `MIN..MAX`, in which either bound may be missing, or `ONE|OTHER`.
@@ -146,8 +155,8 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
     let admin = connection.admin().await?;
     match command {
         NamespaceCommand::List => {
-            let all = admin.namespaces(&NamespaceRequest::List { prefix: None, with_violations: false }).await?;
-            output.print(&all, || table(&all))
+            let statuses = admin.namespaces(&NamespaceRequest::List { prefix: None, with_violations: false }).await?;
+            output.print(&statuses, || table(&statuses))
         }
         NamespaceCommand::Create(args) => {
             let dry_run = args.dry_run;
@@ -173,6 +182,7 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
             print_violations(admin.namespaces(&request).await?, output)
         }
         NamespaceCommand::Usage => {
+            // The cluster's own limits are left out; `lockgate limit list` shows them.
             let usage = Usage { limits: Vec::new(), ..admin.usage().await? };
             output.print(&usage, || usage_text(&usage, output.layout()))?;
             require_all_brokers(&usage.missing_brokers)
@@ -180,18 +190,20 @@ pub(super) async fn run(command: NamespaceCommand, connection: &ConnectionArgs, 
     }
 }
 
-fn print_violations(mut all: Vec<NamespaceStatus>, output: Output) -> CliResult {
-    all.retain(|status| !status.violations.is_empty());
-    if all.is_empty() {
-        return output.print_line(&all, "No violations.");
+/// Prints the violations, and fails if there are any.
+fn print_violations(mut statuses: Vec<NamespaceStatus>, output: Output) -> CliResult {
+    statuses.retain(|status| !status.violations.is_empty());
+    if statuses.is_empty() {
+        return output.print_line(&statuses, "No violations.");
     }
 
-    output.print(&all, || {
-        all.iter().map(|status| section(&status.namespace.prefix, &status.violations)).collect::<String>()
+    output.print(&statuses, || {
+        statuses.iter().map(|status| section(&status.namespace.prefix, &status.violations)).collect::<String>()
     })?;
-    Err(CliError::Text(format!("Namespaces with violations: {}.", all.len())))
+    Err(CliError::Text(format!("Namespaces with violations: {}.", statuses.len())))
 }
 
+/// Sends a request that changes one namespace, and prints its consequences.
 async fn change(admin: &Admin, request: NamespaceRequest, verb: &str, output: Output) -> CliResult {
     let status = admin.namespaces(&request).await?.pop().unwrap_or_default();
     warn(status.warnings.clone());
@@ -203,6 +215,7 @@ async fn change(admin: &Admin, request: NamespaceRequest, verb: &str, output: Ou
     })
 }
 
+/// A title with indented lines, or nothing if there are no lines.
 fn section(title: &str, lines: &[String]) -> String {
     if lines.is_empty() {
         return String::new();
@@ -211,35 +224,48 @@ fn section(title: &str, lines: &[String]) -> String {
     format!("{}:\n{indented}", printable(title))
 }
 
-fn table(all: &[NamespaceStatus]) -> Table {
+fn table(statuses: &[NamespaceStatus]) -> Table {
     let mut table = Table::new(&["PREFIX", "OWNERS", "MODE", "LIMITS", "NAME PATTERN", "EXEMPT", "RULES", "PURGE"])
         .optional(&["RULES", "NAME PATTERN", "EXEMPT", "PURGE"]);
-    for status in all {
+    for status in statuses {
         let Namespace { prefix, owners, limits, topics, report_only, owners_may_purge } = &status.namespace;
-        let limits = [
-            ("partitions", limits.partitions),
-            ("groups", limits.groups),
-            ("transactional_ids", limits.transactional_ids),
-            ("acls", limits.acls),
-        ];
-        let limits = limits.into_iter().filter_map(|(name, limit)| Some(format!("{name}={}", limit?)));
-        let rules = topics.configs.iter().map(|(name, rule)| format!("{name}={}", rule_text(rule)));
+        let exempt_patterns: Vec<_> = topics.exempt.iter().cloned().collect();
+        let rules: Vec<_> = topics.configs.iter().map(|(name, rule)| format!("{name}={}", rule_text(rule))).collect();
 
-        let words = |words: Vec<String>| dash_if_empty(&words.join(" "));
         table.add_row(vec![
             prefix.clone(),
             join_list(&Vec::from_iter(owners)),
             if *report_only { "report" } else { "enforce" }.to_owned(),
-            words(limits.collect()),
+            dash_if_empty(&limits_text(limits)),
             or_dash(topics.name_pattern.as_ref()),
-            words(topics.exempt.iter().cloned().collect()),
-            words(rules.collect()),
+            dash_if_empty(&exempt_patterns.join(" ")),
+            dash_if_empty(&rules.join(" ")),
+            // A response has this field only if it is true.
             if owners_may_purge.is_some() { "owners" } else { "-" }.to_owned(),
         ]);
     }
     table
 }
 
+/// The limits that are set, such as `partitions=100 groups=10`.
+fn limits_text(limits: &NamespaceLimits) -> String {
+    let named_limits = [
+        ("partitions", limits.partitions),
+        ("groups", limits.groups),
+        ("transactional_ids", limits.transactional_ids),
+        ("acls", limits.acls),
+    ];
+
+    let mut parts = Vec::new();
+    for (name, limit) in named_limits {
+        if let Some(limit) = limit {
+            parts.push(format!("{name}={limit}"));
+        }
+    }
+    parts.join(" ")
+}
+
+/// Formats a rule in the notation of `--rule`.
 fn rule_text(ConfigRule { min, max, one_of }: &ConfigRule) -> String {
     let mut parts = Vec::new();
     if min.is_some() || max.is_some() {

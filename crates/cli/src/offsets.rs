@@ -1,4 +1,4 @@
-//! Partitions, offsets and times as several commands choose and show them.
+//! Helpers that several commands share: they list partitions, look up offsets, and show changes of offsets.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,37 +24,44 @@ pub(super) async fn require_topic(admin: &Admin, topic: &str) -> CliResult {
     Ok(())
 }
 
-/// The partitions of topics: those with the indexes in `only`, or all if that is empty. Fails if a topic does not exist.
-pub(super) async fn partitions(admin: &Admin, topics: &[String], only: &[i32]) -> CliResult<Vec<TopicPartition>> {
+/// The partitions of topics: those in `chosen_indexes`, or all for [`ALL_PARTITIONS`]. Fails if a topic or a chosen
+/// partition does not exist.
+pub(super) async fn partitions(
+    admin: &Admin,
+    topics: &[String],
+    chosen_indexes: &[i32],
+) -> CliResult<Vec<TopicPartition>> {
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
     let mut partitions = Vec::new();
     for (name, topic) in admin.describe_topics(&names).await? {
         let Some(topic) = failures.collect(&format!("topic {name}"), topic) else { continue };
-        let indexes: Vec<i32> = topic.partitions.iter().map(|partition| partition.index).collect();
-        if let Some(missing) = only.iter().find(|index| !indexes.contains(index)) {
+        let mut indexes: Vec<i32> = topic.partitions.iter().map(|partition| partition.index).collect();
+        if let Some(missing) = chosen_indexes.iter().find(|index| !indexes.contains(index)) {
             return Err(CliError::Text(format!(
                 "The topic {name} has no partition {missing}; it has {}.",
                 indexes.len()
             )));
         }
 
-        let wanted = indexes.into_iter().filter(|index| only.is_empty() || only.contains(index));
-        partitions.extend(wanted.map(|partition| TopicPartition { topic: name.clone(), partition }));
+        if chosen_indexes != ALL_PARTITIONS {
+            indexes.retain(|index| chosen_indexes.contains(index));
+        }
+        partitions.extend(indexes.into_iter().map(|partition| TopicPartition { topic: name.clone(), partition }));
     }
 
     failures.into_result()?;
     Ok(partitions)
 }
 
-/// An offset of each partition. Waits for a failover, and fails if an offset is still not available.
+/// Looks up the offset that `spec` asks for in each partition. During a failover it retries for `FAILOVER_TIMEOUT`.
 pub(super) async fn offsets(
     admin: &Admin,
     partitions: &[TopicPartition],
     spec: OffsetSpec,
 ) -> CliResult<BTreeMap<TopicPartition, i64>> {
-    let began = Instant::now();
-    let mut is_reported = false;
+    let started_at = Instant::now();
+    let mut has_printed_notice = false;
     loop {
         let response = admin.list_offsets(partitions, spec).await;
         let failover_error = match &response {
@@ -63,13 +70,13 @@ pub(super) async fn offsets(
             Err(_) => None,
         };
         let cause = match failover_error {
-            Some(cause) if began.elapsed() < FAILOVER_TIMEOUT => cause,
+            Some(cause) if started_at.elapsed() < FAILOVER_TIMEOUT => cause,
             // There is no failover, or it has taken too long.
             _ => return ItemErrors::all(response?),
         };
 
-        if !is_reported {
-            is_reported = true;
+        if !has_printed_notice {
+            has_printed_notice = true;
             eprintln!("lockgate: waiting for the leader of a partition: {cause}");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -92,7 +99,7 @@ pub(super) fn time_ms(time: RecordTime) -> i64 {
 }
 
 pub(super) fn new_offsets(moves: &[OffsetMove]) -> BTreeMap<TopicPartition, i64> {
-    moves.iter().map(|planned| (planned.partition.clone(), planned.after)).collect()
+    moves.iter().map(|offset_move| (offset_move.partition.clone(), offset_move.after)).collect()
 }
 
 pub(super) fn moves_table(moves: &[OffsetMove]) -> Table {

@@ -27,9 +27,9 @@ impl Output {
             Layout::Wide
         } else {
             match rustix::termios::tcgetwinsize(io::stdout()) {
-                // A terminal without a size belongs to a program, such as `ssh -tt` in a script.
                 Ok(size) if size.ws_col > 0 => Layout::Fit(size.ws_col.into()),
-                _ => Layout::Plain,
+                // A program reads the output: it is a pipe, a file, or a terminal without a size, as with `ssh -tt`.
+                Ok(_) | Err(_) => Layout::Plain,
             }
         };
         Self { json, layout }
@@ -74,7 +74,7 @@ pub(super) struct Deleted<'a> {
     pub(super) deleted: &'a str,
 }
 
-/// The result of a command without `--json`.
+/// A text or table that a command prints without `--json`.
 pub(super) trait Printable {
     fn into_text(self, layout: Layout) -> String;
 }

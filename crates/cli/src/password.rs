@@ -16,11 +16,12 @@ pub(super) fn read_password(user: &str, file: Option<&PathBuf>) -> CliResult<Sec
     let password = match file {
         Some(path) => read_file(path)?,
         None if io::stdin().is_terminal() => {
-            let first = prompt_password(&format!("Password for {user}: "))?;
-            if prompt_password("Once more: ")? != first {
+            let password = prompt_password(&format!("Password for {user}: "))?;
+            let repetition = prompt_password("Once more: ")?;
+            if repetition != password {
                 return Err(CliError::Text("The passwords do not match; nothing was done.".to_owned()));
             }
-            first
+            password
         }
         None => read_file(Path::new("-"))?,
     };
@@ -33,8 +34,8 @@ pub(super) fn read_password(user: &str, file: Option<&PathBuf>) -> CliResult<Sec
 
 /// Reads a password from a file; `-` is standard input.
 fn read_file(path: &Path) -> CliResult<String> {
-    let read = if path.as_os_str() == "-" { text::first_line(io::stdin().lock()) } else { text::read_secret(path) };
-    let password = read.map_err(|error| unreadable(path, error))?;
+    let result = if path.as_os_str() == "-" { text::first_line(io::stdin().lock()) } else { text::read_secret(path) };
+    let password = result.map_err(|error| unreadable(path, error))?;
     warn_of_spaces(path, &password);
     Ok(password)
 }
@@ -43,7 +44,7 @@ pub(super) fn unreadable(path: &Path, error: io::Error) -> CliError {
     CliError::File(format!("The password file {} cannot be read", path.display()), error)
 }
 
-/// Warns of whitespace around a password. Editors do not show it, and a refused login does not name it.
+/// Warns of whitespace around a password. It is hard to find otherwise: editors hide it, and the login simply fails.
 pub(super) fn warn_of_spaces(path: &Path, password: &str) {
     if password.trim() != password {
         let place = if path.as_os_str() == "-" { Path::new("standard input") } else { path };
@@ -70,6 +71,7 @@ fn prompt_password(prompt: &str) -> CliResult<String> {
 
 /// Disables the terminal's echo until it is dropped.
 struct EchoGuard {
+    /// The terminal's settings to restore.
     before: Termios,
 }
 

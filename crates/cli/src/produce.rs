@@ -35,7 +35,7 @@ pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const RECORD_BYTES: usize = 64 << 20;
 /// Buffer for unacknowledged records (bytes). The largest record fits with its headers.
 const BUFFER_BYTES: usize = RECORD_BYTES + (16 << 20);
-/// Longest `--linger`. krafka drops a record after two minutes, of which the request may take half a minute.
+/// Longest `--linger`. krafka gives up on a record after 120 s, and 30 s of those must remain for its request.
 const MAX_LINGER_MILLIS: u64 = 90_000;
 
 #[derive(Debug, Args)]
@@ -193,7 +193,8 @@ impl ProducerArgs {
             .metrics_push(false)
             .buffer_memory(BUFFER_BYTES)
             .max_request_size(BUFFER_BYTES);
-        // krafka's default partitioner is murmur2 already. It is also sticky: records without a key fill one batch at a time.
+        // For murmur2, krafka's default partitioner is kept. It uses that hash too, and it also puts records without a
+        // key into one batch at a time, which makes batches larger.
         if partitioner != Partitioner::Murmur2 {
             builder = builder.partitioner(partitioner);
         }
@@ -201,23 +202,26 @@ impl ProducerArgs {
     }
 }
 
-/// Explains why a producer cannot start. A broker gives a producer id to every user who may write to at least one topic.
-/// Other users get CLUSTER_AUTHORIZATION_FAILED, which misleads, because the right that they need is one on the topic.
+/// Explains why a producer cannot start. A broker gives a producer id to every user who may write to at least one
+/// topic. Other users get CLUSTER_AUTHORIZATION_FAILED, which misleads, because the right that they need is one on the
+/// topic.
 fn start_error(admin: &Admin, topic: &str, error: &KrafkaError) -> CliError {
     let error = admin.krafka_error("starting the producer", error);
-    match (error.code(), admin.profile().username()) {
-        (Some(ErrorCode::ClusterAuthorizationFailed), Some(user)) => CliError::Text(format!(
+    if error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
+        && let Some(user) = admin.profile().username()
+    {
+        return CliError::Text(format!(
             "CLUSTER_AUTHORIZATION_FAILED: the user {user} may not write to any topic. An administrator can allow it: \
              lockgate acl create --principal User:{user} --operation Write --topic {topic}"
-        )),
-        _ => error.into(),
+        ));
     }
+    error.into()
 }
 
 pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     let (lines, input_bytes) = read_lines(args.file.as_deref())?;
     let admin = connection.admin().await?;
-    // This fails at once if the topic is missing. The producer would wait a minute for it.
+    // This also fails at once if the topic is missing, whereas the producer would wait a minute for the topic.
     let partition_count = partitions(&admin, std::slice::from_ref(&args.topic), ALL_PARTITIONS).await?.len() as i32;
     let encoder = args.encoding.encoder(&admin.schema_registry()).await?;
 
@@ -308,14 +312,14 @@ impl LineSender<'_> {
         let uses_default_partitioner = args.partition.is_none() && args.partitioner.is_none() && !args.keep_partitions;
         let mut warnings = LineWarnings::default();
 
-        for number in 1.. {
-            let line = tokio::select! {
+        for line_number in 1.. {
+            let next_line = tokio::select! {
                 line = lines.recv() => line,
                 () = self.delivery_failed.notified() => return Ok(SendEnd::DeliveryFailed),
                 _ = tokio::signal::ctrl_c() => return Err(CliError::Interrupted),
             };
-            let Some(line) = line else { break };
-            let line = line?;
+            let Some(read_result) = next_line else { break };
+            let line = read_result?;
             if format.skips(&line, args.encoding.has_value_schema()) {
                 self.advance_progress(line.len() as u64);
                 continue;
@@ -323,16 +327,16 @@ impl LineSender<'_> {
 
             let content = format
                 .parse(&line)
-                .and_then(|content| self.encoder.encode(content, number))
-                .map_err(|reason| CliError::Text(format!("Line {number}: {reason}.")))?;
-            check_line(args, &content, number, self.partition_count)?;
+                .and_then(|content| self.encoder.encode(content, line_number))
+                .map_err(|reason| CliError::Text(format!("Line {line_number}: {reason}.")))?;
+            check_line(args, &content, line_number, self.partition_count)?;
 
-            warnings.check_timestamp(number, &content);
+            warnings.check_timestamp(line_number, &content);
             if uses_default_partitioner {
-                warnings.check_partition(number, &content, self.partition_count);
+                warnings.check_partition(line_number, &content, self.partition_count);
             }
 
-            let sent = SentLine { line: number, bytes: line.len() as u64, unseparated: content.unseparated };
+            let sent = SentLine { line: line_number, bytes: line.len() as u64, unseparated: content.unseparated };
             let delivery = match self.producer.enqueue(record(args, content)).await {
                 Ok(delivery) => delivery,
                 Err(error) => return Err(self.send_error(&sent, &error).await),
@@ -380,6 +384,7 @@ impl LineSender<'_> {
         self.progress.advance(line_bytes + 1);
     }
 
+    /// Makes the error for a line that could not be written.
     async fn send_error(&self, sent: &SentLine, error: &KrafkaError) -> CliError {
         explain_refusal(self.admin, &self.args.topic, &format!("line {}", sent.line), sent.bytes, error).await
     }

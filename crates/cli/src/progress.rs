@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 pub(super) struct Progress(ProgressBar);
 
 impl Progress {
-    /// `total` has the unit of [`Progress::advance`]. Without it, only the count is shown. Nothing is drawn if `quiet`.
+    /// A bar that counts bytes, or a spinner if the total is unknown. Nothing is drawn if `quiet`.
     pub(super) fn bytes(total: Option<u64>, quiet: bool) -> Self {
         let template = match total {
             Some(_) => "{bar:30} {bytes}/{total_bytes} {bytes_per_sec}",
@@ -30,8 +30,9 @@ impl Progress {
         Self(bar)
     }
 
-    pub(super) fn advance(&self, by: u64) {
-        self.0.inc(by);
+    /// Adds a number of bytes or records.
+    pub(super) fn advance(&self, amount: u64) {
+        self.0.inc(amount);
     }
 
     /// Removes the progress bar.

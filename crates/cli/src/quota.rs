@@ -1,6 +1,4 @@
-//! `lockgate quota`.
-
-use std::collections::BTreeMap;
+//! `lockgate quota`. A quota's *entity* is the user, client id or address that it applies to, as in Kafka.
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
@@ -69,17 +67,21 @@ pub struct EntityArgs {
     default_ip: bool,
 }
 
+/// Combines a pair of flags such as `--user` and `--default-user`. `None` if neither is given.
+fn quota_name(name: Option<String>, is_default: bool) -> Option<QuotaName> {
+    match name {
+        Some(name) => Some(QuotaName::Named(name)),
+        None if is_default => Some(QuotaName::Default),
+        None => None,
+    }
+}
+
 impl EntityArgs {
     fn entity(self) -> QuotaEntity {
-        let name = |named: Option<String>, is_default: bool| match named {
-            Some(name) => Some(QuotaName::Named(name)),
-            None if is_default => Some(QuotaName::Default),
-            None => None,
-        };
         QuotaEntity {
-            user: name(self.user, self.default_user),
-            client_id: name(self.client_id, self.default_client_id),
-            ip: name(self.ip.map(|address| address.to_string()), self.default_ip),
+            user: quota_name(self.user, self.default_user),
+            client_id: quota_name(self.client_id, self.default_client_id),
+            ip: quota_name(self.ip.map(|address| address.to_string()), self.default_ip),
         }
     }
 
@@ -126,21 +128,23 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
             let entity = entity.required_entity()?;
             let admin = connection.admin().await?;
 
-            // A change to `None` removes the rate.
-            let mut changes: BTreeMap<String, Option<f64>> = keys.into_iter().map(|key| (key, None)).collect();
-            if changes.is_empty() {
-                // Without keys, remove all rates of exactly this entity.
-                let strict = true;
-                let quotas = admin.list_quotas(&entity, strict).await?;
-                changes.extend(quotas.into_iter().flat_map(|quota| quota.values.into_keys()).map(|key| (key, None)));
-            }
-            if changes.is_empty() {
+            let keys = if keys.is_empty() { all_keys_of(&admin, &entity).await? } else { keys };
+            if keys.is_empty() {
                 return Err(CliError::Text(format!("There is no quota for {entity}.")));
             }
 
+            // A change to `None` removes the rate.
+            let changes = keys.into_iter().map(|key| (key, None)).collect();
             alter(&admin, QuotaAlteration { entity, changes }, dry_run, output).await
         }
     }
+}
+
+/// The keys of all rates of exactly this entity. The listing is strict, so a user's quotas with a client id are left
+/// out.
+async fn all_keys_of(admin: &Admin, entity: &QuotaEntity) -> CliResult<Vec<String>> {
+    let quotas = admin.list_quotas(entity, true).await?;
+    Ok(quotas.into_iter().flat_map(|quota| quota.values.into_keys()).collect())
 }
 
 fn warn_of_star(name: Option<&QuotaName>, flag: &str) {

@@ -1,4 +1,7 @@
 //! `lockgate cluster rebalance`, and the part of `lockgate cluster status` that is about moves.
+//!
+//! A *move* takes a partition to another shard. The controller plans the moves and, except in a dry run, starts them.
+//! This command asks for plans, and waits for their moves.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -28,38 +31,56 @@ pub struct RebalanceArgs {
 
 pub(super) async fn run(args: RebalanceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
-    let mut added_shards = 0;
-    let mut moves = BTreeMap::new();
+    let mut result = if args.dry_run {
+        request_plan(&args, connection, deadline).await?
+    } else {
+        rebalance_until_done(&args, connection, deadline).await?
+    };
+    result.dry_run = args.dry_run;
+    keep_last_move_per_partition(&mut result);
+    output.print(&result, || plan_text(&result, output.layout()))
+}
 
-    // Plan again until nothing is left to move. New shards need a second plan, and a change of the brokers or of the
-    // controller may cut a plan short.
+/// Asks for plans and waits for their moves, until a plan has no moves. Returns the sum of the plans.
+///
+/// One plan may not be enough: new shards need a second plan, and a change of the brokers or of the controller may cut
+/// a plan short.
+async fn rebalance_until_done(
+    args: &RebalanceArgs,
+    connection: &ConnectionArgs,
+    deadline: Instant,
+) -> CliResult<RebalancePlan> {
+    let mut total = RebalancePlan { dry_run: false, added_shards: 0, moves: Vec::new() };
     loop {
-        let plan = request_plan(&args, connection, deadline).await?;
-        let is_last = args.dry_run || plan.moves.is_empty();
-        added_shards += plan.added_shards;
-
-        // If a plan adds shards, the moves are taken from the next plan. A dry run has no next plan.
-        if args.dry_run || plan.added_shards == 0 {
-            for planned in plan.moves {
-                moves.insert(TopicPartition::new(&planned.topic, planned.partition), planned);
-            }
+        let plan = request_plan(args, connection, deadline).await?;
+        total.added_shards += plan.added_shards;
+        if plan.moves.is_empty() {
+            return Ok(total);
         }
-        if is_last {
-            break;
+
+        // The moves of a plan that adds shards are not counted, because they are planned again once the shards exist.
+        if plan.added_shards == 0 {
+            total.moves.extend(plan.moves);
         }
 
         if Instant::now() >= deadline {
-            return Err(timed_out(&args, "the controller continues with the moves; see `lockgate cluster status`"));
+            return Err(timed_out(args, "the controller continues with the moves; see `lockgate cluster status`"));
         }
         sleep(POLL_INTERVAL).await;
         wait_for_status(connection, deadline.saturating_duration_since(Instant::now()), unfinished_moves).await?;
     }
-
-    let result = RebalancePlan { dry_run: args.dry_run, added_shards, moves: moves.into_values().collect() };
-    output.print(&result, || plan_text(&result, output.layout()))
 }
 
-/// Asks for a plan, and retries until the cluster is settled and its loads are known.
+/// Sorts the moves by partition, and keeps only the last one of a partition that was planned several times.
+fn keep_last_move_per_partition(plan: &mut RebalancePlan) {
+    let mut last_moves = BTreeMap::new();
+    for planned_move in plan.moves.drain(..) {
+        last_moves.insert(TopicPartition::new(&planned_move.topic, planned_move.partition), planned_move);
+    }
+    plan.moves = last_moves.into_values().collect();
+}
+
+/// Asks for a plan. It retries after transient errors, as while the controller does not know the brokers' loads yet.
 async fn request_plan(
     args: &RebalanceArgs,
     connection: &ConnectionArgs,
@@ -69,8 +90,9 @@ async fn request_plan(
     let mut printed_reason = String::new();
     loop {
         let reason = match admin.rebalance(args.dry_run).await {
+            Ok(plan) => return Ok(plan),
             Err(error) if error.is_transient() => error.to_string(),
-            result => return Ok(result?),
+            Err(error) => return Err(error.into()),
         };
         if Instant::now() + POLL_INTERVAL > deadline {
             return Err(timed_out(args, &reason));

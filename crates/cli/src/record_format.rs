@@ -32,25 +32,35 @@ impl std::str::FromStr for RecordFormat {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
-        let mut letters = text.chars();
-        while let Some(letter) = letters.next() {
-            let incomplete = || format!("{letter} at the end is incomplete; write {letter}{letter}");
-            let piece = match letter {
-                '%' => piece(letters.next().ok_or_else(incomplete)?)?,
-                '\\' => FormatPiece::Text(unescape_char(letters.next().ok_or_else(incomplete)?)?.to_string()),
+        let mut characters = text.chars();
+        while let Some(character) = characters.next() {
+            let incomplete = || format!("{character} at the end is incomplete; write {character}{character}");
+            let piece = match character {
+                '%' => {
+                    let placeholder = characters.next().ok_or_else(incomplete)?;
+                    piece(placeholder)?
+                }
+                '\\' => {
+                    let escaped_character = characters.next().ok_or_else(incomplete)?;
+                    FormatPiece::Text(unescape_char(escaped_character)?.to_string())
+                }
                 other => FormatPiece::Text(other.to_string()),
             };
 
             // Adjacent texts become one piece.
-            match (pieces.last_mut(), piece) {
-                (Some(FormatPiece::Text(text)), FormatPiece::Text(more)) => text.push_str(&more),
-                (_, piece) => pieces.push(piece),
+            if let FormatPiece::Text(new_text) = &piece
+                && let Some(FormatPiece::Text(last_text)) = pieces.last_mut()
+            {
+                last_text.push_str(new_text);
+            } else {
+                pieces.push(piece);
             }
         }
         Ok(Self(pieces))
     }
 }
 
+/// The piece for the character after a `%`.
 fn piece(name: char) -> Result<FormatPiece, String> {
     Ok(match name {
         't' => FormatPiece::Topic,
@@ -67,7 +77,8 @@ fn piece(name: char) -> Result<FormatPiece, String> {
 }
 
 impl RecordFormat {
-    /// Writes keys and values unchanged. For one that is null, it writes the text in `null`.
+    /// Writes a record in this format. Keys and values are written as raw bytes, and null ones as the text `null`
+    /// holds.
     pub(super) fn write(&self, record: &ConsumerRecord, null: &str, out: &mut impl Write) -> io::Result<()> {
         for piece in &self.0 {
             match piece {
@@ -101,6 +112,7 @@ struct RecordView<'a> {
     /// How often the record was delivered, which only share groups count.
     #[serde(skip_serializing_if = "Option::is_none")]
     delivery_count: Option<i16>,
+    /// The fields for the key and the value, whose names depend on their encoding.
     #[serde(flatten)]
     content: Map<String, Value>,
     headers: Vec<Map<String, Value>>,
@@ -132,6 +144,7 @@ pub(super) fn write_json(record: &ConsumerRecord, out: &mut impl Write) -> io::R
     out.write_all(b"\n")
 }
 
+/// Inserts bytes as the field `name` if they are null or UTF-8, and else as `name_base64`.
 fn insert(map: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
     let Some(bytes) = bytes else {
         map.insert(name.to_owned(), Value::Null);

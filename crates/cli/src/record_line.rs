@@ -9,12 +9,15 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
 
+/// A header's key, and its value unless that is null.
+type Header = (String, Option<Bytes>);
+
 /// The parts of a record in a line.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct RecordContent {
     pub(super) key: Option<Bytes>,
     pub(super) value: Option<Bytes>,
-    pub(super) headers: Vec<(String, Option<Bytes>)>,
+    pub(super) headers: Vec<Header>,
     /// Milliseconds since 1970; by default the time of sending.
     pub(super) timestamp: Option<i64>,
     /// The partition from which `consume` has read the record.
@@ -27,6 +30,7 @@ pub(super) struct RecordContent {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum LineFormat {
     Text {
+        /// The text between key and value. Without it, the whole line is the value.
         separator: Option<String>,
         /// Treat a key or value with this text as null.
         null: Option<String>,
@@ -38,15 +42,14 @@ pub(super) enum LineFormat {
 impl LineFormat {
     /// Whether to skip the line, because it is blank where JSON is expected. Any other blank line is a record.
     pub(super) fn skips(&self, line: &[u8], values_are_json: bool) -> bool {
-        let is_blank = || json_text(line).is_ok_and(|text| text.trim_ascii().is_empty());
         match self {
-            Self::Json => is_blank(),
-            Self::Text { .. } => {
-                // A blank line is still a record if its value is the null marker.
-                values_are_json
-                    && is_blank()
-                    && self.parse(&Bytes::copy_from_slice(line)).is_ok_and(|content| content.value.is_some())
+            Self::Json => is_blank(line),
+            Self::Text { .. } if values_are_json && is_blank(line) => {
+                // The null marker may itself be blank. Such a line is a tombstone, so only lines with a value are
+                // skipped.
+                self.parse(&Bytes::copy_from_slice(line)).is_ok_and(|content| content.value.is_some())
             }
+            Self::Text { .. } => false,
         }
     }
 
@@ -56,12 +59,23 @@ impl LineFormat {
             Self::Text { separator, null } => {
                 let (key, value) = split(line, separator.as_deref());
                 let unseparated = separator.is_some() && key.is_none();
-                let is_not_null = |part: &Bytes| null.as_ref().is_none_or(|null| *part != null.as_bytes());
-                let key = key.filter(is_not_null);
-                let value = if is_not_null(&value) { Some(value) } else { None };
+                let key = key.and_then(|key| unless_null_marker(key, null.as_deref()));
+                let value = unless_null_marker(value, null.as_deref());
                 Ok(RecordContent { key, value, unseparated, ..RecordContent::default() })
             }
         }
+    }
+}
+
+fn is_blank(line: &[u8]) -> bool {
+    json_text(line).is_ok_and(|text| text.trim_ascii().is_empty())
+}
+
+/// Returns a key or value, or `None` if it equals the null marker.
+fn unless_null_marker(bytes: Bytes, null_marker: Option<&str>) -> Option<Bytes> {
+    match null_marker {
+        Some(marker) if bytes == marker.as_bytes() => None,
+        _ => Some(bytes),
     }
 }
 
@@ -78,13 +92,16 @@ fn split(line: &Bytes, separator: Option<&str>) -> (Option<Bytes>, Bytes) {
 /// Reads a line as UTF-8 and strips a byte order mark, which concatenated files can have on any line.
 pub(super) fn json_text(bytes: &[u8]) -> Result<&str, String> {
     match str::from_utf8(bytes) {
+        // JSON has no zero bytes. They are a sign of UTF-16, which can otherwise pass as UTF-8.
         Ok(text) if !text.contains('\0') => Ok(text.trim_start_matches('\u{feff}')),
         _ => Err("it is not UTF-8; save the file as UTF-8".to_owned()),
     }
 }
 
+/// Words an error in one line of JSON, with advice for the usual mistakes.
 pub(super) fn describe_syntax_error(error: &serde_json::Error) -> String {
     let reason = error.to_string().replace("at line 1 column", "at column");
+    // A data error means valid JSON of the wrong type, such as an array of records.
     if error.is_data() {
         return format!("{reason}; `jq -c '.[]'` turns an array into lines");
     }
@@ -95,12 +112,14 @@ pub(super) fn describe_syntax_error(error: &serde_json::Error) -> String {
     }
 }
 
+/// Parses a JSON line. Each known field is removed from the object, so that only unknown ones remain at the end.
 fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     let line = json_text(line)?;
     let mut fields: Map<String, Value> = serde_json::from_str(line)
         .map_err(|error| format!("it is not a JSON object: {}", describe_syntax_error(&error)))?;
 
-    let partition = fields.remove("partition").and_then(|partition| i32::try_from(partition.as_i64()?).ok());
+    let partition_number = fields.remove("partition").and_then(|field| field.as_i64());
+    let partition = partition_number.and_then(|number| i32::try_from(number).ok());
     // Ignore the other fields with which `consume` says where and how it has read the record.
     for ignored in ["topic", "offset", "delivery_count"] {
         fields.remove(ignored);
@@ -137,7 +156,7 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     Ok(RecordContent { key, value, headers, timestamp, partition, unseparated: false })
 }
 
-fn parse_header(header: Value) -> Result<(String, Option<Bytes>), String> {
+fn parse_header(header: Value) -> Result<Header, String> {
     let Value::Object(mut fields) = header else {
         return Err("a header must be an object with key and value".to_owned());
     };
@@ -147,8 +166,9 @@ fn parse_header(header: Value) -> Result<(String, Option<Bytes>), String> {
     Ok((key, value))
 }
 
-/// Parses headers that are written as an object. It reads the line again, because a [`Map`] loses order and repeated keys.
-fn parse_header_object(line: &str) -> Result<Vec<(String, Option<Bytes>)>, String> {
+/// Parses headers that are written as an object. It reads the line again, because a [`Map`] loses order and repeated
+/// keys.
+fn parse_header_object(line: &str) -> Result<Vec<Header>, String> {
     #[derive(Deserialize)]
     struct Line {
         #[serde(deserialize_with = "entries")]
@@ -168,6 +188,7 @@ fn parse_header_object(line: &str) -> Result<Vec<(String, Option<Bytes>)>, Strin
     headers.collect()
 }
 
+/// Collects the entries of a JSON object in their order, including repeated keys.
 struct EntriesVisitor;
 
 impl<'a> Visitor<'a> for EntriesVisitor {
@@ -178,7 +199,11 @@ impl<'a> Visitor<'a> for EntriesVisitor {
     }
 
     fn visit_map<A: MapAccess<'a>>(self, mut access: A) -> Result<Self::Value, A::Error> {
-        std::iter::from_fn(|| access.next_entry().transpose()).collect()
+        let mut entries = Vec::new();
+        while let Some(entry) = access.next_entry()? {
+            entries.push(entry);
+        }
+        Ok(entries)
     }
 }
 

@@ -18,7 +18,7 @@ use serde::de::IgnoredAny;
 use super::failure::CliResult;
 use super::record_line::{RecordContent, describe_syntax_error, json_text};
 
-/// The cache of schemas is limited, because binary data can look like any id.
+/// Limits the cache of schemas. Unknown ids are cached too, and binary data without a schema can look like any id.
 const MAX_CACHED_IDS: usize = 1_000;
 
 #[derive(Debug, Args)]
@@ -62,8 +62,11 @@ async fn fetch_schema(registry: &Registry, flag: Option<&str>) -> CliResult<Opti
 
 pub(super) struct RecordEncoder<'a> {
     args: &'a EncodingArgs,
+    /// The schema of keys. Without one, they are written as they are.
     key: Option<SchemaWithId>,
+    /// The same for values.
     value: Option<SchemaWithId>,
+    /// Whether a warning of the encoding was printed. Only the first one is.
     has_warned: Cell<bool>,
 }
 
@@ -159,6 +162,11 @@ enum Part {
 }
 
 impl Part {
+    /// The subject under which the registry usually has this part's schemas, such as `orders-value`.
+    fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Key => "key",
@@ -166,6 +174,17 @@ impl Part {
         }
     }
 
+    /// The value of the header that can carry this part's schema id. If the header is repeated, the last one counts.
+    fn schema_header(self, record: &ConsumerRecord) -> Option<&[u8]> {
+        let header_name = match self {
+            Self::Key => KEY_HEADER,
+            Self::Value => VALUE_HEADER,
+        };
+        let (_name, value) = record.headers.iter().rfind(|(name, _)| name == header_name)?;
+        value.as_deref()
+    }
+
+    /// Prints a warning about this part of the record. `problem` continues the sentence "the key at offset …".
     fn warn(self, record: &ConsumerRecord, problem: &str) {
         let place = format!("offset {} of {}-{}", record.offset, record.topic, record.partition);
         eprintln!("lockgate: the {} at {place} {problem}", self.name());
@@ -183,12 +202,13 @@ pub(super) struct RecordDecoder<'a> {
     registry: Registry,
     /// The schemas by id and subject. `None` if the registry does not know the id.
     schemas: HashMap<(SchemaId, String), Option<Schema>>,
-    /// The ids and subjects that were checked because a key or value looked like a number.
+    /// The ids and subjects that `warn_if_number` has checked. Each pair is checked only once.
     checked: HashSet<(SchemaId, String)>,
 }
 
 impl RecordDecoder<'_> {
-    /// Replaces keys and values by their numbers, or by JSON if they have a known schema. The others stay as they are.
+    /// Replaces keys and values by text: a number for `--key-as` and `--value-as`, or JSON for `--decode`. Those that
+    /// cannot be decoded stay as they are.
     pub(super) async fn decode(&mut self, records: &mut [ConsumerRecord]) -> CliResult {
         for record in records {
             if let Some(text) = self.decode_part(record, Part::Key).await? {
@@ -223,40 +243,42 @@ impl RecordDecoder<'_> {
         self.decode_with_schema(record, part, data).await
     }
 
+    /// Decodes `data` to JSON. Returns `None` if it has no schema id, has an unknown one, or does not match its schema.
     async fn decode_with_schema(
         &mut self,
         record: &ConsumerRecord,
         part: Part,
         data: &[u8],
     ) -> CliResult<Option<Bytes>> {
-        let header_name = match part {
-            Part::Key => KEY_HEADER,
-            Part::Value => VALUE_HEADER,
-        };
-        let header =
-            record.headers.iter().rfind(|(name, _)| name == header_name).and_then(|(_, value)| value.as_deref());
+        let header = part.schema_header(record);
         let Some((id, bytes)) = framing::unframe(data, header) else { return Ok(None) };
 
         let notation = notation(self.args.logical_types);
-        let subject = format!("{}-{}", record.topic, part.name());
+        let subject = part.subject(&record.topic);
         let Some(schema) = self.schema(id, subject.clone()).await? else { return Ok(None) };
-        let decoded = schema.decode_text(&bytes, notation);
+        let decode_result = schema.decode_text(&bytes, notation);
 
-        // A binary number can look like a schema id followed by data. If the id is not one of this subject's, warn once.
         if let Some(number) = numbers::framed_lookalike(data, header) {
-            let is_first_time = self.checked.insert((id, subject.clone()));
-            if is_first_time && !self.belongs_to(id, &subject).await {
-                let advice = format!("if it is the number {number}, use --{}-as integer", part.name());
-                part.warn(record, &format!("names a schema that {subject} does not have; {advice}"));
-            }
+            self.warn_if_number(record, part, id, number).await;
         }
 
-        match decoded {
+        match decode_result {
             Ok(json) => Ok(Some(Bytes::from(json))),
             Err(error) => {
                 part.warn(record, &format!("does not match its schema, and is printed as it is: {error}"));
                 Ok(None)
             }
+        }
+    }
+
+    /// Checks a part whose bytes can be read both as a schema id with data, and as the binary `number`. If the schema
+    /// does not belong to the part's subject, the number is more likely, and a warning says so.
+    async fn warn_if_number(&mut self, record: &ConsumerRecord, part: Part, id: SchemaId, number: i64) {
+        let subject = part.subject(&record.topic);
+        let is_first_time = self.checked.insert((id, subject.clone()));
+        if is_first_time && !self.belongs_to(id, &subject).await {
+            let advice = format!("if it is the number {number}, use --{}-as integer", part.name());
+            part.warn(record, &format!("names a schema that {subject} does not have; {advice}"));
         }
     }
 

@@ -9,7 +9,8 @@ use super::failure::CliError;
 /// Maximum size of the batch header and the record's length fields.
 const OVERHEAD_BYTES: u64 = 128;
 
-/// `record` is the record's name for the user, such as `line 3`.
+/// Adds advice to a producer's error. `record` names the record for the user, such as `line 3`, and `bytes` is its
+/// size.
 pub(super) async fn explain_refusal(
     admin: &Admin,
     topic: &str,
@@ -37,6 +38,7 @@ pub(super) async fn explain_refusal(
     }
 }
 
+/// Explains MESSAGE_TOO_LARGE. `allowed` is the topic's `max.message.bytes`, or `None` if that could not be read.
 fn too_large(topic: &str, record: &str, bytes: u64, allowed: Option<u64>) -> String {
     let needed = bytes + OVERHEAD_BYTES;
     let raise = format!("`lockgate config set --topic {topic} max.message.bytes={needed}`");
@@ -56,10 +58,10 @@ fn too_large(topic: &str, record: &str, bytes: u64, allowed: Option<u64>) -> Str
     }
 }
 
-/// A config of the topic. `None` if the user may not read it.
+/// A config of the topic. `None` if it cannot be read, as when the user lacks the right.
 async fn topic_config(admin: &Admin, topic: &str, key: &str) -> Option<String> {
-    let described = admin.describe_configs(&[ConfigResource::Topic(topic.to_owned())]).await.ok()?;
-    let (_, entries) = described.into_iter().next()?;
+    let results = admin.describe_configs(&[ConfigResource::Topic(topic.to_owned())]).await.ok()?;
+    let (_resource, entries) = results.into_iter().next()?;
     let entry = entries.ok()?.into_iter().find(|entry| entry.name == key)?;
     entry.value
 }

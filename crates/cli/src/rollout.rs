@@ -9,15 +9,18 @@ use lockgate_client::{Admin, Profile, Result, Settings};
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 
+/// The cluster as [`rollout::wait`] polls it while its brokers are being replaced.
 struct ObservedCluster {
     settings: Settings,
-    /// The open connection. It is dropped after an error, because the addresses under the cluster's URL may have changed.
+    /// The open connection. It is dropped after an error, because the addresses under the cluster's URL may have
+    /// changed.
     admin: Option<Admin>,
     failure_reader: StartFailureReader,
 }
 
 impl Observed for ObservedCluster {
     async fn status(&mut self) -> Result<ClusterStatus> {
+        // The connection is taken out, and only put back if the request succeeds.
         let admin = match self.admin.take() {
             Some(admin) => admin,
             None => Admin::new(Profile::from_settings(self.settings.clone()).await?),

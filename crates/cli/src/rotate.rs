@@ -1,4 +1,7 @@
 //! `lockgate cluster rotate-ca` and `lockgate cluster rotate-password`.
+//!
+//! A rotation of the certificate authority has three steps: *begin* trusts a new authority beside the old one, *switch*
+//! signs with the new one, and *finish* stops trusting the old one.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -54,27 +57,33 @@ struct RotatedPassword {
     user: String,
 }
 
-/// Does a step of the rotation, after the time that brokers need for the previous one.
+/// Runs a subcommand of `rotate-ca`.
 pub(super) async fn rotate_authority(
     command: RotateCaCommand,
     connection: &ConnectionArgs,
     output: Output,
 ) -> CliResult {
-    let step = match command {
+    match command {
         RotateCaCommand::Request => {
             let request_pem = connection.admin().await?.request_authority_certificate().await?;
-            return output.print_line(&SigningRequest { request_pem: &request_pem }, request_pem.trim_end());
+            output.print_line(&SigningRequest { request_pem: &request_pem }, request_pem.trim_end())
         }
         RotateCaCommand::Begin(BeginArgs { certificate: Some(file) }) => {
             let certificates = read_certificates(&file)?;
             let progress = connection.admin().await?.begin_with_certificate(&certificates).await?;
-            return output.print_line(&progress, describe_signed(progress));
+            output.print_line(&progress, describe_signed(progress))
         }
-        RotateCaCommand::Begin(BeginArgs { certificate: None }) => AuthorityStep::Begin,
-        RotateCaCommand::Switch => AuthorityStep::Switch,
-        RotateCaCommand::Finish => AuthorityStep::Finish,
-    };
+        RotateCaCommand::Begin(BeginArgs { certificate: None }) => {
+            take_step(AuthorityStep::Begin, connection, output).await
+        }
+        RotateCaCommand::Switch => take_step(AuthorityStep::Switch, connection, output).await,
+        RotateCaCommand::Finish => take_step(AuthorityStep::Finish, connection, output).await,
+    }
+}
 
+/// Requests a step. Until the previous step has reached every broker, the cluster answers with a time to wait instead,
+/// after which the request is repeated.
+async fn take_step(step: AuthorityStep, connection: &ConnectionArgs, output: Output) -> CliResult {
     loop {
         // A new connection each time, since the wait may be longer than a connection lasts.
         let progress = connection.admin().await?.rotate_authority(step).await?;
@@ -87,7 +96,7 @@ pub(super) async fn rotate_authority(
     }
 }
 
-/// Only the certificates are sent to the broker, since the file may also hold a private key.
+/// Reads only the certificates in a PEM file, so that a private key in the same file is never sent to a broker.
 fn read_certificates(file: &Path) -> CliResult<Vec<CertificateDer<'static>>> {
     let text = text::read(file)
         .map_err(|error| CliError::File(format!("The certificate file {} cannot be read", file.display()), error))?;
@@ -95,6 +104,7 @@ fn read_certificates(file: &Path) -> CliResult<Vec<CertificateDer<'static>>> {
         .map_err(|error| CliError::Text(format!("The certificate file {} cannot be used: {error}.", file.display())))
 }
 
+/// The message after `begin --certificate`.
 fn describe_signed(progress: AuthorityProgress) -> &'static str {
     match progress.stage {
         AuthorityStage::Begun => {

@@ -14,6 +14,9 @@ use super::failure::{CliError, CliResult};
 use super::input::confirm;
 use super::output::{Output, Table, join_list};
 
+/// The subject for a lookup by id alone.
+const ANY_SUBJECT: &str = "";
+
 #[derive(Debug, Subcommand)]
 pub enum SchemaCommand {
     /// List the subjects, or the versions of one
@@ -77,7 +80,7 @@ pub struct SchemaArgs {
 
 #[derive(Serialize)]
 struct CheckResult<'a> {
-    /// The subject's own level.
+    /// The compatibility level that is set for the subject itself, if any.
     compatibility: Option<CompatibilityLevel>,
     compatible: bool,
     problems: &'a [String],
@@ -119,24 +122,28 @@ impl SchemaArgs {
             return Err(CliError::Usage(format!("specify the type of {path} with --type")));
         };
 
-        // protoc accepts comments in ISO 8859-1.
-        let read = if schema_type == SchemaType::Protobuf { text::read_java } else { text::read };
-        let schema = read(&self.file).map_err(|error| CliError::File(format!("{path} cannot be read"), error))?;
+        // protoc accepts comments in ISO 8859-1, so Protobuf is read like Java's properties, which may have that
+        // encoding.
+        let read_result =
+            if schema_type == SchemaType::Protobuf { text::read_java(&self.file) } else { text::read(&self.file) };
+        let schema = read_result.map_err(|error| CliError::File(format!("{path} cannot be read"), error))?;
         Ok(SchemaDefinition { schema_type, schema, references: self.references.clone() })
     }
 
-    /// Checks the schema against its subject, and prints the warnings. A schema that is registered already is compatible.
+    /// Checks the schema against its subject, and prints the warnings. A schema that is registered already is
+    /// compatible.
     async fn check(&self, registry: &Registry, schema: &SchemaDefinition) -> CliResult<Findings> {
-        let Some(known) = registry.look_up(&self.subject, schema).await? else {
+        let Some(existing_schema) = registry.look_up(&self.subject, schema).await? else {
             let problems = registry.incompatibilities(&self.subject, schema, self.compatibility).await?;
             return Ok(Findings { problems, ..Findings::default() });
         };
 
-        let warnings = Vec::from_iter(registry.older_version_warning(&known.subject, known.version).await?);
-        for warning in &warnings {
-            eprintln!("lockgate: warning: {warning}");
-        }
-        Ok(Findings { warnings, ..Findings::default() })
+        let Some(warning) = registry.older_version_warning(&existing_schema.subject, existing_schema.version).await?
+        else {
+            return Ok(Findings::default());
+        };
+        eprintln!("lockgate: warning: {warning}");
+        Ok(Findings { warnings: vec![warning], ..Findings::default() })
     }
 }
 
@@ -150,9 +157,9 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
             print_column("VERSION", &registry.versions(&subject, deleted).await?, output)
         }
         SchemaCommand::Get { subject, number, id } => {
-            let no_subject = "";
             let schema = match id {
-                Some(id) => registry.by_id(SchemaId::Id(id), no_subject).await?,
+                Some(id) => registry.by_id(SchemaId::Id(id), ANY_SUBJECT).await?,
+                // Without --id, clap requires a subject.
                 None => registry.version(&subject.unwrap_or_default(), number).await?,
             };
             output.print_line(&schema, schema.definition.schema.trim_end())
@@ -160,8 +167,11 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
         SchemaCommand::Register(args) => register(&args, &registry, output).await,
         SchemaCommand::Check(args) => check(&args, &registry, output).await,
         SchemaCommand::Delete { subject, number, permanent, yes } => {
-            let what = number.map_or_else(|| "all versions".to_owned(), |number| format!("version {number}"));
-            confirm(&format!("Delete {what} of {subject}{}?", if permanent { " permanently" } else { "" }), yes)?;
+            let selection = match number {
+                Some(number) => format!("version {number}"),
+                None => "all versions".to_owned(),
+            };
+            confirm(&format!("Delete {selection} of {subject}{}?", if permanent { " permanently" } else { "" }), yes)?;
 
             // Only versions that are soft-deleted can be deleted permanently.
             if permanent {
@@ -185,8 +195,9 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
 
 /// Soft-deletes one version or all. It is no error if they are missing or deleted already.
 async fn soft_delete(registry: &Registry, subject: &str, version: Option<i32>) -> CliResult {
-    let permanent = false;
-    optional(registry.delete(subject, version, permanent).await)?;
+    let result = registry.delete(subject, version, false).await;
+    // `optional` accepts "not found", and returns all other errors.
+    optional(result)?;
     Ok(())
 }
 
@@ -196,8 +207,9 @@ async fn check(args: &SchemaArgs, registry: &Registry, output: Output) -> CliRes
     let compatible = problems.is_empty();
 
     let mut result = CheckResult { compatibility: None, compatible, problems: &problems, version: None, warnings };
+    // Only the JSON output shows these two fields, and each costs a request.
     if output.is_json() {
-        result.version = registry.look_up(&args.subject, &schema).await?.map(|known| known.version);
+        result.version = registry.look_up(&args.subject, &schema).await?.map(|existing_schema| existing_schema.version);
         result.compatibility = registry.compatibility(&args.subject).await.ok().flatten();
     }
 
@@ -208,7 +220,7 @@ async fn check(args: &SchemaArgs, registry: &Registry, output: Output) -> CliRes
 
 async fn register(args: &SchemaArgs, registry: &Registry, output: Output) -> CliResult {
     let schema = args.read()?;
-    // The check comes first, so that a refused schema does not change the level.
+    // The check comes first, so that a refused schema does not change the subject's compatibility level.
     let Findings { problems, warnings } = args.check(registry, &schema).await?;
     if !problems.is_empty() {
         let mut lines = vec![format!("The schema is incompatible with {}.", args.subject)];

@@ -1,7 +1,7 @@
 //! Tables with aligned columns, and how they fit a terminal.
 //!
-//! A table that is too wide first loses its optional columns. Then its widest columns shrink: their cells continue on the next
-//! line, or lose their middle if the command allows that.
+//! A table that is too wide first loses its optional columns. Then its widest columns shrink. A cell that no longer
+//! fits is *wrapped* onto more lines, or, in columns that are marked for it, *shortened*: `…` replaces its middle.
 
 use std::fmt::{self, Display};
 
@@ -39,11 +39,11 @@ fn cells(character: char) -> usize {
 
 /// The length in bytes of as many leading characters as fit into `width` on a terminal.
 fn fitting_bytes(characters: impl Iterator<Item = char>, width: usize) -> usize {
-    let mut used = 0;
+    let mut used_width = 0;
     let mut bytes = 0;
     for character in characters {
-        used += cells(character);
-        if used > width {
+        used_width += cells(character);
+        if used_width > width {
             break;
         }
         bytes += character.len_utf8();
@@ -61,10 +61,13 @@ pub(super) struct Table {
     shortened: Vec<usize>,
 }
 
+/// A column as it is printed.
 struct Column {
+    /// The position of the column's cell in each row.
     index: usize,
     width: usize,
     min_width: usize,
+    /// Whether cells that are too wide are shortened. Otherwise they are wrapped.
     is_shortened: bool,
 }
 
@@ -86,13 +89,15 @@ impl Table {
         Self { optional: self.indexes(headings), ..self }
     }
 
-    /// Names the columns whose cells may lose their middle. Names that people copy into the next command should stay whole.
+    /// Names the columns whose cells may lose their middle. Names that people copy into the next command should stay
+    /// whole.
     pub(super) fn shortened(self, headings: &[&str]) -> Self {
         Self { shortened: self.indexes(headings), ..self }
     }
 
     fn indexes(&self, headings: &[&str]) -> Vec<usize> {
-        headings.iter().filter_map(|heading| self.rows[0].iter().position(|cell| cell == heading)).collect()
+        let heading_row = &self.rows[0];
+        headings.iter().filter_map(|heading| heading_row.iter().position(|cell| cell == heading)).collect()
     }
 
     pub(super) fn add_row(&mut self, mut cells: Vec<String>) {
@@ -126,8 +131,9 @@ impl Table {
 
     /// All columns, each as wide as its widest cell.
     fn columns(&self, layout: Layout) -> Vec<Column> {
+        let column_count = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let mut columns = Vec::new();
-        for index in 0..self.rows.iter().map(Vec::len).max().unwrap_or(0) {
+        for index in 0..column_count {
             let mut width = 0;
             let mut min_width = MIN_WIDTH;
             for cell in self.rows.iter().filter_map(|row| row.get(index)) {
@@ -142,6 +148,7 @@ impl Table {
         columns
     }
 
+    /// Removes and narrows columns until a line fits into `width`, as far as that is possible.
     fn fit(&self, columns: &mut Vec<Column>, width: usize) {
         // Leave out optional columns while the table is too wide, the least useful one first.
         for index in self.optional.iter().rev() {
@@ -165,7 +172,8 @@ impl Display for Table {
     }
 }
 
-/// The widest column with long names that may be shortened, or else the widest of all. `None` if none can shrink.
+/// Chooses the widest column that can still shrink, or `None` if none can. Columns with names above
+/// [`SHORT_NAME_WIDTH`] go first, because they are wider than they want to be.
 fn column_to_narrow(columns: &mut [Column]) -> Option<&mut Column> {
     let (with_long_names, others): (Vec<_>, Vec<_>) = columns
         .iter_mut()
@@ -175,32 +183,39 @@ fn column_to_narrow(columns: &mut [Column]) -> Option<&mut Column> {
     candidates.into_iter().max_by_key(|column| column.width)
 }
 
+/// The width of a line with these columns. A gap follows each column but the last.
 fn line_width(widths: impl Iterator<Item = usize>) -> usize {
     widths.map(|width| width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
+/// The lines that a cell takes in its column.
+fn cell_lines(cell: &str, column: &Column, layout: Layout) -> Vec<String> {
+    if layout.width_of(cell) <= column.width {
+        vec![cell.to_owned()]
+    } else if column.is_shortened {
+        vec![shorten(cell, column.width)]
+    } else {
+        wrap(cell, column.width)
+    }
+}
+
 fn write_row(text: &mut String, row: &[String], columns: &[Column], layout: Layout) {
-    let mut cells = Vec::new();
+    let mut lines_by_column = Vec::new();
     for column in columns {
         let cell = row.get(column.index).map_or("", String::as_str);
-        if layout.width_of(cell) <= column.width {
-            cells.push(vec![cell.to_owned()]);
-        } else if column.is_shortened {
-            cells.push(vec![shorten(cell, column.width)]);
-        } else {
-            cells.push(wrap(cell, column.width));
-        }
+        lines_by_column.push(cell_lines(cell, column, layout));
     }
 
     // The row takes as many lines as its tallest cell.
-    let line_count = cells.iter().map(Vec::len).max().unwrap_or(0);
+    let line_count = lines_by_column.iter().map(Vec::len).max().unwrap_or(0);
     for line_index in 0..line_count {
         let mut line = String::new();
-        for (cell_lines, column) in cells.iter().zip(columns) {
-            let part = cell_lines.get(line_index).map_or("", String::as_str);
+        for (lines, column) in lines_by_column.iter().zip(columns) {
+            let part = lines.get(line_index).map_or("", String::as_str);
             line.push_str(part);
-            // `format!` cannot pad here, because its widths have at most 16 bits.
-            line.push_str(&" ".repeat(column.width - layout.width_of(part) + GAP));
+            // Padding with `format!` would panic for a column that is wider than 65,535.
+            let padding = column.width - layout.width_of(part);
+            line.push_str(&" ".repeat(padding + GAP));
         }
         text.push_str(line.trim_end());
         text.push('\n');
@@ -223,16 +238,20 @@ fn wrap(cell: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut rest = cell;
     loop {
-        let limit = fitting_bytes(rest.chars(), width);
-        if limit == rest.len() {
+        let max_line_bytes = fitting_bytes(rest.chars(), width);
+        if max_line_bytes == rest.len() {
             break;
         }
 
-        let fitting = &rest[..limit];
-        let separator = fitting.rfind([' ', ',']).or_else(|| fitting.rfind(['-', '.', '_', '/', ':']));
-        let (line, next) = rest.split_at(separator.map_or(limit, |at| at + 1));
-        lines.push(line.to_owned());
-        rest = next.trim_start();
+        let longest_line = &rest[..max_line_bytes];
+        let last_separator = longest_line.rfind([' ', ',']).or_else(|| longest_line.rfind(['-', '.', '_', '/', ':']));
+        let line_bytes = match last_separator {
+            // The separator stays at the end of the line.
+            Some(position) => position + 1,
+            None => max_line_bytes,
+        };
+        lines.push(rest[..line_bytes].to_owned());
+        rest = rest[line_bytes..].trim_start();
     }
     lines.push(rest.to_owned());
     lines

@@ -19,7 +19,8 @@ use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
 use super::output::{Output, Table, join_list, or_dash};
 
-/// How long `describe` waits for the *figures* of partitions, which are their offsets and sizes, in case a leader hangs.
+/// How long `describe` waits for the *figures* of partitions, which are their offsets and sizes, in case a leader
+/// hangs.
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
@@ -142,6 +143,7 @@ struct TopicChange<'a> {
 
 #[derive(Serialize)]
 struct TopicAlteration<'a> {
+    /// A list of one, so that the JSON has the same shape as [`TopicChange`].
     topics: [&'a str; 1],
     dry_run: bool,
     /// Whether resetting a config shortens the life of existing records. Ansible refuses that for a protected topic.
@@ -151,20 +153,22 @@ struct TopicAlteration<'a> {
 pub(super) async fn run(command: TopicCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
     match command {
         TopicCommand::List { deleted: true, .. } => deleted_topics::list(&connection.admin().await?, output).await,
+        TopicCommand::List { deleted: false, internal } => {
+            list_topics(&connection.admin().await?, internal, output).await
+        }
         TopicCommand::DeleteRecords(args) => delete_records::run(&connection.admin().await?, args, output).await,
         TopicCommand::Restore(args) => deleted_topics::restore(&connection.admin().await?, args, output).await,
         TopicCommand::Purge { deleted, yes } => {
             deleted_topics::purge(&connection.admin().await?, deleted, yes, output).await
         }
-        TopicCommand::List { internal, .. } => list_topics(&connection.admin().await?, internal, output).await,
         TopicCommand::Describe { topics } => describe(&connection.admin().await?, &topics, output).await,
         TopicCommand::Create { topics, partitions, replication_factor, configs, dry_run } => {
             let configs: BTreeMap<_, _> = configs.into_iter().collect();
-            let new: Vec<NewTopic> = topics
+            let new_topics: Vec<NewTopic> = topics
                 .into_iter()
                 .map(|name| NewTopic { name, partitions, replication_factor, configs: configs.clone() })
                 .collect();
-            create(&connection.admin().await?, &new, dry_run, output).await
+            create(&connection.admin().await?, &new_topics, dry_run, output).await
         }
         TopicCommand::Delete { topics, yes } => {
             let admin = connection.admin().await?;
@@ -173,16 +177,19 @@ pub(super) async fn run(command: TopicCommand, connection: &ConnectionArgs, outp
             delete(&admin, &topics, output).await
         }
         TopicCommand::Alter { topic, partitions, configs, delete_config, dry_run } => {
-            let set = configs.into_iter().map(|(key, value)| (key, ConfigChange::Set(value)));
-            let changes = set.chain(delete_config.into_iter().map(|key| (key, ConfigChange::Delete))).collect();
+            let mut changes = Vec::new();
+            changes.extend(configs.into_iter().map(|(key, value)| (key, ConfigChange::Set(value))));
+            changes.extend(delete_config.into_iter().map(|key| (key, ConfigChange::Delete)));
             alter(&connection.admin().await?, &topic, partitions, changes, dry_run, output).await
         }
     }
 }
 
-async fn list_topics(admin: &Admin, internal: bool, output: Output) -> CliResult {
+async fn list_topics(admin: &Admin, include_internal: bool, output: Output) -> CliResult {
     let mut topics = admin.list_topics().await?;
-    topics.retain(|topic| internal || !topic.internal);
+    if !include_internal {
+        topics.retain(|topic| !topic.internal);
+    }
     output.print(&topics, || list_table(&topics))
 }
 
@@ -203,14 +210,14 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
     let mut views = Vec::new();
-    for (name, described) in admin.describe_topics(&names).await? {
-        let Some(topic) = failures.collect(&format!("topic {name}"), described) else { continue };
+    for (name, result) in admin.describe_topics(&names).await? {
+        let Some(topic) = failures.collect(&format!("topic {name}"), result) else { continue };
         views.push(TopicView::from(topic));
     }
 
     add_configs(admin, &mut views, &mut failures).await?;
-    let within_timeout = tokio::time::timeout(FIGURES_TIMEOUT, add_figures(admin, &mut views)).await;
-    if within_timeout.is_err() {
+    let timeout_result = tokio::time::timeout(FIGURES_TIMEOUT, add_figures(admin, &mut views)).await;
+    if timeout_result.is_err() {
         eprintln!("lockgate: warning: offsets or sizes are missing: no answer within {FIGURES_TIMEOUT:?}");
     }
 
@@ -242,45 +249,49 @@ async fn add_configs(admin: &Admin, views: &mut [TopicView], failures: &mut Item
     Ok(())
 }
 
-/// Adds the offsets and sizes that are available. It never fails, because `describe` is needed most while a leader is down.
+/// Adds the offsets and sizes that are available. It never fails, because `describe` is needed most while a leader is
+/// down.
 async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
-    let mut with_leader = BTreeMap::new();
+    // Only a leader can answer. A partition without one has the leader -1.
+    let mut online_views = BTreeMap::new();
     for TopicView { name, partitions, .. } in views {
         for view in partitions.iter_mut().filter(|view| view.partition.leader >= 0) {
-            with_leader.insert(TopicPartition { topic: name.clone(), partition: view.partition.index }, view);
+            online_views.insert(TopicPartition { topic: name.clone(), partition: view.partition.index }, view);
         }
     }
-    if with_leader.is_empty() {
+    if online_views.is_empty() {
         return;
     }
 
-    let partitions: Vec<TopicPartition> = with_leader.keys().cloned().collect();
+    let partitions: Vec<TopicPartition> = online_views.keys().cloned().collect();
     let starts = known("start offsets", admin.list_offsets(&partitions, OffsetSpec::Earliest).await);
     let ends = known("end offsets", admin.list_offsets(&partitions, OffsetSpec::Latest).await);
-    for (partition, view) in &mut with_leader {
+    for (partition, view) in &mut online_views {
         view.start_offset = starts.get(partition).copied();
         view.end_offset = ends.get(partition).copied();
     }
 
+    // The offsets are stored first, so that they are shown even if the caller's timeout ends the request for sizes.
     let sizes = known("sizes", admin.partition_sizes(&partitions).await);
-    for (partition, view) in &mut with_leader {
+    for (partition, view) in &mut online_views {
         view.bytes = sizes.get(partition).copied();
     }
 }
 
-/// Keeps the partitions that have a result. Prints a warning for the first error that is not a denied access.
+/// Returns the figures that a response has, without the partitions that failed. Prints a warning with `figure_name` for
+/// the first error that is not a denied access.
 fn known(
-    what: &str,
-    figures: lockgate_client::Result<BTreeMap<TopicPartition, lockgate_client::Result<i64>>>,
+    figure_name: &str,
+    response: lockgate_client::Result<BTreeMap<TopicPartition, lockgate_client::Result<i64>>>,
 ) -> BTreeMap<TopicPartition, i64> {
-    let mut known = BTreeMap::new();
+    let mut figures = BTreeMap::new();
     let mut errors = Vec::new();
-    match figures {
-        Ok(figures) => {
-            for (partition, figure) in figures {
-                match figure {
+    match response {
+        Ok(results) => {
+            for (partition, result) in results {
+                match result {
                     Ok(figure) => {
-                        known.insert(partition, figure);
+                        figures.insert(partition, figure);
                     }
                     Err(error) => errors.push(error),
                 }
@@ -290,9 +301,9 @@ fn known(
     }
 
     if let Some(error) = errors.iter().find(|error| !error.is_denied()) {
-        eprintln!("lockgate: warning: {what} are missing: {error}");
+        eprintln!("lockgate: warning: {figure_name} are missing: {error}");
     }
-    known
+    figures
 }
 
 fn summary(view: &TopicView) -> Table {
@@ -329,21 +340,21 @@ fn partitions(view: &TopicView) -> Table {
     table
 }
 
-async fn create(admin: &Admin, new: &[NewTopic], dry_run: bool, output: Output) -> CliResult {
+async fn create(admin: &Admin, new_topics: &[NewTopic], dry_run: bool, output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
-    let created = failures.succeeded("topic", admin.create_topics(new, dry_run).await?);
-    warn(Vec::from_iter(admin.creation_warning(new).await));
+    let created_names = failures.succeeded("topic", admin.create_topics(new_topics, dry_run).await?);
+    warn(Vec::from_iter(admin.creation_warning(new_topics).await));
+
     let verb = if dry_run { "Would create" } else { "Created" };
-    print_change(output, verb, &created, dry_run)?;
+    print_change(output, verb, &TopicChange { topics: &created_names, dry_run })?;
     failures.into_result()
 }
 
 async fn delete(admin: &Admin, names: &[String], output: Output) -> CliResult {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
-    let deleted = failures.succeeded("topic", admin.delete_topics(&names).await?);
-    let dry_run = false;
-    print_change(output, "Deleted", &deleted, dry_run)?;
+    let deleted_names = failures.succeeded("topic", admin.delete_topics(&names).await?);
+    print_change(output, "Deleted", &TopicChange { topics: &deleted_names, dry_run: false })?;
     failures.into_result()
 }
 
@@ -362,15 +373,17 @@ async fn alter(
 
     if let Some(total) = partitions {
         warn(Vec::from_iter(admin.moved_keys_warning(topic, &alteration.changes).await));
-        let new = NewPartitions { topic: topic.to_owned(), total };
-        for (name, result) in admin.create_partitions(&[new], dry_run).await? {
+        let new_partitions = NewPartitions { topic: topic.to_owned(), total };
+        for (name, result) in admin.create_partitions(&[new_partitions], dry_run).await? {
             failures.collect(&format!("partitions of {name}"), result);
         }
     }
 
     if !alteration.changes.is_empty() {
         for (resource, result) in admin.alter_configs(std::slice::from_ref(&alteration), dry_run).await? {
-            if failures.collect(&format!("configs of {resource}"), result).is_some() {
+            let is_accepted = result.is_ok();
+            failures.collect(&format!("configs of {resource}"), result);
+            if is_accepted {
                 warn(admin.alteration_warnings(&alteration).await);
                 warn(Vec::from_iter(admin.tiered_storage_warning(&alteration.changes).await));
             }
@@ -384,9 +397,9 @@ async fn alter(
     output.print_line(&altered, &format!("{verb} {topic}."))
 }
 
-fn print_change(output: Output, verb: &str, topics: &[String], dry_run: bool) -> CliResult {
-    if output.is_json() || !topics.is_empty() {
-        output.print_line(&TopicChange { topics, dry_run }, &format!("{verb} {}.", topics.join(", ")))?;
+fn print_change(output: Output, verb: &str, change: &TopicChange<'_>) -> CliResult {
+    if output.is_json() || !change.topics.is_empty() {
+        output.print_line(change, &format!("{verb} {}.", change.topics.join(", ")))?;
     }
     Ok(())
 }

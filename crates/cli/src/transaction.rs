@@ -78,6 +78,7 @@ pub struct WhichArgs {
 struct ListedTransaction {
     #[serde(flatten)]
     listing: TransactionListing,
+    /// The age of the open transaction. `None` if none is open, or if it could not be described.
     open_seconds: Option<u64>,
 }
 
@@ -136,8 +137,9 @@ async fn describe(admin: &Admin, ids: &[String], output: Output) -> CliResult {
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
     let mut transactions = Vec::new();
-    for (id, described) in admin.describe_transactions(&ids).await? {
-        transactions.extend(failures.collect(&format!("transactional id {id}"), described));
+    for (id, result) in admin.describe_transactions(&ids).await? {
+        let Some(transaction) = failures.collect(&format!("transactional id {id}"), result) else { continue };
+        transactions.push(transaction);
     }
 
     if output.is_json() || !transactions.is_empty() {
@@ -170,9 +172,11 @@ fn details(transactions: &[Transaction]) -> Table {
     table
 }
 
-async fn producers(admin: &Admin, partition: &TopicPartition, open: bool, output: Output) -> CliResult {
+async fn producers(admin: &Admin, partition: &TopicPartition, only_open: bool, output: Output) -> CliResult {
     let mut producers = admin.describe_producers(partition).await?;
-    producers.retain(|producer| !open || producer.transaction_start.is_some());
+    if only_open {
+        producers.retain(|producer| producer.transaction_start.is_some());
+    }
     output.print(&producers, || producers_table(&producers))
 }
 
@@ -203,13 +207,13 @@ async fn abort(admin: &Admin, partition: &TopicPartition, which: &WhichArgs, yes
     };
 
     let PartitionProducer { producer_id, producer_epoch, transaction_start: start_offset, .. } = *producer;
-    let since = or_dash(start_offset);
-    let what = format!("the transaction of producer {producer_id} in {partition}, open since offset {since}");
-    confirm(&format!("Abort {what}?"), yes)?;
+    let offset = or_dash(start_offset);
+    let description = format!("the transaction of producer {producer_id} in {partition}, open since offset {offset}");
+    confirm(&format!("Abort {description}?"), yes)?;
 
     admin.abort_transaction(partition, producer).await?;
     let aborted = AbortedTransaction { partition, producer_id, producer_epoch, start_offset };
-    output.print_line(&aborted, &format!("Aborted {what}."))
+    output.print_line(&aborted, &format!("Aborted {description}."))
 }
 
 impl WhichArgs {

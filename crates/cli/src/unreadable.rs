@@ -1,4 +1,7 @@
-//! Finds out why no records arrive. krafka's consumer retries after every error and does not return it.
+//! Finds out why no records arrive. The consumer of krafka, the Kafka client library, retries after every error and
+//! does not return it. So while polls are empty, [`ReadCheck`] asks the brokers whether the partitions can be read.
+//!
+//! A transient error is printed once. Any other error is a *refusal*, which ends the command.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,7 +18,7 @@ pub(super) struct ReadCheck {
     partitions: Vec<TopicPartition>,
     /// When the next check is due.
     next: Instant,
-    /// The last check failed. A single failure is ignored, since the broker may have just started.
+    /// Whether the last check found a refusal.
     has_failed: bool,
     /// Partitions whose transient error was printed.
     reported: BTreeSet<TopicPartition>,
@@ -24,41 +27,52 @@ pub(super) struct ReadCheck {
 impl ReadCheck {
     /// Fails if the user may not read one of the partitions.
     pub(super) async fn start(admin: &Admin, partitions: Vec<TopicPartition>) -> CliResult<Self> {
-        // `has_failed` is set, so that the first refusal already ends the command.
-        let mut check = Self { partitions, next: Instant::now(), has_failed: true, reported: BTreeSet::new() };
-        check.check_after_empty_poll(admin).await?;
+        let mut check = Self { partitions, next: Instant::now(), has_failed: false, reported: BTreeSet::new() };
+        check.ask_brokers(admin).await?;
         Ok(check)
     }
 
-    /// Fails if a topic was deleted or may not be read any more. Called after each empty poll.
+    /// Fails if a topic was deleted or may not be read any more. Only the second refusal in a row counts, since the
+    /// first may come from a broker that has just started.
     pub(super) async fn check_after_empty_poll(&mut self, admin: &Admin) -> CliResult {
         if Instant::now() < self.next {
             return Ok(());
         }
 
+        let result = self.ask_brokers(admin).await;
+        let has_failed_before = self.has_failed;
+        self.has_failed = result.is_err();
+        if has_failed_before { result } else { Ok(()) }
+    }
+
+    /// Checks all partitions, and schedules the next check. Prints transient errors, and fails with the first refusal.
+    async fn ask_brokers(&mut self, admin: &Admin) -> CliResult {
         // A failed request is ignored, because the consumer itself waits for a broker that cannot be reached.
         let results = admin.check_readable(&self.partitions).await.unwrap_or_default();
         self.next = Instant::now() + INTERVAL;
 
-        let mut refusal = None;
+        let mut first_refusal = None;
         for (partition, result) in results {
             match result {
                 Ok(()) => {
                     self.reported.remove(&partition);
                 }
                 Err(error) if error.is_transient() => self.report(partition, &error),
-                Err(error) => refusal = refusal.or(Some((partition.topic, error))),
+                Err(error) => {
+                    if first_refusal.is_none() {
+                        first_refusal = Some(CliError::Text(format!("topic {}: {error}", partition.topic)));
+                    }
+                }
             }
         }
 
-        let has_failed_before = self.has_failed;
-        self.has_failed = refusal.is_some();
-        match refusal {
-            Some((topic, error)) if has_failed_before => Err(CliError::Text(format!("topic {topic}: {error}"))),
-            _ => Ok(()),
+        match first_refusal {
+            Some(refusal) => Err(refusal),
+            None => Ok(()),
         }
     }
 
+    /// Prints a transient error, unless one was printed since the partition was last readable.
     fn report(&mut self, partition: TopicPartition, error: &Error) {
         if !self.reported.contains(&partition) {
             eprintln!("lockgate: waiting for {partition}: {error}");

@@ -69,27 +69,32 @@ pub(super) async fn run(command: UserCommand, connection: &ConnectionArgs, outpu
         UserCommand::Create { user, password_file, mechanisms, iterations } => {
             create(&connection.admin().await?, user, password_file, mechanisms, iterations, output).await
         }
-        UserCommand::Delete { users, mechanism, first_users, yes, dry_run } => {
+        UserCommand::Delete { users, mechanism, first_users: may_delete_first_users, yes, dry_run } => {
             let admin = connection.admin().await?;
             if let Some(user) = first_user(&admin, &users).await?
-                && !first_users
+                && !may_delete_first_users
             {
                 return Err(CliError::Text(format!(
                     "{user} is one of the users that the cluster created for its administration, and whose passwords it keeps. \
                      `lockgate cluster rotate-password {user}` replaces the password; --first-users deletes the user."
                 )));
             }
-            if let Some(own) = admin.profile().username()
-                && users.iter().any(|user| user == own)
-            {
-                warn(vec![format!(
-                    "This connection logs in as {own}. Once that credential is deleted, later logins with it fail."
-                )]);
-            }
+            warn_of_own_user(&admin, &users);
 
             confirm(&format!("Delete {}?", users.join(", ")), yes || dry_run)?;
             delete(&admin, &users, mechanism, dry_run, output).await
         }
+    }
+}
+
+/// Warns if this command's own login is among the users to delete.
+fn warn_of_own_user(admin: &Admin, users: &[String]) {
+    if let Some(own_user) = admin.profile().username()
+        && users.iter().any(|user| user == own_user)
+    {
+        warn(vec![format!(
+            "This connection logs in as {own_user}. Once that credential is deleted, later logins with it fail."
+        )]);
     }
 }
 
@@ -118,8 +123,7 @@ async fn create(
         .map(|mechanism| ScramUpsert { user: user.clone(), mechanism, iterations, password: password.clone() })
         .collect();
     let mut failures = ItemErrors::default();
-    let no_deletions = &[];
-    for (user, result) in admin.alter_users(upserts, no_deletions).await? {
+    for (user, result) in admin.alter_users(upserts, &[]).await? {
         failures.collect(&format!("user {user}"), result);
     }
     failures.into_result()?;
@@ -132,10 +136,8 @@ async fn create(
 /// the passwords of these users from the cluster's URL, and could not log in after a change. Other clusters have no
 /// such users.
 async fn first_user<'a>(admin: &Admin, users: impl IntoIterator<Item = &'a String>) -> CliResult<Option<&'a String>> {
-    match users.into_iter().find(|user| FIRST_USERS.contains(&user.as_str())) {
-        Some(user) if admin.is_lockgate().await? => Ok(Some(user)),
-        _ => Ok(None),
-    }
+    let Some(user) = users.into_iter().find(|user| FIRST_USERS.contains(&user.as_str())) else { return Ok(None) };
+    if admin.is_lockgate().await? { Ok(Some(user)) } else { Ok(None) }
 }
 
 async fn list(admin: &Admin, output: Output) -> CliResult {
@@ -161,6 +163,22 @@ fn list_table(views: &[UserView]) -> Table {
     table
 }
 
+/// The mechanisms whose credentials are to be deleted: the one in `--mechanism`, which the user must have, or else all.
+fn mechanisms_to_delete(
+    credentials: &[ScramCredential],
+    only_mechanism: Option<ScramMechanism>,
+) -> lockgate_client::Result<Vec<ScramMechanism>> {
+    let mut mechanisms: Vec<_> = credentials.iter().map(|credential| credential.mechanism).collect();
+    if let Some(mechanism) = only_mechanism {
+        mechanisms.retain(|stored_mechanism| *stored_mechanism == mechanism);
+        if mechanisms.is_empty() {
+            return Err(lockgate_client::Error::Settings(format!("The user has no {mechanism} credential.")));
+        }
+    }
+    Ok(mechanisms)
+}
+
+/// Deletes users by deleting their credentials, of which each has one per mechanism.
 async fn delete(
     admin: &Admin,
     users: &[String],
@@ -171,31 +189,25 @@ async fn delete(
     let names: Vec<&str> = users.iter().map(String::as_str).collect();
     let mut failures = ItemErrors::default();
     let mut deletions = Vec::new();
-    let described = admin.describe_users(Some(&names)).await?;
-    for (user, credentials) in &described {
-        let Some(credentials) = failures.collect(&format!("user {user}"), credentials.clone()) else { continue };
-        let mut mechanisms: Vec<_> = credentials.iter().map(|credential| credential.mechanism).collect();
-        if let Some(mechanism) = mechanism {
-            mechanisms.retain(|stored| *stored == mechanism);
-            if mechanisms.is_empty() {
-                let error = lockgate_client::Error::Settings(format!("The user has no {mechanism} credential."));
-                failures.collect::<()>(&format!("user {user}"), Err(error));
-            }
-        }
+    let credentials_by_user = admin.describe_users(Some(&names)).await?;
+    for (user, credentials) in &credentials_by_user {
+        let result = credentials.clone().and_then(|credentials| mechanisms_to_delete(&credentials, mechanism));
+        let Some(mechanisms) = failures.collect(&format!("user {user}"), result) else { continue };
         deletions.extend(mechanisms.into_iter().map(|mechanism| (user.as_str(), mechanism)));
     }
 
-    let mut deleted = Vec::new();
+    let mut deleted_users = Vec::new();
     if dry_run {
-        deleted.extend(deletions.iter().map(|(user, _)| (*user).to_owned()));
-        deleted.dedup();
+        deleted_users.extend(deletions.iter().map(|(user, _mechanism)| (*user).to_owned()));
+        deleted_users.dedup();
     } else if !deletions.is_empty() {
-        deleted.extend(failures.succeeded("user", admin.alter_users(Vec::new(), &deletions).await?));
+        let results = admin.alter_users(Vec::new(), &deletions).await?;
+        deleted_users = failures.succeeded("user", results);
     }
 
-    if output.is_json() || !deleted.is_empty() {
+    if output.is_json() || !deleted_users.is_empty() {
         let verb = if dry_run { "Would delete" } else { "Deleted" };
-        output.print_line(&ChangedUsers { users: &deleted }, &format!("{verb} {}.", deleted.join(", ")))?;
+        output.print_line(&ChangedUsers { users: &deleted_users }, &format!("{verb} {}.", deleted_users.join(", ")))?;
     }
     failures.into_result()
 }

@@ -24,6 +24,7 @@ use crate::produce::RECORD_BYTES;
 use crate::refused::explain_refusal;
 use crate::unreadable::ReadCheck;
 
+/// The group config that names the dead letter topic.
 const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 
 #[derive(Debug, Args)]
@@ -46,7 +47,7 @@ pub struct ResendArgs {
     yes: bool,
 }
 
-/// Numbers of dead letters.
+/// How many dead letters were resent, and how many were skipped for each [`SkipReason`].
 #[derive(Default, Serialize)]
 struct Counts {
     sent: u64,
@@ -76,29 +77,29 @@ pub(super) fn waiting_table(waiting: &[WaitingLetters]) -> Table {
 }
 
 pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> CliResult {
-    let from = match &args.from {
+    let dead_letter_topic = match &args.from {
         Some(topic) => topic.clone(),
         None => configured_topic(admin, &args.group).await?,
     };
     let topic = &args.topic;
-    if from == *topic {
+    if dead_letter_topic == *topic {
         return Err(CliError::Text(format!(
-            "The topic {from} is the dead letter topic; --topic names the one that the group reads."
+            "The topic {dead_letter_topic} is the dead letter topic; --topic names the one that the group reads."
         )));
     }
 
     let partition_count = partitions(admin, std::slice::from_ref(topic), ALL_PARTITIONS).await?.len() as i32;
-    let since = args.since.map(time_ms);
-    let mut letters = Letters::open(admin, &from, since).await?;
+    let since_ms = args.since.map(time_ms);
+    let mut letters = Letters::open(admin, &dead_letter_topic, since_ms).await?;
 
-    let mut producer = None;
-    if !args.dry_run {
-        confirm(
-            &format!("Send dead letters from {from} to {topic}? Every group of {topic} reads them again."),
-            args.yes,
-        )?;
-        producer = Some(start_producer(admin, topic).await?);
-    }
+    let producer = if args.dry_run {
+        None
+    } else {
+        let question =
+            format!("Send dead letters from {dead_letter_topic} to {topic}? Every group of {topic} reads them again.");
+        confirm(&question, args.yes)?;
+        Some(start_producer(admin, topic).await?)
+    };
 
     let mut resend = Resend {
         admin,
@@ -108,7 +109,8 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
         counts: Counts { dry_run: args.dry_run, ..Counts::default() },
     };
     let outcome = resend.send_all(&mut letters).await;
-    print_counts(&resend.counts, &from, topic, output)?;
+    // The counts are printed after a failure too, because some records may have been sent.
+    print_counts(&resend.counts, &dead_letter_topic, topic, output)?;
     outcome
 }
 
@@ -139,17 +141,19 @@ fn print_counts(counts: &Counts, from: &str, topic: &str, output: Output) -> Cli
 
 /// The dead letter topic in the group's configs.
 async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
-    let missing = |why: String| CliError::Text(format!("{why} Name the dead letter topic with --from."));
+    let ask_for_topic = |reason: String| CliError::Text(format!("{reason} Name the dead letter topic with --from."));
     let mut results = admin.describe_config_values(&[ConfigResource::Group(group.to_owned())]).await?;
     let entries = match results.pop() {
-        Some((_resource, result)) => result.map_err(|error| missing(format!("configs of group {group}: {error}")))?,
+        Some((_resource, result)) => {
+            result.map_err(|error| ask_for_topic(format!("configs of group {group}: {error}")))?
+        }
         None => Vec::new(),
     };
 
     let topic = entries.into_iter().find(|entry| entry.name == TOPIC_CONFIG).and_then(|entry| entry.value);
     match topic {
         Some(topic) if !topic.is_empty() => Ok(topic),
-        _ => Err(missing(format!("The group {group} has no {TOPIC_CONFIG}."))),
+        _ => Err(ask_for_topic(format!("The group {group} has no {TOPIC_CONFIG}."))),
     }
 }
 
@@ -159,7 +163,9 @@ struct Letters<'a> {
     admin: &'a Admin,
     consumer: Consumer,
     read_check: ReadCheck,
+    /// Letters with an earlier timestamp (ms) are left out.
     since: Option<i64>,
+    /// The end offsets at the time of opening.
     ends: BTreeMap<TopicPartition, i64>,
 }
 
@@ -182,7 +188,7 @@ impl<'a> Letters<'a> {
         Ok(Self { admin, consumer, read_check, since, ends })
     }
 
-    /// Returns the next letters, or `None` at the end.
+    /// Polls once, which may return no letters. Returns `None` when all partitions are read up to their end offsets.
     async fn next(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
         if at_end(&self.consumer, &self.ends).await {
             return Ok(None);
@@ -194,11 +200,15 @@ impl<'a> Letters<'a> {
             self.read_check.check_after_empty_poll(self.admin).await?;
         }
 
-        letters.retain(|letter| {
-            let end = self.ends.get(&TopicPartition::new(&letter.topic, letter.partition));
-            end.is_some_and(|end| letter.offset < *end) && self.since.is_none_or(|since| letter.timestamp >= since)
-        });
+        letters.retain(|letter| self.is_in_range(letter));
         Ok(Some(letters))
+    }
+
+    /// Whether the letter was written before the topic was opened, and is not older than `--since`.
+    fn is_in_range(&self, letter: &ConsumerRecord) -> bool {
+        let partition = TopicPartition::new(&letter.topic, letter.partition);
+        let Some(&end_offset) = self.ends.get(&partition) else { return false };
+        letter.offset < end_offset && self.since.is_none_or(|since_ms| letter.timestamp >= since_ms)
     }
 }
 
@@ -210,10 +220,21 @@ enum SkipReason {
     NoCopy,
 }
 
+impl Counts {
+    fn count_skipped(&mut self, reason: SkipReason) {
+        match reason {
+            SkipReason::OtherTopic => self.of_other_topics += 1,
+            SkipReason::OtherGroup => self.of_other_groups += 1,
+            SkipReason::NoCopy => self.without_copy += 1,
+        }
+    }
+}
+
 /// Sends the records in dead letters back to their topic, and counts them.
 struct Resend<'a> {
     admin: &'a Admin,
     args: &'a ResendArgs,
+    /// The number of partitions of the topic that gets the records.
     partition_count: i32,
     /// `None` in a dry run.
     producer: Option<Producer>,
@@ -234,19 +255,18 @@ impl Resend<'_> {
         }
     }
 
-    /// Resends these letters. It awaits all deliveries, also after a failed one, so that the count of sent records is right.
+    /// Resends these letters. It awaits all deliveries, even after a failure, so that every sent record is counted.
     async fn send(&mut self, letters: &[ConsumerRecord]) -> CliResult {
         let mut deliveries = Vec::new();
         for letter in letters {
-            match self.reason_to_skip(letter) {
-                Some(SkipReason::OtherTopic) => self.counts.of_other_topics += 1,
-                Some(SkipReason::OtherGroup) => self.counts.of_other_groups += 1,
-                Some(SkipReason::NoCopy) => self.counts.without_copy += 1,
-                None => match &self.producer {
-                    Some(producer) => deliveries.push((letter, producer.enqueue(self.record_in(letter)).await)),
-                    // A dry run only counts.
-                    None => self.counts.sent += 1,
-                },
+            if let Some(reason) = self.reason_to_skip(letter) {
+                self.counts.count_skipped(reason);
+            } else if let Some(producer) = &self.producer {
+                let enqueue_result = producer.enqueue(self.record_in(letter)).await;
+                deliveries.push((letter, enqueue_result));
+            } else {
+                // A dry run only counts.
+                self.counts.sent += 1;
             }
         }
 
@@ -291,8 +311,8 @@ impl Resend<'_> {
         None
     }
 
-    /// The record that a letter has a copy of. Its topic comes from `--topic` and never from a header, because anyone who
-    /// may write to the dead letter topic can forge headers.
+    /// The record that a letter has a copy of. Its topic comes from `--topic` and never from a header, because anyone
+    /// who may write to the dead letter topic can forge headers.
     fn record_in(&self, letter: &ConsumerRecord) -> Record {
         let mut record = Record::new(self.args.topic.clone(), "");
         record.key = letter.key.clone();

@@ -49,13 +49,14 @@ pub enum GroupCommand {
     ResendDeadLetters(ResendArgs),
 }
 
+/// A group as `describe` prints it.
 #[derive(Serialize)]
 struct GroupView {
     #[serde(flatten)]
     group: Group,
     offsets: Vec<PartitionProgress>,
-    /// Partitions without a committed offset. They are kept out of `offsets`, because scripts expect a committed offset in
-    /// each entry there.
+    /// Partitions without a committed offset. They are kept out of `offsets`, because scripts expect a committed offset
+    /// in each entry there.
     uncommitted: Vec<PartitionProgress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiting_dead_letters: Vec<WaitingLetters>,
@@ -108,7 +109,10 @@ async fn describe(admin: &Admin, names: &[String], output: Output) -> CliResult 
     let mut failures = ItemErrors::default();
     let mut views = Vec::new();
     for (name, description) in admin.describe_groups(&names).await? {
-        let Some(group) = failures.collect(&format!("group {name}"), description) else { continue };
+        let description = failures.collect(&format!("group {name}"), description);
+        // If the description failed, its error is now in `failures`.
+        let Some(group) = description else { continue };
+
         let progress = admin.group_progress(&group).await;
         let mut partitions = failures.collect(&format!("offsets of group {name}"), progress).unwrap_or_default();
         if let Err(error) = admin.add_backlogs(&mut partitions).await {
@@ -146,6 +150,7 @@ fn print_views(views: &[GroupView], output: Output) -> CliResult {
     Ok(())
 }
 
+/// A table with a row for each member. A group without members gets one row, which shows its state.
 fn members(view: &GroupView) -> Table {
     let mut table = Table::new(&["GROUP", "STATE", "MEMBER", "CLIENT", "HOST", "PARTITIONS"]);
     if view.group.members.is_empty() {
@@ -173,6 +178,7 @@ fn members(view: &GroupView) -> Table {
     table
 }
 
+/// A table with the group's offset and lag in each partition. It is indented, because it follows the members' table.
 fn lags(view: &GroupView) -> Table {
     let kind = view.group.kind();
     let mut table = Table::new(match kind {

@@ -1,5 +1,7 @@
 //! `lockgate group reset-offsets` and `delete-offsets`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use lockgate_client::Admin;
 use lockgate_client::admin::{GroupKind, OffsetTarget};
@@ -53,12 +55,17 @@ struct TargetArgs {
 
 impl TargetArgs {
     fn target(&self) -> OffsetTarget {
-        match *self {
-            Self { to_offset: Some(offset), .. } => OffsetTarget::Offset(offset),
-            Self { to_time: Some(time), .. } => OffsetTarget::Time(time_ms(time)),
-            Self { shift_by: Some(count), .. } => OffsetTarget::Shift(count),
-            Self { to_earliest: true, .. } => OffsetTarget::Earliest,
-            Self { .. } => OffsetTarget::Latest,
+        // Clap ensures that exactly one of the flags is given.
+        if let Some(offset) = self.to_offset {
+            OffsetTarget::Offset(offset)
+        } else if let Some(time) = self.to_time {
+            OffsetTarget::Time(time_ms(time))
+        } else if let Some(count) = self.shift_by {
+            OffsetTarget::Shift(count)
+        } else if self.to_earliest {
+            OffsetTarget::Earliest
+        } else {
+            OffsetTarget::Latest
         }
     }
 }
@@ -82,15 +89,22 @@ struct DeletedOffsets<'a> {
 
 /// The kind of a group, or `None` if it does not exist. With `is_share` (`--share`), a consumer group is an error.
 pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> CliResult<Option<GroupKind>> {
-    match admin.group_kind(group).await {
-        Ok(Some(GroupKind::Consumer)) if is_share => Err(CliError::Text(format!(
+    let assumed_kind = if is_share { GroupKind::Share } else { GroupKind::Consumer };
+    let kind = look_up_kind_or_assume(admin, group, assumed_kind).await;
+    if is_share && kind == Some(GroupKind::Consumer) {
+        return Err(CliError::Text(format!(
             "The group {group} is a consumer group; leave out --share, or choose another name."
-        ))),
-        Ok(kind) => Ok(kind),
-        // The lookup fails while the group is being loaded, or if it reads a topic that the user may not see. Later requests
-        // may still work, so assume the kind that the flag says. If that is wrong, the broker refuses them.
-        Err(_) => Ok(Some(if is_share { GroupKind::Share } else { GroupKind::Consumer })),
+        )));
     }
+    Ok(kind)
+}
+
+/// The kind of a group, or `None` if it does not exist.
+///
+/// The lookup fails while the group is being loaded, or if it reads a topic that the user may not see. Later requests
+/// may still work, so `assumed_kind` is returned then. If the assumption is wrong, the broker refuses those requests.
+async fn look_up_kind_or_assume(admin: &Admin, group: &str, assumed_kind: GroupKind) -> Option<GroupKind> {
+    admin.group_kind(group).await.unwrap_or(Some(assumed_kind))
 }
 
 pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> CliResult {
@@ -99,8 +113,9 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
     let existing_kind = group_kind(admin, group, args.share).await?;
     let kind = existing_kind.unwrap_or(if args.share { GroupKind::Share } else { GroupKind::Consumer });
     let current_offsets = match admin.group_offsets(group, kind).await {
-        Err(error) if error.is_not_found() => Default::default(),
-        offsets => ItemErrors::all(offsets?)?,
+        Ok(offsets) => ItemErrors::all(offsets)?,
+        Err(error) if error.is_not_found() => BTreeMap::new(),
+        Err(error) => return Err(error.into()),
     };
 
     let chosen_partitions = if args.topics.is_empty() {
@@ -128,15 +143,15 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
     }
 
     if !args.dry_run {
-        ItemErrors::all(admin.set_group_offsets(group, kind, &new_offsets(&moves)).await?)?;
+        let results = admin.set_group_offsets(group, kind, &new_offsets(&moves)).await?;
+        ItemErrors::all(results)?;
     }
     output.print(&moves, || moves_table(&moves))
 }
 
 pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Output) -> CliResult {
     let group = args.group.as_str();
-    let require_share_group = false;
-    let Some(kind) = group_kind(admin, group, require_share_group).await? else {
+    let Some(kind) = look_up_kind_or_assume(admin, group, GroupKind::Consumer).await else {
         return Err(CliError::Text(format!(
             "The group {group} does not exist; `lockgate group list` shows the groups."
         )));
@@ -144,18 +159,18 @@ pub(super) async fn delete(admin: &Admin, args: DeleteOffsetsArgs, output: Outpu
     confirm(&format!("Delete the offsets of {group} in {}?", args.topics.join(", ")), args.yes)?;
 
     let mut failures = ItemErrors::default();
-    let mut topics = Vec::new();
+    let mut cleared_topics = Vec::new();
     for topic in &args.topics {
         let result = admin.delete_group_offsets(group, kind, topic).await;
         let outcome = failures.collect(&format!("topic {topic}"), result);
         if outcome.is_some() {
-            topics.push(topic.as_str());
+            cleared_topics.push(topic.as_str());
         }
     }
 
-    if output.is_json() || !topics.is_empty() {
-        let line = format!("Deleted the offsets of {group} in {}.", topics.join(", "));
-        output.print_line(&DeletedOffsets { group, topics: &topics }, &line)?;
+    if output.is_json() || !cleared_topics.is_empty() {
+        let line = format!("Deleted the offsets of {group} in {}.", cleared_topics.join(", "));
+        output.print_line(&DeletedOffsets { group, topics: &cleared_topics }, &line)?;
     }
     failures.into_result()
 }

@@ -1,9 +1,10 @@
 //! Reads how far whole groups are behind, for `lockgate group list`.
 //!
-//! The work is split into [`Read`]s, of which a few run at once until all are done or the time is up. An *empty* group is
-//! a consumer group without members. A *row* is the [`PartitionProgress`] of one group in one partition.
+//! The work is split into [`Read`]s, of which a few run at once until all are done or the time is up. An *empty* group
+//! is a consumer group without members. A *row* is the [`PartitionProgress`] of one group in one partition.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 use std::time::Duration;
 
 use lockgate_client::admin::{GroupKind, GroupListing, OffsetSpec, PartitionProgress};
@@ -31,15 +32,29 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn new(members: usize, partitions: &[PartitionProgress]) -> Self {
-        // The sum is `None` if any partition's lag is unknown. A partial sum would make the group look better than it is.
-        let lag = if partitions.is_empty() { None } else { partitions.iter().map(|row| row.lag).sum() };
-        let seconds = match lag {
-            Some(0) => Some(0),
-            _ => partitions.iter().filter(|row| row.lag != Some(0)).filter_map(|row| row.lag_seconds).max(),
+    pub(super) fn new(member_count: usize, partitions: &[PartitionProgress]) -> Self {
+        let lag = total_lag(partitions);
+        let seconds = if lag == Some(0) {
+            Some(0)
+        } else {
+            let lagging_rows = partitions.iter().filter(|row| row.lag != Some(0));
+            lagging_rows.filter_map(|row| row.lag_seconds).max()
         };
-        Self { members: Some(members), lag, seconds }
+        Self { members: Some(member_count), lag, seconds }
     }
+
+    fn without_members(partitions: &[PartitionProgress]) -> Self {
+        Self::new(0, partitions)
+    }
+}
+
+/// The sum of the lags. `None` if there are no partitions, or if any lag is unknown: a partial sum would make the group
+/// look better than it is.
+fn total_lag(partitions: &[PartitionProgress]) -> Option<i64> {
+    if partitions.is_empty() {
+        return None;
+    }
+    partitions.iter().map(|row| row.lag).sum()
 }
 
 struct GroupSummary {
@@ -74,7 +89,7 @@ pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> Ha
     let mut waiting_reads = plan_reads(groups).into_iter();
     let mut tasks = JoinSet::new();
     let mut summaries = HashMap::new();
-    let mut failure = None;
+    let mut last_failure = None;
 
     loop {
         let free_slots = CONCURRENT_READS - tasks.len();
@@ -83,22 +98,22 @@ pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> Ha
         }
 
         let Ok(finished_task) = timeout_at(deadline, tasks.join_next()).await else {
-            failure = Some(format!("timed out after {} s", TIMEOUT.as_secs()));
+            last_failure = Some(format!("timed out after {} s", TIMEOUT.as_secs()));
             break;
         };
-        // Without a task, all reads are done.
+        // `join_next` returns `None` when no task is left, which means that all reads are done.
         let Some(task_result) = finished_task else { break };
         for result in task_result.expect("reading a lag does not panic") {
             match result {
                 Ok(GroupSummary { name, summary }) => {
                     summaries.insert(name, summary);
                 }
-                Err(error) => failure = Some(printable(&error.to_string())),
+                Err(error) => last_failure = Some(printable(&error.to_string())),
             }
         }
     }
 
-    if let Some(reason) = failure {
+    if let Some(reason) = last_failure {
         let missing = groups.len() - summaries.len();
         eprintln!("lockgate: warning: the lag of {missing} of {} groups is missing: {reason}", groups.len());
     }
@@ -108,16 +123,17 @@ pub(super) async fn read_summaries(admin: &Admin, groups: &[GroupListing]) -> Ha
 /// Splits the work into reads. Empty groups come last, so that they are the ones left out if the time runs out.
 fn plan_reads(groups: &[GroupListing]) -> Vec<Read> {
     let mut reads = Vec::new();
-    let mut empty = Vec::new();
+    let mut empty_groups = Vec::new();
     for listing in groups {
-        if listing.state.as_deref() == Some("Empty") && listing.group_type.as_deref() != Some("share") {
-            empty.push(listing.group.clone());
+        let is_consumer_group = listing.group_type.as_deref() != Some("share");
+        if is_consumer_group && listing.state.as_deref() == Some("Empty") {
+            empty_groups.push(listing.group.clone());
         } else {
             reads.push(Read::Group(listing.group.clone()));
         }
     }
 
-    reads.extend(empty.chunks(BATCH_GROUPS).map(|names| Read::EmptyGroups(names.to_vec())));
+    reads.extend(empty_groups.chunks(BATCH_GROUPS).map(|names| Read::EmptyGroups(names.to_vec())));
     reads
 }
 
@@ -128,52 +144,56 @@ async fn read_group(admin: &Admin, name: &str) -> Result<Summary> {
     let group = description?;
 
     let mut partitions = admin.group_progress(&group).await?;
+    // The lag in seconds needs another request, which is saved for a group that has caught up.
     if partitions.iter().any(|row| row.lag != Some(0)) {
         admin.add_backlogs(&mut partitions).await?;
     }
     Ok(Summary::new(group.members.len(), &partitions))
 }
 
+/// The position of one group's rows in a list with the rows of several groups.
+struct GroupRows {
+    name: String,
+    range: Range<usize>,
+}
+
 /// Returns one result per group. The outer error is that of a request which all the groups share.
 async fn read_empty_groups(admin: &Admin, names: Vec<String>) -> Result<Vec<Result<GroupSummary>>> {
     let mut results = Vec::new();
-    // The partitions of all groups share one list, in which each group has a range.
+    // The rows of all groups are in one list, so that the requests for their lags are shared.
     let mut rows = Vec::new();
-    let mut ranges = Vec::new();
+    let mut groups = Vec::new();
     for name in names {
-        match admin.group_offsets(&name, GroupKind::Consumer).await {
-            Ok(offsets) => {
-                ranges.push((name, rows.len()..rows.len() + offsets.len()));
-                for (partition, offset) in offsets {
-                    let committed = offset.ok();
-                    rows.push(PartitionProgress {
-                        partition,
-                        committed,
-                        end: None,
-                        lag: None,
-                        lag_seconds: None,
-                        lost: None,
-                    });
-                }
+        let offsets = match admin.group_offsets(&name, GroupKind::Consumer).await {
+            Ok(offsets) => offsets,
+            Err(error) => {
+                results.push(Err(error));
+                continue;
             }
-            Err(error) => results.push(Err(error)),
+        };
+
+        let first_row = rows.len();
+        for (partition, offset) in offsets {
+            let committed = offset.ok();
+            rows.push(PartitionProgress { partition, committed, end: None, lag: None, lag_seconds: None, lost: None });
         }
+        groups.push(GroupRows { name, range: first_row..rows.len() });
     }
 
     add_lags(admin, &mut rows).await?;
     admin.add_backlogs(&mut rows).await?;
 
-    for (name, range) in ranges {
-        let members = 0;
-        results.push(Ok(GroupSummary { name, summary: Summary::new(members, &rows[range]) }));
+    for GroupRows { name, range } in groups {
+        let summary = Summary::without_members(&rows[range]);
+        results.push(Ok(GroupSummary { name, summary }));
     }
     Ok(results)
 }
 
 /// Sets the lag as [`Admin::group_lag`] computes it, but asks only once for a partition that several groups read.
 async fn add_lags(admin: &Admin, rows: &mut [PartitionProgress]) -> Result<()> {
-    let distinct = BTreeSet::from_iter(rows.iter().map(|row| row.partition.clone()));
-    let partitions = Vec::from_iter(distinct);
+    let distinct_partitions = BTreeSet::from_iter(rows.iter().map(|row| row.partition.clone()));
+    let partitions = Vec::from_iter(distinct_partitions);
     let starts = admin.list_offsets(&partitions, OffsetSpec::Earliest).await?;
     let ends = admin.list_offsets(&partitions, OffsetSpec::Latest).await?;
 

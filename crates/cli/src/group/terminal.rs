@@ -10,6 +10,7 @@ use super::{GroupView, dead_letters, holder_cell};
 use crate::cluster::duration;
 use crate::output::{Layout, Table, dash_if_empty, or_dash};
 
+/// The first four cells of a row of [`summary_table`].
 fn summary_cells(name: &str, summary: Summary) -> Vec<String> {
     vec![name.to_owned(), or_dash(summary.lag), or_dash(summary.seconds.map(duration)), or_dash(summary.members)]
 }
@@ -37,7 +38,7 @@ pub(super) async fn list(admin: &Admin, mut groups: Vec<GroupListing>) -> Table 
 pub(super) fn describe(view: &GroupView, layout: Layout) -> String {
     let group = &view.group;
     let mut partitions = [view.offsets.as_slice(), view.uncommitted.as_slice()].concat();
-    partitions.sort_by_key(|row| Reverse(row.lag));
+    partitions.sort_by_key(|progress| Reverse(progress.lag));
 
     let mut row = summary_cells(&group.group, Summary::new(group.members.len(), &partitions));
     row.extend([group.state.clone(), group.group_type.to_owned(), dash_if_empty(&group.protocol_type)]);
@@ -62,24 +63,25 @@ fn partition_table(group: &Group, partitions: &[PartitionProgress]) -> Table {
         GroupKind::Consumer => ("COMMITTED", "MEMBER"),
         GroupKind::Share => ("START", "MEMBERS"),
     };
-    let mut optional = vec![offset_heading, "END"];
-    if partitions.iter().all(|row| row.lost.unwrap_or(0) == 0) {
-        optional.push("LOST");
+    // A narrow terminal may leave these columns out.
+    let mut optional_columns = vec![offset_heading, "END"];
+    if partitions.iter().all(|progress| progress.lost.unwrap_or(0) == 0) {
+        optional_columns.push("LOST");
     }
 
     let mut table = Table::new(&["TOPIC", "PARTITION", "LAG", "BEHIND", "LOST", offset_heading, "END", member_heading])
-        .optional(&optional)
+        .optional(&optional_columns)
         .shortened(&["TOPIC", "MEMBER"]);
-    for row in partitions {
+    for progress in partitions {
         table.add_row(vec![
-            row.partition.topic.clone(),
-            row.partition.partition.to_string(),
-            or_dash(row.lag),
-            or_dash(row.lag_seconds.map(duration)),
-            or_dash(row.lost),
-            or_dash(row.committed),
-            or_dash(row.end),
-            holder_cell(group, row),
+            progress.partition.topic.clone(),
+            progress.partition.partition.to_string(),
+            or_dash(progress.lag),
+            or_dash(progress.lag_seconds.map(duration)),
+            or_dash(progress.lost),
+            or_dash(progress.committed),
+            or_dash(progress.end),
+            holder_cell(group, progress),
         ]);
     }
     table

@@ -1,7 +1,7 @@
 //! Finds the binaries that an output folder needs: the package and the programs. They are not in version control.
 //!
-//! The *package* is the `.deb` that the brokers' machines install. A *program* is a build of `lockgate` for one platform,
-//! which Terraform runs as the provider. To *pack* this program is to build a package from it.
+//! The *package* is the `.deb` that the brokers' machines install. A *program* is a build of `lockgate` for one
+//! platform, which Terraform runs as the provider. To *pack* this program is to build a package from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,8 +20,9 @@ pub(super) const PACKAGE: &str = "lockgate.deb";
 pub(super) struct Sources<'a> {
     /// This program, which is also the provider.
     pub(super) program: &'a Path,
+    /// The file that `--package` names.
     pub(super) package: Option<&'a Path>,
-    /// A folder with the files of a release.
+    /// The folder that `--release` names.
     pub(super) release: Option<&'a Path>,
     /// The output folder, which may already have binaries from an earlier run.
     pub(super) output: &'a Path,
@@ -31,6 +32,7 @@ pub(super) struct Sources<'a> {
 /// A release, and those of its files that are on this machine.
 pub(super) struct Binaries {
     pub(super) release: Release,
+    /// `None` if the machines boot from an image instead.
     package: Option<BrokerPackage>,
     /// The contents of the programs, by platform.
     programs: BTreeMap<String, Vec<u8>>,
@@ -42,15 +44,17 @@ impl Sources<'_> {
         self.package.is_some() || self.release.is_some()
     }
 
-    /// The package that the user names, that of the release, or one that is made of the program. `architecture` selects
-    /// among those of a release.
+    /// Reads the package of `--package`, or else that of `--release`. Without either flag, it packs this program.
+    /// `architecture` only selects among the packages of a release.
     pub(super) fn package(&self, architecture: Option<&str>) -> CliResult<BrokerPackage> {
-        let package = match (self.package, self.release) {
-            (Some(path), _) => BrokerPackage::read(path),
-            (None, Some(folder)) => return Download::read(folder)?.package(architecture),
-            (None, None) => self.pack_program(),
-        };
-        package.map_err(|reason| CliError::Text(format!("{reason}.")))
+        let to_error = |reason: String| CliError::Text(format!("{reason}."));
+        if let Some(path) = self.package {
+            BrokerPackage::read(path).map_err(to_error)
+        } else if let Some(folder) = self.release {
+            Download::read(folder)?.package(architecture)
+        } else {
+            self.pack_program().map_err(to_error)
+        }
     }
 
     fn pack_program(&self) -> Result<BrokerPackage, String> {
@@ -63,7 +67,13 @@ impl Sources<'_> {
         Ok(package)
     }
 
-    /// Combines the package with the programs of `--release`. If that lists none for this platform, this program is added.
+    /// Describes a release of this version that has no package, only the programs.
+    pub(super) fn release_without_package(&self) -> CliResult<Release> {
+        Ok(self.binaries(None)?.release)
+    }
+
+    /// Makes a release of this version from the package and the programs of `--release`. If no program is listed for
+    /// this platform, this program is added.
     pub(super) fn binaries(&self, package: Option<BrokerPackage>) -> CliResult<Binaries> {
         let id = package.as_ref().map(PackageId::of);
         let mut release = Release { version: VERSION.to_owned(), package: id, programs: BTreeMap::new() };
@@ -71,23 +81,34 @@ impl Sources<'_> {
             release.programs = Download::read(folder)?.programs();
         }
 
-        let mut programs = self.find_programs(&release);
+        // `release.programs` has the checksums of all listed programs; `found_programs` has the contents of those here.
+        let mut found_programs = self.find_programs(&release);
         let platform = own_platform();
         if !release.programs.contains_key(&platform) {
             let content = self.read_program()?;
             release.programs.insert(platform.clone(), BTreeSet::from([sha256(&content)]));
-            programs.insert(platform, content);
-        } else if let Some(folder) = self.release
-            && !programs.contains_key(&platform)
+            found_programs.insert(platform, content);
+        }
+
+        self.require_own_program(&found_programs)?;
+        Ok(Binaries { release, package, programs: found_programs })
+    }
+
+    /// Fails if `--release` is given, but its program for this platform was not found.
+    fn require_own_program(&self, found_programs: &BTreeMap<String, Vec<u8>>) -> CliResult {
+        let platform = own_platform();
+        if let Some(folder) = self.release
+            && !found_programs.contains_key(&platform)
         {
             let path = folder.join(download::program_name(VERSION, &platform));
             let reason = format!("{} is missing or does not have the release's checksum", path.display());
             return Err(CliError::Text(format!("{reason}. Download it again.")));
         }
-        Ok(Binaries { release, package, programs })
+        Ok(())
     }
 
-    /// Finds the package and the programs with the release's checksums. Fails without the package or this platform's program.
+    /// Finds the package and the programs that have the release's checksums. Fails if the package or this platform's
+    /// program is not found.
     pub(super) fn restore(&self, release: Release) -> CliResult<Binaries> {
         let version = &release.version;
         let platform = own_platform();
@@ -95,16 +116,17 @@ impl Sources<'_> {
         let has_own_program = programs.contains_key(&platform);
         let package = release.package.as_ref().and_then(|id| self.find_package(id, has_own_program));
 
-        let mut missing = Vec::new();
+        let mut missing_files = Vec::new();
         if let Some(id) = &release.package
             && package.is_none()
         {
-            missing.push(format!("{} (SHA-256 {})", download::package_name(&id.version, &id.architecture), id.sha256));
+            let name = download::package_name(&id.version, &id.architecture);
+            missing_files.push(format!("{name} (SHA-256 {})", id.sha256));
         }
         if !has_own_program {
-            missing.push(download::program_name(version, &platform));
+            missing_files.push(download::program_name(version, &platform));
         }
-        if missing.is_empty() {
+        if missing_files.is_empty() {
             return Ok(Binaries { release, package, programs });
         }
 
@@ -121,7 +143,7 @@ impl Sources<'_> {
         Err(CliError::Text(format!(
             "{} names release {version}, and no file here has the checksum of its {}. {advice}",
             self.output.join(RELEASE_FILE).display(),
-            missing.join(" and "),
+            missing_files.join(" and "),
         )))
     }
 
@@ -130,8 +152,8 @@ impl Sources<'_> {
             .map_err(|error| CliError::File(format!("The program {} cannot be read", self.program.display()), error))
     }
 
-    /// The paths at which to look for a file. `--release` may be a download of a release or a copy of an output folder, so
-    /// both of the file's names are tried there.
+    /// The paths at which to look for a file. `--release` may be a download of a release or a copy of an output folder,
+    /// so both of the file's names are tried there.
     fn places(&self, name_in_release: &str, name_in_output: &str) -> Vec<PathBuf> {
         let mut places = Vec::new();
         if let Some(folder) = self.release {
@@ -142,26 +164,34 @@ impl Sources<'_> {
         places
     }
 
-    /// Finds the release's programs, also those for other platforms, since Terraform may run under emulation or on another machine.
+    /// Reads the release's programs that are on this machine, by platform. Those for other platforms are included,
+    /// since Terraform may run under emulation or on another machine.
     fn find_programs(&self, release: &Release) -> BTreeMap<String, Vec<u8>> {
         let mut programs = BTreeMap::new();
         for platform in release.programs.keys() {
-            let found = self.find_program(&release.version, platform, |content| release.has_program(platform, content));
-            if let Some(content) = found {
+            let program =
+                self.find_program(&release.version, platform, |content| release.has_program(platform, content));
+            if let Some(content) = program {
                 programs.insert(platform.clone(), content);
             }
         }
         programs
     }
 
-    /// Reads the first program for a platform whose content `accepts` approves. The static build lacks Kerberos, so it comes
-    /// last if this process shows that glibc works here. Otherwise the usual build, which needs glibc, comes last.
+    /// Reads the first program for a platform whose content `accepts` approves.
     pub(super) fn find_program(
         &self,
         version: &str,
         platform: &str,
         accepts: impl Fn(&[u8]) -> bool,
     ) -> Option<Vec<u8>> {
+        let places = self.program_places(version, platform);
+        places.iter().filter_map(|path| std::fs::read(path).ok()).find(|content| accepts(content))
+    }
+
+    /// The paths at which to look for a program, the preferred one first. A release has two builds for Linux: the usual
+    /// one, which needs glibc, and a static one, which lacks Kerberos.
+    fn program_places(&self, version: &str, platform: &str) -> Vec<PathBuf> {
         let usual_build =
             self.places(&download::program_name(version, platform), &self.address.file(version, platform));
         let this_program = if platform == own_platform() { vec![self.program.to_owned()] } else { Vec::new() };
@@ -170,20 +200,20 @@ impl Sources<'_> {
             None => Vec::new(),
         };
 
-        let places = if crate::runs_without_glibc() {
-            [this_program, static_build, usual_build]
+        if crate::runs_without_glibc() {
+            // This machine may have no glibc, and then the usual build would not start.
+            [this_program, static_build, usual_build].concat()
         } else {
-            [usual_build, this_program, static_build]
-        };
-        places.iter().flatten().filter_map(|path| std::fs::read(path).ok()).find(|content| accepts(content))
+            [usual_build, this_program, static_build].concat()
+        }
     }
 
     /// Finds the package with this checksum. With `may_pack`, the last resort is to pack this program: packing is
     /// reproducible, so the checksum matches if the package was made that way.
     fn find_package(&self, id: &PackageId, may_pack: bool) -> Option<BrokerPackage> {
         let mut places = self.places(&download::package_name(&id.version, &id.architecture), PACKAGE);
-        if let Some(given) = self.package {
-            places.insert(0, given.to_owned());
+        if let Some(chosen_package) = self.package {
+            places.insert(0, chosen_package.to_owned());
         }
 
         let has_checksum = |package: &BrokerPackage| sha256(&package.content) == id.sha256;

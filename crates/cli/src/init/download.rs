@@ -24,7 +24,8 @@ pub(super) fn package_name(version: &str, architecture: &str) -> String {
     format!("lockgate_{version}_{architecture}.deb")
 }
 
-/// The release of this program. Its list of checksums has all platforms, also those whose files are not in the folder.
+/// A downloaded release with this program's version. Its list of checksums covers all platforms, including those whose
+/// files were not downloaded.
 pub(super) struct Download {
     folder: PathBuf,
     /// The path of the list of checksums.
@@ -54,7 +55,7 @@ impl Download {
         Ok(Self { folder: folder.to_owned(), checksums, list })
     }
 
-    /// The checksums of the programs, by platform.
+    /// The checksums of the programs, by platform. A platform has two if there is also a static build for it.
     pub(super) fn programs(&self) -> BTreeMap<String, BTreeSet<String>> {
         let prefix = format!("lockgate_{VERSION}_");
         let mut programs = BTreeMap::<_, BTreeSet<_>>::new();
@@ -96,5 +97,7 @@ fn parse_checksum_line(line: &str) -> Option<(String, String)> {
     if checksum.len() != SHA256_HEX_DIGITS || !checksum.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
-    Some((name.trim_start_matches([' ', '*']).to_owned(), checksum.to_ascii_lowercase()))
+    // The name follows a space in text mode, and an asterisk in binary mode.
+    let name = name.trim_start_matches([' ', '*']);
+    Some((name.to_owned(), checksum.to_ascii_lowercase()))
 }

@@ -67,23 +67,47 @@ pub(crate) fn run(ProviderCommand::Install(args): ProviderCommand, output: Outpu
 }
 
 pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
-    // With --user alone, no configuration and no lock file are involved.
-    let has_folder = args.folder.is_some() || !args.user;
     let folder = args.folder.as_deref().unwrap_or(Path::new("."));
     require_folder(folder)?;
     if let Some(release) = &args.release {
         require_folder(release)?;
     }
-    if args.update && !has_folder {
+
+    if args.user && args.folder.is_none() {
+        install_without_configuration(args, folder)
+    } else {
+        install_for_configuration(args, folder)
+    }
+}
+
+/// Installs the provider for `--user` without a folder. No lock file is read or written.
+fn install_without_configuration(args: &InstallArgs, current_folder: &Path) -> CliResult<Installed> {
+    if args.update {
         return Err(CliError::Usage("with --user, --update needs the folder of the lock file".to_owned()));
     }
 
-    let address = if has_folder { FolderProvider::of(folder).address } else { ProviderAddress::Local };
+    let address = ProviderAddress::Local;
+    let program = &std::env::current_exe()?;
+    let sources = Sources { program, package: None, release: args.release.as_deref(), output: current_folder, address };
+    let lock = Lock::of(&sources.release_without_package()?);
+    let content = find_program(&sources, &lock)?;
+
+    let mirror = Mirror::of_user()?;
+    let file = mirror.add_program(&sources, &lock.version, content)?;
+
+    warn_of_unlocked_programs(&sources, &lock);
+    mirror.warn_if_hidden(&sources);
+    Ok(Installed { version: lock.version, file, lock_changed: false })
+}
+
+/// Installs the provider that the Terraform configuration in `folder` needs, and updates its lock file.
+fn install_for_configuration(args: &InstallArgs, folder: &Path) -> CliResult<Installed> {
+    let address = FolderProvider::of(folder).address;
     let program = &std::env::current_exe()?;
     let sources = Sources { program, package: None, release: args.release.as_deref(), output: folder, address };
 
-    let old_lock = if has_folder { address.read_lock(folder)? } else { None };
-    let folder_release = if has_folder { Release::read(folder)? } else { None };
+    let old_lock = address.read_lock(folder)?;
+    let folder_release = Release::read(folder)?;
     let mut lock = choose_lock(&sources, folder_release.as_ref(), old_lock.as_ref(), args.update)?;
     let content = find_program(&sources, &lock)?;
     // The hashes that the lock file already has for this version stay valid.
@@ -93,29 +117,64 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
         lock.hashes.extend(old.hashes.iter().cloned());
     }
 
-    let mirror = if args.user { user_mirror()? } else { folder.join(MIRROR) };
-    let file = mirror.join(address.in_mirror(&lock.version, &own_platform()));
-    write_program(&mirror.join(address.as_str()), &file, content)?;
-    if args.user {
-        write_index(&mirror.join(address.as_str()), &lock.version)?;
-    }
+    let mirror = if args.user { Mirror::of_user()? } else { Mirror::InFolder };
+    let file = mirror.add_program(&sources, &lock.version, content)?;
 
-    let lock_changed = has_folder && old_lock.as_ref() != Some(&lock);
+    let lock_changed = old_lock.as_ref() != Some(&lock);
     if lock_changed {
-        OutputFolder::overwriting(folder).write_file(&address.file_with_lock(folder, &lock)?)?;
+        let lock_file = address.file_with_lock(folder, &lock)?;
+        OutputFolder::overwriting(folder).write_file(&lock_file)?;
     }
 
     warn_of_unlocked_programs(&sources, &lock);
     if lock_changed && old_lock.is_some_and(|old| old.hashes.len() > lock.hashes.len()) {
         warn(vec![format!("{LOCK_FILE} has fewer hashes than before; --release adds those of all platforms.")]);
     }
-
-    let configs = terraformrc::files(|name| std::env::var_os(name));
-    let mirror_path = if args.user { &mirror } else { Path::new(MIRROR) };
-    if let Some(warning) = terraformrc::mirror_warning(&configs, folder, mirror_path, address) {
-        eprintln!("lockgate: warning: {warning}");
-    }
+    mirror.warn_if_hidden(&sources);
     Ok(Installed { version: lock.version, file, lock_changed })
+}
+
+/// The mirror that gets the provider.
+enum Mirror {
+    /// [`MIRROR`] in the configuration's folder.
+    InFolder,
+    /// The mirror at this path in the user's home folder.
+    InHome(PathBuf),
+}
+
+impl Mirror {
+    fn of_user() -> CliResult<Self> {
+        let home = std::env::home_dir().ok_or_else(|| CliError::Text("--user needs the variable HOME.".to_owned()))?;
+        Ok(Self::InHome(home.join(".terraform.d/plugins")))
+    }
+
+    /// Writes the program for this platform, and returns its path.
+    fn add_program(&self, sources: &Sources, version: &str, content: Vec<u8>) -> CliResult<PathBuf> {
+        let mirror_folder = match self {
+            Self::InFolder => sources.output.join(MIRROR),
+            Self::InHome(path) => path.clone(),
+        };
+        let provider_folder = mirror_folder.join(sources.address.as_str());
+        let file = mirror_folder.join(sources.address.in_mirror(version, &own_platform()));
+
+        write_program(&provider_folder, &file, content)?;
+        if matches!(self, Self::InHome(_)) {
+            write_index(&provider_folder, version)?;
+        }
+        Ok(file)
+    }
+
+    /// Warns if Terraform's CLI configuration makes Terraform ignore this mirror.
+    fn warn_if_hidden(&self, sources: &Sources) {
+        let configs = terraformrc::files(|name| std::env::var_os(name));
+        let path = match self {
+            Self::InFolder => Path::new(MIRROR),
+            Self::InHome(path) => path.as_path(),
+        };
+        if let Some(warning) = terraformrc::mirror_warning(&configs, sources.output, path, sources.address) {
+            eprintln!("lockgate: warning: {warning}");
+        }
+    }
 }
 
 /// Warns if `--release` lists programs whose hashes the lock lacks.
@@ -136,8 +195,10 @@ fn require_folder(path: &Path) -> CliResult {
     Ok(())
 }
 
-/// Decides which version and hashes to install: those in the lock file unless `update` is set, else those of the
-/// release that the folder names, else those of the sources.
+/// Decides which version and hashes to install. They come from the first of these that applies:
+/// 1. the lock file, unless `update` is set;
+/// 2. the folder's release file;
+/// 3. `--release`, or this program.
 fn choose_lock(
     sources: &Sources,
     folder_release: Option<&Release>,
@@ -157,15 +218,10 @@ fn choose_lock(
         return Ok(Lock::of(release));
     }
 
-    let no_package = None;
-    Ok(Lock::of(&sources.binaries(no_package)?.release))
+    Ok(Lock::of(&sources.release_without_package()?))
 }
 
-fn user_mirror() -> CliResult<PathBuf> {
-    let home = std::env::home_dir().ok_or_else(|| CliError::Text("--user needs the variable HOME.".to_owned()))?;
-    Ok(home.join(".terraform.d/plugins"))
-}
-
+/// Reads a program for this platform that has one of the lock's hashes.
 fn find_program(sources: &Sources, lock: &Lock) -> CliResult<Vec<u8>> {
     let platform = own_platform();
     sources.find_program(&lock.version, &platform, |content| lock.has(&sha256(content))).ok_or_else(|| {
@@ -178,8 +234,8 @@ fn find_program(sources: &Sources, lock: &Lock) -> CliResult<Vec<u8>> {
     })
 }
 
-/// Stages the program in `provider_folder`, checks that it starts, and renames it to `file`. The rename is atomic, which
-/// matters because Terraform may be running the old program.
+/// Stages the program in `provider_folder`, checks that it starts, and renames it to `file`. The rename is atomic,
+/// which matters because Terraform may be running the old program.
 fn write_program(provider_folder: &Path, file: &Path, content: Vec<u8>) -> CliResult {
     let output = OutputFolder::overwriting(provider_folder);
     output.write(".gitignore", "*\n")?;
@@ -207,6 +263,7 @@ fn write_index(provider_folder: &Path, version: &str) -> CliResult {
     let archives = json!({"archives": {own_platform(): {"url": "unused.zip"}}});
     output.write(&format!("{version}.json"), &archives.to_string())?;
 
+    // Each installed version has a folder that is named after it.
     let mut index = json!({"versions": {}});
     for entry in fs::read_dir(provider_folder)? {
         let name = entry?.file_name();
@@ -217,6 +274,7 @@ fn write_index(provider_folder: &Path, version: &str) -> CliResult {
     output.write("index.json", &index.to_string())
 }
 
+/// Fails if the program does not start on this machine.
 fn check_start(program: &Path) -> CliResult {
     let reason = match Command::new(program).arg("--version").output() {
         Ok(output) if output.status.success() => return Ok(()),
@@ -233,7 +291,8 @@ fn check_start(program: &Path) -> CliResult {
     )))
 }
 
-/// Moves `staged` to `file`, and deletes all other files in its folder, because Terraform's hash covers the whole folder.
+/// Moves `staged` to `file`, and deletes all other files in its folder, because Terraform's hash covers the whole
+/// folder.
 fn move_alone(staged: &Path, file: &Path) -> std::io::Result<()> {
     let folder = file.parent().expect("it is in a mirror");
     // Replace a symbolic link by a real folder, so that no files outside the mirror are deleted below.

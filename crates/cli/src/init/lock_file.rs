@@ -1,4 +1,14 @@
-//! A provider's block in Terraform's lock file. The fuzz target includes this file, so it uses only the standard library.
+//! A provider's block in Terraform's lock file. The fuzz target includes this file, so it uses only the standard
+//! library.
+//!
+//! ```text
+//! provider "ADDRESS" {
+//!   version = "1.2.3"
+//!   hashes = [
+//!     "h1:...",
+//!   ]
+//! }
+//! ```
 
 use std::collections::BTreeSet;
 
@@ -11,40 +21,45 @@ pub(super) struct Lock {
 impl Lock {
     /// Parses the block of the provider with this address. `locks` is the text of the lock file.
     pub(super) fn find(locks: &str, address: &str) -> Option<Self> {
-        let mut lines = locks.lines().map(str::trim);
-        // Skip to the line after the block's head.
-        lines.find(|line| line.starts_with(&head(address)))?;
+        let head = head(address);
+        let lines: Vec<&str> = locks.lines().map(str::trim).collect();
+        let head_index = lines.iter().position(|line| line.starts_with(&head))?;
+        let body = lines[head_index + 1..].iter().take_while(|line| **line != "}");
 
         let mut lock = Self::default();
-        for line in lines.take_while(|line| *line != "}") {
+        for line in body {
             // Every second part is between quotes.
-            let mut quoted = line.split('"').skip(1).step_by(2).map(str::to_owned);
+            let mut quoted_texts = line.split('"').skip(1).step_by(2).map(str::to_owned);
             if line.starts_with("version") {
-                lock.version = quoted.next().unwrap_or_default();
+                lock.version = quoted_texts.next().unwrap_or_default();
             } else if line.starts_with("hashes") || line.starts_with('"') {
-                lock.hashes.extend(quoted);
+                lock.hashes.extend(quoted_texts);
             }
         }
         Some(lock)
     }
 
-    /// Replaces or adds the provider's block, in Terraform's format, and keeps all other lines.
+    /// Returns the lock file's text with the provider's block replaced or added. All other lines are kept.
     pub(super) fn put(&self, locks: &str, address: &str) -> String {
         let head = head(address);
         let hashes: String = self.hashes.iter().map(|hash| format!("    \"{hash}\",\n")).collect();
         let block = format!("{head}\n  version = \"{}\"\n  hashes = [\n{hashes}  ]\n}}\n", self.version);
 
         // Keep the lines before the old block's head, and those after its closing brace.
-        let mut lines = locks.lines();
-        let with_newline = |line| format!("{line}\n");
-        let before: String =
-            lines.by_ref().take_while(|line| !line.trim().starts_with(&head)).map(with_newline).collect();
-        let after: String = lines.skip_while(|line| line.trim() != "}").skip(1).map(with_newline).collect();
+        let is_before_block = |line: &&str| !line.trim().starts_with(&head);
+        let lines_before = locks.lines().take_while(is_before_block);
+        let lines_from_head = locks.lines().skip_while(is_before_block);
+        let lines_after = lines_from_head.skip_while(|line| line.trim() != "}").skip(1);
+        let before: String = lines_before.map(|line| format!("{line}\n")).collect();
+        let after: String = lines_after.map(|line| format!("{line}\n")).collect();
+
+        // An empty line separates the block from the text before it.
         let gap = if before.is_empty() || before.ends_with("\n\n") { "" } else { "\n" };
         format!("{before}{gap}{block}{after}")
     }
 }
 
+/// The first line of a provider's block.
 fn head(address: &str) -> String {
     format!("provider \"{address}\" {{")
 }

@@ -1,8 +1,9 @@
-//! `lockgate init`: writes a folder with everything that `terraform apply` needs for a cluster in a cloud: the root module, the
-//! modules that it uses, the provider, and the package that the machines install. `projects` writes the folders for other tools.
+//! `lockgate init`: writes a folder with everything that `terraform apply` needs for a cluster in a cloud: the root
+//! module, the modules that it uses, the provider, and the package that the machines install. `projects` writes the
+//! folders for other tools.
 //!
-//! A folder *names its release* in [`RELEASE_FILE`], with the checksums of its package and provider. Those two are not in
-//! version control, so `--restore` finds them again after a clone. Folders of older versions lack that file.
+//! A folder *names its release* in [`RELEASE_FILE`], with the checksums of its package and provider. Those two are not
+//! in version control, so `--restore` finds them again after a clone. Folders of older versions lack that file.
 
 mod binaries;
 mod download;
@@ -36,6 +37,7 @@ use provider::ProviderAddress;
 use release::{ARM, RELEASE_FILE, Release, X86};
 use size::Size;
 
+// The build script embeds files as lists of (path, text): MODULES, TEMPLATES, COLLECTION and PACKER.
 include!(concat!(env!("OUT_DIR"), "/embedded_files.rs"));
 
 const GIT_ATTRIBUTES: &str = ".gitattributes";
@@ -117,7 +119,7 @@ struct InitResult {
     files: Vec<String>,
 }
 
-/// Checks a cluster's name by the modules' rule: all clouds accept it for all resources.
+/// Checks a cluster's name as the Terraform modules do. Such a name is valid for every resource in every cloud.
 fn parse_cluster_name(text: &str) -> Result<String, String> {
     let has_valid_characters = text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     let has_valid_ends = text.starts_with(|first: char| first.is_ascii_lowercase()) && !text.ends_with('-');
@@ -152,7 +154,7 @@ pub(super) fn run(args: InitArgs, output: Output) -> CliResult {
     output.print_line(&InitResult { folder: args.output, files }, &line)
 }
 
-/// What a run writes.
+/// The files that the command is about to write.
 struct Changes {
     /// Files that must not exist yet.
     files: Vec<NewFile>,
@@ -162,7 +164,7 @@ struct Changes {
     summary: &'static str,
 }
 
-/// What a run has written.
+/// The files that the command has written.
 #[derive(Debug)]
 struct WriteReport {
     /// The names of the files.
@@ -171,7 +173,8 @@ struct WriteReport {
     summary: String,
 }
 
-/// Writes the output folder. `program` becomes the provider and the package, unless the user names others.
+/// Writes the output folder. The provider and the package are made from `program`, unless `--release` or `--package`
+/// supplies them.
 fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResult<WriteReport> {
     if args.project.is_some() && args.kind != Kind::Gcp {
         return Err(CliError::Usage("--project applies only to gcp".to_owned()));
@@ -205,23 +208,20 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
 }
 
 fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<WriteReport> {
-    const ALTERNATIVE: &str = "update it with --update";
-
-    let overwrite = false;
-    let folder = OutputFolder::new(output.to_owned(), overwrite, ALTERNATIVE);
+    let folder = OutputFolder::without_overwriting(output, "update it with --update");
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
     folder.check(&names)?;
     for file in &files {
         folder.write_file(file)?;
     }
 
-    let overwriting = OutputFolder::overwriting(output);
+    let overwriting_folder = OutputFolder::overwriting(output);
     for file in &records {
-        overwriting.write_file(file)?;
+        overwriting_folder.write_file(file)?;
     }
 
-    let files = files.into_iter().chain(records).map(|file| file.name).collect();
-    Ok(WriteReport { files, summary: summary.to_owned() })
+    let written_names = files.into_iter().chain(records).map(|file| file.name).collect();
+    Ok(WriteReport { files: written_names, summary: summary.to_owned() })
 }
 
 /// Collects the files of a new folder.
@@ -229,7 +229,8 @@ fn create(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
     let modules = modules::read(&args.modules, cloud)?;
     let package = match sources.package(args.architecture.as_deref()) {
         Ok(package) => Some(package),
-        // Without --region the package is optional, because older scripts set an image instead.
+        // Older scripts pass no --region, and boot the machines from an image. They must keep working without a
+        // package.
         Err(error) if args.region.is_none() && !sources.is_chosen() => {
             eprintln!("Note: {error} Or set `image` when you run Terraform.");
             None
@@ -237,7 +238,8 @@ fn create(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
         Err(error) => return Err(error),
     };
 
-    let mut files = render_templates(cloud, args, package.as_ref().is_some_and(|package| package.is_arm))?;
+    let is_arm = package.as_ref().is_some_and(|package| package.is_arm);
+    let mut files = render_templates(cloud, args, is_arm)?;
     let binaries = sources.binaries(package)?;
     warnings.extend(other_version(&binaries.release));
     let records = vec![sources.address.lock_file(&args.output, &binaries.release)?];
@@ -275,26 +277,26 @@ fn restore(sources: &Sources) -> CliResult<Changes> {
 fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let mut files = modules::read(&args.modules, cloud)?;
     let old_release = Release::read(&args.output)?;
-    // A configuration with the local address is new enough to name its release, even if that file is missing.
+    // A configuration with the local address was written with a release file, so it gets one again if that is missing.
     let names_release = old_release.is_some() || sources.address == ProviderAddress::Local;
-    let binaries = match old_release {
-        Some(old_release) => Some(update::of_named(sources, old_release, args.force, warnings)?),
-        // Among folders without a release file, the SSH key marks those that have their own binaries.
-        None if names_release || args.output.join(secrets::PUBLIC_KEY).exists() => {
-            Some(update::of_unnamed(sources, warnings)?)
-        }
-        // The oldest folders have neither file: their provider is installed elsewhere, and their machines boot from an image.
-        None => None,
+    let binaries = if let Some(old_release) = old_release {
+        Some(update::of_named(sources, old_release, args.force, warnings)?)
+    } else if names_release || was_written_with_binaries(&args.output) {
+        Some(update::of_unnamed(sources, warnings)?)
+    } else {
+        None
     };
 
     let mut records = Vec::new();
-    let mut summary =
-        "Updated Lockgate's files in FOLDER. `terraform init -upgrade` and `terraform plan` show what that changes.";
     if names_release && let Some(Binaries { release, .. }) = &binaries {
         records = vec![release.to_file(), sources.address.lock_file(&args.output, release)?];
-        summary = "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
-                   Commit the changes; others then need --restore.";
     }
+    let summary = if names_release {
+        "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
+         Commit the changes; others then need --restore."
+    } else {
+        "Updated Lockgate's files in FOLDER. `terraform init -upgrade` and `terraform plan` show what that changes."
+    };
 
     modules::remove(&args.output, cloud)?;
     if let Some(binaries) = binaries {
@@ -303,6 +305,12 @@ fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
         files.extend(binaries.into_files(sources.address));
     }
     Ok(Changes { files, records, summary })
+}
+
+/// Whether a folder without a release file was written with its own package and provider. Such folders have an SSH key.
+/// The oldest folders have none: their provider is installed elsewhere, and their machines boot from an image.
+fn was_written_with_binaries(folder: &Path) -> bool {
+    folder.join(secrets::PUBLIC_KEY).exists()
 }
 
 /// A warning if the package has another version than the release.
@@ -328,10 +336,11 @@ impl Cloud {
     /// The name of the file that a template makes. Templates at the top level are for all clouds. Returns `None` for a
     /// template in another folder than this cloud's.
     fn file_of(self, template: &'static str) -> Option<&'static str> {
-        match Path::new(template).parent() {
-            Some(folder) if folder == Path::new("") => Some(template),
-            _ => template.strip_prefix(self.folder())?.strip_prefix('/'),
+        let is_at_top_level = Path::new(template).parent() == Some(Path::new(""));
+        if is_at_top_level {
+            return Some(template);
         }
+        template.strip_prefix(self.folder())?.strip_prefix('/')
     }
 }
 
@@ -368,8 +377,8 @@ fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Ve
     Ok(files)
 }
 
+/// Renders a template without HTML escaping. `file` is its name in an error.
 fn render(file: &str, template: &str, context: &Context) -> CliResult<String> {
-    let escape_html = false;
-    Tera::one_off(template, context, escape_html)
+    Tera::one_off(template, context, false)
         .map_err(|error| CliError::Text(format!("The template of {file} is invalid: {error:?}.")))
 }

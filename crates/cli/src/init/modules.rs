@@ -1,5 +1,5 @@
-//! The Terraform modules that are copied into an output folder. With its own copy, the folder works on other machines, and
-//! version control shows what an update changes.
+//! The Terraform modules that are copied into an output folder. With its own copy, the folder works on other machines,
+//! and version control shows what an update changes.
 
 use std::path::Path;
 
@@ -14,14 +14,20 @@ const USER_DATA: &str = "user-data";
 /// Base URL for links in the modules' pages to files that are not copied.
 const SOURCES: &str = "https://github.com/lockgate/lockgate/blob/main";
 
-/// The modules that the program contains, unless the user names another folder.
+struct ModuleFile {
+    /// The path, relative to the folder of all modules.
+    path: String,
+    text: String,
+}
+
+/// Reads the modules that a cloud needs from `folder`. For [`MODULES_FOLDER`], it takes the embedded ones instead.
 pub(super) fn read(folder: &Path, cloud: Cloud) -> CliResult<Vec<NewFile>> {
     let mut files = Vec::new();
     for module in [cloud.folder(), USER_DATA] {
         if folder == Path::new(MODULES_FOLDER) {
             for &(path, text) in MODULES {
                 if Path::new(path).starts_with(module) {
-                    files.push((path.to_owned(), text.to_owned()));
+                    files.push(ModuleFile { path: path.to_owned(), text: text.to_owned() });
                 }
             }
         } else {
@@ -29,7 +35,9 @@ pub(super) fn read(folder: &Path, cloud: Cloud) -> CliResult<Vec<NewFile>> {
         }
     }
 
-    Ok(files.iter().map(|(path, text)| NewFile::new(format!("modules/{path}"), with_absolute_links(text))).collect())
+    let copies =
+        files.iter().map(|file| NewFile::new(format!("modules/{}", file.path), with_absolute_links(&file.text)));
+    Ok(copies.collect())
 }
 
 /// Points the Markdown links that leave the modules' folder at the repository.
@@ -52,39 +60,42 @@ pub(super) fn remove(output: &Path, cloud: Cloud) -> CliResult {
         read_folder(&modules, Path::new(module), &mut files)?;
     }
 
-    for (name, _) in files {
-        let file = modules.join(name);
+    for ModuleFile { path, .. } in files {
+        let file = modules.join(path);
         std::fs::remove_file(&file)
             .map_err(|error| CliError::File(format!("The file {} cannot be replaced", file.display()), error))?;
     }
     Ok(())
 }
 
-/// Adds the path and text of each file of a module to `files`, without tests and Terraform's working files. `folder` and
-/// the paths are relative to `modules`.
-fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<(String, String)>) -> CliResult {
-    let place = modules.join(folder);
-    let unreadable = |error| {
+/// Adds the files below `folder`, which is relative to `modules`, to `files`. Tests and Terraform's working files are
+/// left out.
+fn read_folder(modules: &Path, folder: &Path, files: &mut Vec<ModuleFile>) -> CliResult {
+    let full_path = modules.join(folder);
+    let read_error = |error| {
         let hint = "--modules must be the folder that contains them, terraform/modules in the sources";
-        CliError::File(format!("The Terraform modules cannot be read at {}; {hint}", place.display()), error)
+        CliError::File(format!("The Terraform modules cannot be read at {}; {hint}", full_path.display()), error)
     };
-    let listing = std::fs::read_dir(&place).map_err(unreadable)?;
-    let mut entries = listing.collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
+    let listing = std::fs::read_dir(&full_path).map_err(read_error)?;
+    let mut entries = listing.collect::<Result<Vec<_>, _>>().map_err(read_error)?;
     entries.sort_by_key(std::fs::DirEntry::file_name);
 
     for entry in entries {
-        let name = entry.file_name();
+        let name = entry.file_name().to_string_lossy().into_owned();
         let path = entry.path();
-        let name = name.to_string_lossy();
-        let is_template = folder.ends_with("templates") && !name.starts_with('.');
         if path.is_dir() {
             if !name.starts_with('.') && name != "tests" {
-                read_folder(modules, &folder.join(&*name), files)?;
+                read_folder(modules, &folder.join(&name), files)?;
             }
-        } else if name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" || is_template {
-            let text = std::fs::read_to_string(&path).map_err(unreadable)?;
-            files.push((format!("{}/{name}", folder.display()), text));
+        } else if is_module_file(folder, &name) {
+            let text = std::fs::read_to_string(&path).map_err(read_error)?;
+            files.push(ModuleFile { path: format!("{}/{name}", folder.display()), text });
         }
     }
     Ok(())
+}
+
+fn is_module_file(folder: &Path, name: &str) -> bool {
+    let is_template = folder.ends_with("templates") && !name.starts_with('.');
+    name.ends_with(".tf") || name.ends_with(".py") || name == "README.md" || is_template
 }

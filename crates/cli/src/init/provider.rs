@@ -13,15 +13,15 @@ use super::terraformrc;
 use crate::failure::{CliError, CliResult};
 use crate::folder::{NewFile, OutputFolder};
 
-/// Terraform looks for providers there before it asks a registry.
+/// Terraform's filesystem mirror: the folder in which it looks for providers before it asks a registry.
 pub(super) const MIRROR: &str = "terraform.d/plugins";
 pub(super) const LOCK_FILE: &str = ".terraform.lock.hcl";
 
 /// The provider's source in a configuration and its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProviderAddress {
-    /// An address under `.invalid`. That host can never exist (RFC 6761), so if `terraform.d/` is missing, Terraform cannot
-    /// download another program in the provider's place.
+    /// An address under `.invalid`. That host can never exist (RFC 6761), so if `terraform.d/` is missing, Terraform
+    /// cannot download another program in the provider's place.
     Local,
     /// The address in Terraform's registry. Older folders, which have no [`RELEASE_FILE`], use it.
     Registry,
@@ -40,7 +40,7 @@ impl ProviderAddress {
         }
     }
 
-    /// The folder of all versions.
+    /// The folder with all versions of the provider, relative to the configuration's folder.
     pub(super) fn folder(self) -> String {
         format!("{MIRROR}/{}", self.as_str())
     }
@@ -55,20 +55,22 @@ impl ProviderAddress {
         format!("{}/{version}/{platform}/{}", self.as_str(), file_name(version))
     }
 
-    /// The folder's lock file with the release's programs. `terraform init` would record only those of its own platform.
+    /// The folder's lock file with the hashes of the release's programs for all platforms. This is not left to
+    /// `terraform init`, which would record only the hash for its own platform.
     pub(super) fn lock_file(self, folder: &Path, release: &Release) -> CliResult<NewFile> {
         self.file_with_lock(folder, &Lock::of(release))
     }
 
     /// The folder's lock file, with `lock` as this provider's block.
     pub(super) fn file_with_lock(self, folder: &Path, lock: &Lock) -> CliResult<NewFile> {
-        Ok(NewFile::new(LOCK_FILE, lock.put(&read_locks(folder)?, self.as_str())))
+        let old_text = read_locks(folder)?;
+        Ok(NewFile::new(LOCK_FILE, lock.put(&old_text, self.as_str())))
     }
 
     /// `None` if the folder's lock file does not name the provider.
     pub(super) fn read_lock(self, folder: &Path) -> CliResult<Option<Lock>> {
         let lock = Lock::find(&read_locks(folder)?, self.as_str());
-        // The version becomes a part of paths.
+        // The version is checked because it is put into paths.
         if lock.as_ref().is_some_and(|lock| semver::Version::parse(&lock.version).is_err()) {
             let path = folder.join(LOCK_FILE);
             return Err(CliError::Text(format!("{} is damaged. Take it from version control.", path.display())));
@@ -113,11 +115,13 @@ impl FolderProvider {
         Self { address: if uses_registry { ProviderAddress::Registry } else { ProviderAddress::Local } }
     }
 
+    /// The address as a configuration writes it: without the host if that is Terraform's registry.
     pub(crate) fn source(&self) -> &'static str {
         self.address.as_str().trim_start_matches("registry.terraform.io/")
     }
 
-    /// Makes this program or the release the folder's provider, unless the folder has one or gets it elsewhere.
+    /// Installs the provider from `release`, or else this program. Nothing is installed if the folder already has a
+    /// provider or uses the registry's address.
     pub(crate) fn install(&self, folder: &Path, release: Option<PathBuf>) -> CliResult {
         let address = self.address;
         if address == ProviderAddress::Registry {
@@ -125,7 +129,7 @@ impl FolderProvider {
                 "lockgate: warning: the provider stays {}; do not install it from the public registry",
                 self.source()
             );
-        } else if !folder.join(address.folder()).exists() && !folder.join(RELEASE_FILE).exists() {
+        } else if !self.is_set_up_in(folder) {
             return install_first_provider(folder, release);
         } else if release.is_some() {
             eprintln!(
@@ -138,6 +142,11 @@ impl FolderProvider {
             eprintln!("lockgate: warning: {warning}");
         }
         Ok(())
+    }
+
+    /// Whether the folder has the provider's files, or a release file from which `--restore` can add them.
+    fn is_set_up_in(&self, folder: &Path) -> bool {
+        folder.join(self.address.folder()).exists() || folder.join(RELEASE_FILE).exists()
     }
 }
 
@@ -170,5 +179,6 @@ fn file_name(version: &str) -> String {
 /// Terraform's hash `h1` of a folder that contains only the provider: the checksum of the list of its files' checksums.
 fn folder_hash(version: &str, checksum: &str) -> String {
     let list = format!("{checksum}  {}\n", file_name(version));
-    format!("h1:{}", BASE64_STANDARD.encode(ring::digest::digest(&ring::digest::SHA256, list.as_bytes())))
+    let digest = ring::digest::digest(&ring::digest::SHA256, list.as_bytes());
+    format!("h1:{}", BASE64_STANDARD.encode(digest))
 }

@@ -1,4 +1,5 @@
-//! The file in which a folder names its release, so that all who work with it use the same package and provider.
+//! The release file of a Terraform folder. It records the checksums of the broker's package and of the provider, so
+//! that every clone of the folder uses the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -21,7 +22,7 @@ pub(super) const ARM: &str = "arm64";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Release {
     pub(super) version: String,
-    /// `None` if the machines need an image.
+    /// `None` if the machines boot from an image instead of installing a package.
     pub(super) package: Option<PackageId>,
     /// For each of Terraform's platforms, the SHA-256 checksums of the builds of `lockgate` that may be the provider.
     pub(super) programs: BTreeMap<String, BTreeSet<String>>,
@@ -43,7 +44,7 @@ impl PackageId {
 }
 
 impl Release {
-    /// `None` if the folder names no release.
+    /// Reads the folder's release file. `None` if there is none.
     pub(super) fn read(folder: &Path) -> CliResult<Option<Self>> {
         let path = folder.join(RELEASE_FILE);
         let content = match std::fs::read(&path) {
@@ -56,8 +57,10 @@ impl Release {
             CliError::Text(format!("{} is damaged: {reason}. Take it from version control.", path.display()))
         };
         let release: Self = serde_json::from_slice(&content).map_err(|error| damaged(&error))?;
-        // The version and the platforms become parts of paths.
-        if Version::parse(&release.version).is_err() || !release.programs.keys().all(|name| is_platform(name)) {
+        // The version and the platforms are checked because they are put into paths.
+        let is_valid =
+            Version::parse(&release.version).is_ok() && release.programs.keys().all(|name| is_platform(name));
+        if !is_valid {
             return Err(damaged(&"it has an invalid version or platform"));
         }
         Ok(Some(release))
@@ -83,7 +86,7 @@ impl Release {
     }
 }
 
-/// Whether it is a system and a processor, such as `linux_amd64`.
+/// Whether `name` has the form of a Terraform platform: a system and a processor, such as `linux_amd64`.
 pub(super) fn is_platform(name: &str) -> bool {
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
     name.split_once('_').is_some_and(|(system, processor)| is_word(system) && is_word(processor))

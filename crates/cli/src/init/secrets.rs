@@ -10,9 +10,9 @@ use crate::folder::NewFile;
 
 const PRIVATE_KEY: &str = "ssh_key";
 pub(super) const PUBLIC_KEY: &str = "ssh_key.pub";
-/// The file with secret variables, which Terraform reads without being told.
+/// The file with secret variables. Terraform loads `*.auto.tfvars` automatically.
 const VARIABLES: &str = "secrets.auto.tfvars";
-/// This length cannot be guessed, even without the broker's key derivation.
+/// Long enough that a random password cannot be guessed, even if no key derivation slows the guessing down.
 const PASSWORD_LENGTH: usize = 32;
 
 pub(super) fn password() -> String {
@@ -23,7 +23,7 @@ pub(super) fn files(cluster: &str) -> CliResult<Vec<NewFile>> {
     let keys = SshKeyPair::generate(cluster).map_err(|error| CliError::Text(format!("{error}.")))?;
     let password = password();
     let variables = format!("# Not for version control.\norders_password = \"{password}\"\n");
-    // The binaries are added again with --restore.
+    // Git ignores secrets, state and binaries. After a clone, `--restore` adds the binaries again.
     let ignored = [PRIVATE_KEY, VARIABLES, PACKAGE, "terraform.d/", ".terraform/", "*.tfstate", "*.tfstate.*"];
 
     Ok(vec![

@@ -5,6 +5,9 @@ use serde::Serialize;
 
 use super::Cloud;
 
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Size {
@@ -16,13 +19,14 @@ pub(super) enum Size {
     Large,
 }
 
-/// What the templates need to know of a size. Costs are list prices for a month in the cloud's cheapest US region ($).
+/// A size's values for the templates. Costs are monthly list prices in dollars, in the cloud's cheapest US region.
 #[derive(Serialize)]
 pub(super) struct SizeChoice {
     name: Size,
     machine_type: &'static str,
     /// Lines for the module's `settings`.
     settings: Vec<String>,
+    /// The rows of the README's table of costs: an item and its cost.
     costs: Vec<(&'static str, u32)>,
     total: u32,
 }
@@ -47,7 +51,7 @@ impl Size {
         let Machines { x86, arm } = self.machines(cloud);
         let Machine { machine_type, monthly_price } = if is_arm { arm } else { x86 };
 
-        let others: &[_] = match cloud {
+        let other_costs: &[_] = match cloud {
             Cloud::Aws => {
                 &[("disks and public addresses", 15), ("load balancer", 16), ("jump host", 12), ("key and alarms", 1)]
             }
@@ -55,7 +59,7 @@ impl Size {
             Cloud::Gcp => &[("disks", 5), ("load balancer", 18), ("jump host", 11)],
         };
         let mut costs = vec![("three brokers", 3 * monthly_price)];
-        costs.extend_from_slice(others);
+        costs.extend_from_slice(other_costs);
         costs.push(("bucket, with its restore points", 11));
         let total = costs.iter().map(|(_, cost)| cost).sum();
 
@@ -64,9 +68,10 @@ impl Size {
 
     /// The settings as lines of HCL, with quoted names and aligned equals signs.
     fn setting_lines(self) -> Vec<String> {
-        let quoted: Vec<_> = self.settings().iter().map(|(name, value)| (format!("{name:?}"), value)).collect();
-        let width = quoted.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-        quoted.iter().map(|(name, value)| format!("{name:width$} = {value}")).collect()
+        let quote = |name: &str| format!("{name:?}");
+        let settings = self.settings();
+        let width = settings.iter().map(|(name, _)| quote(name).len()).max().unwrap_or(0);
+        settings.iter().map(|(name, value)| format!("{:width$} = {value}", quote(name))).collect()
     }
 
     fn machines(self, cloud: Cloud) -> Machines {
@@ -74,7 +79,8 @@ impl Size {
             (Cloud::Aws, Self::Small) => Machines { x86: machine("t3.micro", 7), arm: machine("t4g.micro", 6) },
             (Cloud::Aws, Self::Medium) => Machines { x86: machine("t3.medium", 30), arm: machine("t4g.medium", 24) },
             (Cloud::Aws, Self::Large) => Machines { x86: machine("m6a.large", 62), arm: machine("m6g.large", 55) },
-            // New subscriptions often have no quota for the burstable family Basv2. The prices of the F sizes are estimates.
+            // For x86, F sizes stand in for the burstable family Basv2, for which new subscriptions often have no
+            // quota. Their prices are estimates.
             (Cloud::Azure, Self::Small) => {
                 Machines { x86: machine("Standard_F1als_v7", 44), arm: machine("Standard_B2pts_v2", 6) }
             }
@@ -95,20 +101,22 @@ impl Size {
         }
     }
 
+    /// The names and values of the broker settings that fit this size.
     fn settings(self) -> &'static [(&'static str, u64)] {
         match self {
             Self::Small => &[
                 ("worker_threads", 1),
-                ("cluster.cache_bytes", 32 << 20),
-                ("cluster.buffer_bytes", 96 << 20),
-                ("cluster.journal_bytes", 48 << 20),
-                ("limits.request_bytes", 16 << 20),
-                ("limits.in_flight_bytes", 64 << 20),
+                ("cluster.cache_bytes", 32 * MIB),
+                ("cluster.buffer_bytes", 96 * MIB),
+                ("cluster.journal_bytes", 48 * MIB),
+                ("limits.request_bytes", 16 * MIB),
+                ("limits.in_flight_bytes", 64 * MIB),
             ],
-            // The baseline of burstable machines is less than one core.
+            // One thread is enough, because a burstable machine can sustain less than one core.
             Self::Medium => &[("worker_threads", 1)],
-            // In this interval, a partition with 0.5 MiB/s gets enough for a data object, which is never merged.
-            Self::Large => &[("cluster.cache_bytes", 1 << 30), ("cluster.flush_interval_ms", 250)],
+            // With 250 ms between flushes, a partition that gets 0.5 MiB/s collects enough batches for a data object.
+            // That saves work, because data objects are written to the bucket once and never merged.
+            Self::Large => &[("cluster.cache_bytes", GIB), ("cluster.flush_interval_ms", 250)],
         }
     }
 }

@@ -1,11 +1,13 @@
-//! Terraform's CLI configuration. With a `provider_installation` block in it, Terraform ignores a folder's `terraform.d/`.
+//! Terraform's CLI configuration. With a `provider_installation` block in it, Terraform ignores a folder's
+//! `terraform.d/`. That directory is a *mirror*: a local store of providers. Such a block *hides* every mirror that it
+//! does not list.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::provider::{MIRROR, ProviderAddress};
 
-/// The files that Terraform reads with these environment variables.
+/// The paths of Terraform's CLI configuration files. `variable` looks up an environment variable.
 pub(super) fn files(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf> {
     let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(file) = path("TF_CLI_CONFIG_FILE").or_else(|| path("TERRAFORM_CONFIG")) {
@@ -25,7 +27,8 @@ pub(super) fn files(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf>
     files
 }
 
-/// What to do if one of the files hides the folder's provider. It quotes nothing of them, since they may contain tokens.
+/// Returns a warning with the remedy if one of the files hides the folder's mirror. The warning does not quote the
+/// files, since they may contain tokens.
 pub(super) fn warning(files: &[PathBuf], folder: &Path, address: ProviderAddress) -> Option<String> {
     mirror_warning(files, folder, Path::new(MIRROR), address)
 }
@@ -65,9 +68,10 @@ fn hides_mirror(file: &Path, folder: &Path, mirror: &Path) -> bool {
     }
 
     // Every second part of a line is between quotes.
-    let mut quoted = lines.iter().flat_map(|line| line.split('"').skip(1).step_by(2));
+    let mut quoted_texts = lines.iter().flat_map(|line| line.split('"').skip(1).step_by(2));
     // Terraform resolves a relative path in its working folder.
-    !quoted.any(|path| folder.join(path).canonicalize().is_ok_and(|path| path == mirror))
+    let lists_mirror = quoted_texts.any(|text| folder.join(text).canonicalize().is_ok_and(|path| path == mirror));
+    !lists_mirror
 }
 
 #[cfg(test)]

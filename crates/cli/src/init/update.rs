@@ -11,76 +11,88 @@ use crate::failure::{CliError, CliResult};
 
 /// Chooses the binaries for a folder that names no release.
 pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Binaries> {
-    let old = own_package(sources);
-    let package = sources.package(old.as_ref().map(|old| old.architecture.as_str()))?;
+    let old_package = own_package(sources);
+    let architecture = old_package.as_ref().map(|package| package.architecture.as_str());
+    let package = sources.package(architecture)?;
     let binaries = sources.binaries(Some(package))?;
 
-    let new = binaries.release.package.as_ref().expect("it was made with a package");
-    match old {
-        Some(old) => warnings.extend(doubts(&old.version, &old.architecture, new)),
+    let new_package = binaries.release.package.as_ref().expect("it was made with a package");
+    match old_package {
+        Some(old_package) => warnings.extend(doubts(&old_package.version, &old_package.architecture, new_package)),
         None => warnings.push(format!(
             "the folder has no {PACKAGE} and names no release. The new package is version {} for {}: unless it is the very \
              file that the brokers run, the next apply replaces all of them. To avoid that, copy {PACKAGE} and terraform.d/ \
              from the person who applied last.",
-            new.version, new.architecture
+            new_package.version, new_package.architecture
         )),
     }
     Ok(binaries)
 }
 
-/// Chooses the binaries for a folder that names its release. If the folder lacks that release's package, as a fresh clone
-/// does, changing the package needs `force`: the user probably meant `--restore`.
+/// Chooses the binaries for a folder that names its release. If the folder lacks that release's package, as a fresh
+/// clone does, changing the package needs `force`: the user probably meant `--restore`.
 pub(super) fn of_named(
     sources: &Sources,
-    old: Release,
+    old_release: Release,
     force: bool,
     warnings: &mut Vec<String>,
 ) -> CliResult<Binaries> {
     // If this program belongs to the folder's release, keep that release. A package that is built from this program
     // could differ from the released one.
-    let wants_other_files = force || sources.is_chosen();
-    if !wants_other_files && old.has_program(&own_platform(), &sources.read_program()?) {
-        return sources.restore(old);
+    let may_keep_release = !force && !sources.is_chosen();
+    if may_keep_release {
+        let this_program = sources.read_program()?;
+        if old_release.has_program(&own_platform(), &this_program) {
+            return sources.restore(old_release);
+        }
     }
 
-    let architecture = old.package.as_ref().map(|package| package.architecture.as_str());
+    let architecture = old_release.package.as_ref().map(|package| package.architecture.as_str());
     let package = match sources.package(architecture) {
         Ok(package) => Some(package),
         // A folder whose machines boot from an image can stay without a package.
-        Err(_) if old.package.is_none() && !sources.is_chosen() => None,
+        Err(_) if old_release.package.is_none() && !sources.is_chosen() => None,
         Err(error) => return Err(error),
     };
     let mut binaries = sources.binaries(package)?;
 
-    let new = &mut binaries.release;
-    // No broker changes, so the programs that others use with this release stay valid.
-    if new.has_same_brokers(&old) {
-        new.add_programs(&old);
+    let new_release = &mut binaries.release;
+    if new_release.has_same_brokers(&old_release) {
+        // The version and the package stay the same, so the providers in other clones of the folder remain valid.
+        new_release.add_programs(&old_release);
         return Ok(binaries);
     }
 
-    let replaces_package = old.package.is_some() && old.package != new.package;
-    if !force && replaces_package && old.package != own_package(sources) {
+    if !force && replaces_absent_package(sources, &old_release, new_release) {
         return Err(CliError::Text(format!(
             "{} names release {}, whose package is not in the folder. These files of {VERSION} have other checksums, so an \
              apply would replace every broker. To work with the running cluster, use --restore instead of --update, and pass \
              that release's files with --release. To change the release, add --force.",
             sources.output.join(RELEASE_FILE).display(),
-            old.version,
+            old_release.version,
         )));
     }
 
-    warn_of_change(&old, new, warnings);
+    warn_of_change(&old_release, new_release, warnings);
     Ok(binaries)
 }
 
+/// Whether the new release replaces a package that the old release names but the folder does not contain.
+fn replaces_absent_package(sources: &Sources, old: &Release, new: &Release) -> bool {
+    if old.package.is_none() || old.package == new.package {
+        return false;
+    }
+    own_package(sources) != old.package
+}
+
 fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
-    if let Some(package) = &new.package {
-        warnings.extend(match &old.package {
-            Some(before) => doubts(&before.version, &before.architecture, package),
+    if let Some(new_package) = &new.package {
+        let package_warnings = match &old.package {
+            Some(old_package) => doubts(&old_package.version, &old_package.architecture, new_package),
             // A folder without a package was written with machines for x86-64.
-            None => doubts(&old.version, X86, package),
-        });
+            None => doubts(&old.version, X86, new_package),
+        };
+        warnings.extend(package_warnings);
     }
 
     if is_older(VERSION, &old.version) {

@@ -1,4 +1,5 @@
-//! Formats a log entry as one line. Clients choose parts of the text, so it must neither control a terminal nor forge a line.
+//! Formats a log entry as one line. Parts of an entry come from clients, so unprintable characters are escaped: they
+//! could control the terminal or forge another line.
 
 use std::fmt::Write;
 
@@ -57,11 +58,10 @@ pub(super) fn json(entry: &LogEntry) -> String {
         entry: &'a LogEntry,
     }
 
-    let line = serde_json::to_string(&JsonEntry { time: format_time(entry.time_ms), entry });
-    // JSON itself escapes only the characters below the space.
-    escape(&line.expect("strings and numbers serialize to JSON"), |character| {
-        format!("\\u{:04x}", u32::from(character))
-    })
+    let json_entry = JsonEntry { time: format_time(entry.time_ms), entry };
+    let line = serde_json::to_string(&json_entry).expect("strings and numbers serialize to JSON");
+    // Of the unprintable characters, serde_json has escaped only those below U+0020.
+    escape(&line, |character| format!("\\u{:04x}", u32::from(character)))
 }
 
 #[cfg(test)]

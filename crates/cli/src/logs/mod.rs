@@ -100,8 +100,9 @@ impl EntryFilters {
 
 async fn run(query: LogQuery, connection: &ConnectionArgs, output: Output) -> CliResult {
     let admin = connection.admin().await?;
-    let read = async |query: &LogQuery| admin.read_logs(query).await;
-    for notice in print_pages(query, read, output, &mut BufWriter::new(io::stdout())).await? {
+    let read_page = async |query: &LogQuery| admin.read_logs(query).await;
+    let notices = print_pages(query, read_page, output, &mut BufWriter::new(io::stdout())).await?;
+    for notice in notices {
         eprintln!("lockgate: {notice}");
     }
     Ok(())
@@ -110,15 +111,16 @@ async fn run(query: LogQuery, connection: &ConnectionArgs, output: Output) -> Cl
 /// Reads and prints one page at a time. Returns notices for standard error.
 async fn print_pages(
     mut query: LogQuery,
-    read: impl AsyncFn(&LogQuery) -> Result<LogPage, Error>,
+    read_page: impl AsyncFn(&LogQuery) -> Result<LogPage, Error>,
     output: Output,
     out: &mut impl Write,
 ) -> CliResult<Vec<String>> {
     let format = if output.is_json() { line::json } else { line::text };
     let mut has_entries = false;
     let mut first_damaged_url = None;
-    let is_enabled = loop {
-        let page = read(&query).await.map_err(explain)?;
+    // The last page tells whether the broker currently writes its log to the bucket.
+    let is_bucket_log_enabled = loop {
+        let page = read_page(&query).await.map_err(explain)?;
         for entry in &page.entries {
             writeln!(out, "{}", format(entry))?;
         }
@@ -131,12 +133,14 @@ async fn print_pages(
             None => break page.is_enabled,
         }
     };
-    if !is_enabled && !has_entries {
+
+    // Entries from a time when the log was enabled are still useful, so with them this is only a warning.
+    if !is_bucket_log_enabled && !has_entries {
         return Err(CliError::Text(NOT_ENABLED.to_owned()));
     }
 
     let mut notices = Vec::new();
-    if !is_enabled {
+    if !is_bucket_log_enabled {
         notices.push(format!("warning: {NOT_ENABLED}"));
     }
     if !has_entries {

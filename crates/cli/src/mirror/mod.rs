@@ -1,7 +1,8 @@
 //! `lockgate mirror`.
 //!
-//! A *mirror* copies topics from another cluster, its *source*, and the copies are read-only meanwhile. There are two ways
-//! to *end* the mirroring and make them writable: a *promotion* first copies everything, and a *failover* does not wait.
+//! A *mirror* copies topics from another cluster, its *source*, and the copies are read-only meanwhile. There are two
+//! ways to *end* the mirroring and make them writable: a *promotion* first copies everything, and a *failover* does not
+//! wait.
 
 mod options;
 mod recopy;
@@ -22,6 +23,9 @@ use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
 use super::output::{Deleted, Output};
+
+/// An empty selection of topics stands for all topics of a mirror.
+const ALL_TOPICS: &[String] = &[];
 
 #[derive(Debug, Subcommand)]
 pub enum MirrorCommand {
@@ -180,8 +184,8 @@ pub(super) async fn run(
             end(&args, &request, Goal::FailedOver, connection, output).await
         }
         MirrorCommand::Wait { name, until, timeout } => {
-            let all_topics = &[];
-            let status = wait::wait(&connection.admin().await?, &name, all_topics, until, &timeout).await?;
+            let admin = connection.admin().await?;
+            let status = wait::wait(&admin, &name, ALL_TOPICS, until, &timeout).await?;
             output.print(&status, || view::topics(&status, output.layout()))
         }
         MirrorCommand::Delete { name, yes } => {
@@ -245,13 +249,15 @@ async fn alter(
     output.print(&status, || format!("Altered the mirror {}.\n{}", status.name, view::notes(&status)))
 }
 
+/// Sends a promotion as a dry run, and prints the result. Fails if the brokers report problems.
 async fn check_promotion(request: &MirrorRequest, connection: &ConnectionArgs, output: Output) -> CliResult {
     let status = connection.admin().await?.change_mirror(request).await?;
     let verdict = if status.problems.is_empty() { "No problems: a promotion would be accepted.\n" } else { "" };
-    let printed = output.print(&status, || view::topics(&status, output.layout()) + verdict);
+    let print_result = output.print(&status, || view::topics(&status, output.layout()) + verdict);
 
+    // The problems take precedence over an error of printing, because a closed pipe counts as success.
     match status.problems.len() {
-        0 => printed,
+        0 => print_result,
         count => Err(CliError::Text(format!(
             "A promotion would be refused because of {count} problems; --force accepts them."
         ))),
@@ -275,17 +281,19 @@ async fn end(
     }
 
     let mut status = wait::wait(&admin, &args.name, &args.topics, goal, &args.timeout).await?;
-    status.topics.retain(|topic| args.topics.is_empty() || args.topics.contains(&topic.name));
+    if !args.topics.is_empty() {
+        status.topics.retain(|topic| args.topics.contains(&topic.name));
+    }
     add_source_ends(&mut status, &status_before);
     output.print(&status, || view::ends(&status, output.layout()))
 }
 
-/// Completes the topics that were failed over with the source's ends in an earlier status.
-fn add_source_ends(status: &mut MirrorStatus, before: &MirrorStatus) {
+/// Fills in the source's end offsets that the brokers forgot at the failover, from the status before it.
+fn add_source_ends(status: &mut MirrorStatus, old_status: &MirrorStatus) {
     for topic in status.topics.iter_mut().filter(|topic| topic.state == MirrorState::FailedOver) {
-        let Some(earlier) = before.topics.iter().find(|earlier| earlier.name == topic.name) else { continue };
-        for (partition, earlier) in topic.partitions.iter_mut().zip(&earlier.partitions) {
-            partition.source_end = partition.source_end.or(earlier.source_end);
+        let Some(old_topic) = old_status.topics.iter().find(|old_topic| old_topic.name == topic.name) else { continue };
+        for (partition, old_partition) in topic.partitions.iter_mut().zip(&old_topic.partitions) {
+            partition.source_end = partition.source_end.or(old_partition.source_end);
         }
     }
 }
@@ -295,6 +303,7 @@ fn print_state(status: &MirrorStatus, output: Output) -> CliResult {
 }
 
 impl EndArgs {
+    /// Names the chosen topics in the confirmation question.
     fn subject(&self) -> String {
         if self.topics.is_empty() { format!("all topics of the mirror {}", self.name) } else { self.topics.join(", ") }
     }

@@ -60,7 +60,7 @@ pub(super) struct MirrorOptions {
 }
 
 impl MirrorOptions {
-    /// Replaces the settings that have a flag.
+    /// Overwrites each setting whose flag was given, and keeps the others.
     pub(super) fn apply(&self, spec: &mut MirrorSpec, now_ms: i64) {
         replace_list(&mut spec.topics, &self.topics);
         replace_list(&mut spec.exclude_topics, &self.exclude_topics);
@@ -85,6 +85,7 @@ impl MirrorOptions {
     }
 }
 
+/// Parses `TOPIC:PARTITION=OFFSET` into the text `TOPIC:PARTITION` and the offset.
 fn stop_offset(text: &str) -> Result<(String, i64), &'static str> {
     if let Some((partition, offset)) = text.split_once('=')
         && let Ok(offset) = offset.parse()
@@ -94,7 +95,7 @@ fn stop_offset(text: &str) -> Result<(String, i64), &'static str> {
     Err("expected a topic, a partition and an offset, such as orders:0=1500")
 }
 
-/// Replaces `list` unless no item is given.
+/// Replaces `list` by the values of a repeatable flag, if the flag was given at least once.
 pub(super) fn replace_list<T: Clone, L: FromIterator<T>>(list: &mut L, given: &[T]) {
     if !given.is_empty() {
         *list = given.iter().cloned().collect();

@@ -1,4 +1,7 @@
-//! `lockgate mirror recopy`. The brokers stop the topic, and this command deletes it with the caller's rights.
+//! `lockgate mirror recopy`. The brokers stop mirroring the topic, and this command deletes it with the caller's
+//! rights. The mirror then finds the source's topic again, and copies it from the start.
+//!
+//! A local topic has *diverged* if its records differ from the source's. The mirror then copies to a second topic.
 
 use std::time::Duration;
 
@@ -27,22 +30,24 @@ pub struct RecopyArgs {
 }
 
 pub(super) async fn run(RecopyArgs { name, topic, yes }: RecopyArgs, admin: &Admin, output: Output) -> CliResult {
-    let copy = admin.mirror_status(&name).await?.topics.into_iter().find(|copy| copy.name == topic).unwrap_or_default();
+    let mirrored_topics = admin.mirror_status(&name).await?.topics;
+    // A topic that the mirror does not have is left to the brokers to refuse.
+    let copy = mirrored_topics.into_iter().find(|copy| copy.name == topic).unwrap_or_default();
 
     // The diverged topic is deleted first: otherwise the new copy would find it, and diverge again.
     let topics_to_delete = match &copy.diverged {
-        Some(old) => vec![old.name.as_str(), topic.as_str()],
+        Some(diverged_topic) => vec![diverged_topic.name.as_str(), topic.as_str()],
         None => vec![topic.as_str()],
     };
     confirm(&format!("Delete {}, and copy again what the source has now?", topics_to_delete.join(" and ")), yes)?;
 
     admin.change_mirror(&MirrorRequest::Recopy { name: name.clone(), topic: topic.clone() }).await?;
-    for old in topics_to_delete {
-        let results = admin.delete_topics(&[old]).await?;
+    for old_topic in topics_to_delete {
+        let results = admin.delete_topics(&[old_topic]).await?;
         if let Some(Err(error)) = results.into_values().next()
             && !error.is_not_found()
         {
-            return Err(CliError::Text(format!("{topic} is stopped, but {old} was not deleted: {error}")));
+            return Err(CliError::Text(format!("{topic} is stopped, but {old_topic} was not deleted: {error}")));
         }
     }
 
@@ -61,7 +66,7 @@ pub(super) async fn run(RecopyArgs { name, topic, yes }: RecopyArgs, admin: &Adm
 async fn wait_for_copy(admin: &Admin, mirror: &str, source_name: &str) -> CliResult<MirrorStatus> {
     loop {
         let mut status = admin.mirror_status(mirror).await?;
-        status.topics.retain(|new| new.source_name == source_name && new.state == MirrorState::Mirroring);
+        status.topics.retain(|topic| topic.source_name == source_name && topic.state == MirrorState::Mirroring);
         if !status.topics.is_empty() {
             return Ok(status);
         }

@@ -11,19 +11,22 @@ use crate::cluster::duration;
 use crate::logs::line::{format_time, printable};
 use crate::output::{Layout, Table, or_dash};
 
+/// The width of the names in the list of settings: the longest name and two spaces.
+const SETTING_NAME_WIDTH: usize = 21;
+
 pub(super) fn list(mirrors: &[MirrorStatus]) -> Table {
     let mut table = Table::new(&["MIRROR", "STATE", "SOURCE", "TOPICS", "LAG", "LAG TIME", "PROBLEMS"])
         .optional(&["TOPICS", "SOURCE"]);
     for mirror in mirrors {
         let problems = problem_summaries(mirror);
-        let (records, seconds) = mirror_lag(mirror);
+        let (lag_records, lag_seconds) = mirror_lag(mirror);
         table.add_row(vec![
             mirror.name.clone(),
             mirror.state.name().to_owned(),
             mirror_source_name(&mirror.spec.source),
             (mirror.topics.len() - count_topics(mirror, MirrorState::Skipped)).to_string(),
-            or_dash(records),
-            or_dash(seconds.map(duration)),
+            or_dash(lag_records),
+            or_dash(lag_seconds.map(duration)),
             if problems.is_empty() { "-".to_owned() } else { problems.join(", ") },
         ]);
     }
@@ -77,7 +80,8 @@ pub(super) fn topics(mirror: &MirrorStatus, layout: Layout) -> String {
     format!("{}{}", table.text(layout), notes(mirror))
 }
 
-/// Describes a new mirror. If it is to stop at a time or at offsets, this includes the end of each partition.
+/// Describes a new mirror. Its status lists partitions only if it is to stop at a time or at offsets. They are shown
+/// then, so that the user sees where each will end.
 pub(super) fn created(mirror: &MirrorStatus, layout: Layout) -> String {
     if mirror.topics.iter().any(|topic| !topic.partitions.is_empty()) {
         format!("{}\n{}", partitions(mirror).text(layout), topics(mirror, layout))
@@ -99,11 +103,11 @@ pub(super) fn ends(mirror: &MirrorStatus, layout: Layout) -> String {
     text
 }
 
-/// Errors, warnings, the reasons of topics and problems, a line each.
+/// A line for the mirror's error, and for each warning, note about a topic, and problem.
 pub(super) fn notes(mirror: &MirrorStatus) -> String {
-    let of_topics = Vec::from_iter(mirror.topics.iter().flat_map(topic_notes));
-    let problems = BTreeSet::from_iter(mirror.problems.iter().map(|problem| &problem.message));
-    let noted = BTreeSet::from_iter(&of_topics);
+    let notes_of_topics = Vec::from_iter(mirror.topics.iter().flat_map(topic_notes));
+    let problem_texts = BTreeSet::from_iter(mirror.problems.iter().map(|problem| &problem.message));
+    let note_texts = BTreeSet::from_iter(&notes_of_topics);
 
     // The same text can be a warning, a topic's note and a problem. It is shown once: as a problem, or else as a note.
     let mut lines = Vec::new();
@@ -111,11 +115,12 @@ pub(super) fn notes(mirror: &MirrorStatus) -> String {
         lines.push(format!("Error: {error}"));
     }
     for warning in &mirror.warnings {
-        if !problems.contains(warning) && !noted.contains(warning) {
+        let is_shown_below = problem_texts.contains(warning) || note_texts.contains(warning);
+        if !is_shown_below {
             lines.push(format!("Warning: {warning}"));
         }
     }
-    lines.extend(of_topics.iter().filter(|note| !problems.contains(note)).cloned());
+    lines.extend(notes_of_topics.iter().filter(|note| !problem_texts.contains(note)).cloned());
     lines.extend(mirror.problems.iter().map(|problem| format!("Problem: {}", problem.message)));
 
     lines.iter().map(|line| printable(line) + "\n").collect()
@@ -141,6 +146,7 @@ fn topic_notes(topic: &MirrorTopicStatus) -> Vec<String> {
     notes
 }
 
+/// Describes a local topic whose records differ from the source's, with the offsets that only it has.
 fn diverged_notes(topic: &MirrorTopicStatus, diverged: &DivergedTopic) -> Vec<String> {
     let first = format!("{} has diverged from the source's topic, which is copied to {}.", diverged.name, topic.name);
     let mut notes = vec![first];
@@ -174,44 +180,64 @@ fn partitions(mirror: &MirrorStatus) -> Table {
 
 /// The settings that are set, a line each.
 fn settings(mirror: &MirrorStatus) -> String {
-    // An empty value stands for a setting that is not set. Its line is left out below.
     let spec = &mirror.spec;
-    let yes = |is_set: bool| if is_set { "yes".to_owned() } else { String::new() };
-    let groups = if spec.groups.is_empty() {
-        String::new()
-    } else {
-        format!("{} ({} copied)", spec.groups.join(", "), mirror.groups)
-    };
+    let mut lines = SettingLines::default();
+    lines.add("Mirror", &mirror.name);
+    lines.add("State", mirror.state.name());
+    lines.add("Source", &mirror_source_name(&spec.source));
+    if let Some(cluster_id) = &mirror.source_cluster_id {
+        lines.add("Source cluster id", cluster_id);
+    }
+    // With a credential, TLS and login are in the brokers' config file and not in the spec.
+    if spec.source.credential.is_none() {
+        lines.add("Security", &security(&spec.source));
+    }
 
-    let lines = [
-        ("Mirror", mirror.name.clone()),
-        ("State", mirror.state.name().to_owned()),
-        ("Source", mirror_source_name(&spec.source)),
-        ("Source cluster id", mirror.source_cluster_id.clone().unwrap_or_default()),
-        ("Security", security(&spec.source)),
-        ("Topics", spec.topics.join(", ")),
-        ("Excluded topics", spec.exclude_topics.join(", ")),
-        ("Groups", groups),
-        ("Schemas", yes(spec.schemas)),
-        ("ACLs", yes(spec.acls)),
-        ("ACLs on the cluster", yes(spec.cluster_acls)),
-        ("Quotas", yes(spec.quotas)),
-        ("Users", yes(spec.users)),
-        ("Renamed", pairs(&spec.rename)),
-        ("Topic prefix", spec.topic_prefix.clone()),
-        ("Follows retention", yes(spec.follow_retention)),
-        ("Topic configs", pairs(&spec.topic_configs)),
-        ("Stops at", spec.stop_at_ms.map(format_time).unwrap_or_default()),
-        ("Stops at offsets", pairs(&spec.stop_at_offsets)),
-        ("Bytes per second", spec.max_bytes_per_second.map(|limit| format!("at most {limit}")).unwrap_or_default()),
-        ("Deletion protection", yes(spec.deletion_protection)),
-    ];
+    lines.add("Topics", &spec.topics.join(", "));
+    lines.add("Excluded topics", &spec.exclude_topics.join(", "));
+    if !spec.groups.is_empty() {
+        lines.add("Groups", &format!("{} ({} copied)", spec.groups.join(", "), mirror.groups));
+    }
+    lines.add_flag("Schemas", spec.schemas);
+    lines.add_flag("ACLs", spec.acls);
+    lines.add_flag("ACLs on the cluster", spec.cluster_acls);
+    lines.add_flag("Quotas", spec.quotas);
+    lines.add_flag("Users", spec.users);
 
-    lines
-        .into_iter()
-        .filter(|(_, value)| !value.is_empty())
-        .map(|(name, value)| format!("{name:<21}") + &printable(&value) + "\n")
-        .collect()
+    lines.add("Renamed", &pairs(&spec.rename));
+    lines.add("Topic prefix", &spec.topic_prefix);
+    lines.add_flag("Follows retention", spec.follow_retention);
+    lines.add("Topic configs", &pairs(&spec.topic_configs));
+
+    if let Some(time_ms) = spec.stop_at_ms {
+        lines.add("Stops at", &format_time(time_ms));
+    }
+    lines.add("Stops at offsets", &pairs(&spec.stop_at_offsets));
+    if let Some(limit) = spec.max_bytes_per_second {
+        lines.add("Bytes per second", &format!("at most {limit}"));
+    }
+    lines.add_flag("Deletion protection", spec.deletion_protection);
+    lines.text
+}
+
+#[derive(Default)]
+struct SettingLines {
+    text: String,
+}
+
+impl SettingLines {
+    /// Adds a line, unless the value is empty.
+    fn add(&mut self, name: &str, value: &str) {
+        if !value.is_empty() {
+            self.text += &format!("{name:<SETTING_NAME_WIDTH$}{}\n", printable(value));
+        }
+    }
+
+    fn add_flag(&mut self, name: &str, is_set: bool) {
+        if is_set {
+            self.add(name, "yes");
+        }
+    }
 }
 
 fn pairs(map: &BTreeMap<String, impl std::fmt::Display>) -> String {
@@ -219,10 +245,6 @@ fn pairs(map: &BTreeMap<String, impl std::fmt::Display>) -> String {
 }
 
 fn security(source: &MirrorSource) -> String {
-    if source.credential.is_some() {
-        return String::new();
-    }
-
     let transport = match &source.tls {
         None => "plaintext",
         Some(tls) if tls.client_certificate.is_some() => "TLS with a client certificate",

@@ -17,7 +17,8 @@ use crate::logs::line::printable;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two lines that say what the command waits for.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
-/// The highest lag of a topic that counts as caught up. More means that the source is unreachable, or faster than the mirror.
+/// The highest lag of a topic that counts as caught up. More means that the source is unreachable, or faster than the
+/// mirror.
 const MAX_CAUGHT_UP_SECONDS: u64 = 10;
 
 #[derive(Debug, Args)]
@@ -44,8 +45,15 @@ enum Progress {
     /// The goal is not reached yet, for this reason.
     Waiting(String),
     Reached,
-    /// Waiting does not help.
+    /// Waiting cannot reach the goal, for this reason.
     Failed(String),
+}
+
+/// Why one poll did not find the goal reached.
+struct Delay {
+    reason: String,
+    /// Whether the poll found that waiting cannot reach the goal.
+    is_failure: bool,
 }
 
 /// The part of a mirror that has to reach the goal.
@@ -59,7 +67,8 @@ enum Scope {
 /// because the copy of a busy partition never reaches the source's current end offset.
 type FirstEnds = BTreeMap<TopicPartition, i64>;
 
-/// Waits for `topics`, or for the whole mirror if the list is empty. Transient errors, as in a broker's restart, are retried.
+/// Waits for `topics`, or for the whole mirror if the list is empty. Transient errors, as in a broker's restart, are
+/// retried.
 pub(super) async fn wait(
     admin: &Admin,
     name: &str,
@@ -67,34 +76,31 @@ pub(super) async fn wait(
     goal: Goal,
     &TimeoutArgs { timeout }: &TimeoutArgs,
 ) -> CliResult<MirrorStatus> {
-    let start = Instant::now();
-    let mut last_notice = start;
+    let started_at = Instant::now();
+    let mut last_notice = started_at;
     let mut first_ends = FirstEnds::new();
     let mut previous_poll_failed = false;
 
     loop {
-        let mut this_poll_failed = false;
-        let reason = match admin.mirror_status(name).await {
+        let delay = match admin.mirror_status(name).await {
             Ok(status) => match progress(&status, topics, goal, &mut first_ends) {
                 Progress::Reached => return Ok(status),
-                Progress::Waiting(reason) => printable(&reason),
-                Progress::Failed(reason) => {
-                    // Only a second failure in a row counts: the broker's catalog may be a moment behind the controller's.
-                    if previous_poll_failed {
-                        return Err(CliError::Text(printable(&reason)));
-                    }
-                    this_poll_failed = true;
-                    printable(&reason)
-                }
+                Progress::Waiting(reason) => Delay { reason: printable(&reason), is_failure: false },
+                Progress::Failed(reason) => Delay { reason: printable(&reason), is_failure: true },
             },
-            Err(error) if error.is_transient() => error.to_string(),
+            Err(error) if error.is_transient() => Delay { reason: error.to_string(), is_failure: false },
             Err(error) => return Err(error.into()),
         };
-        previous_poll_failed = this_poll_failed;
 
-        let elapsed = start.elapsed().as_secs();
-        let reason = reason.trim_end_matches('.');
-        if elapsed >= timeout {
+        // Only a second failure in a row counts: the broker's catalog may be a moment behind the controller's.
+        if delay.is_failure && previous_poll_failed {
+            return Err(CliError::Text(delay.reason));
+        }
+        previous_poll_failed = delay.is_failure;
+
+        let elapsed_seconds = started_at.elapsed().as_secs();
+        let reason = delay.reason.trim_end_matches('.');
+        if elapsed_seconds >= timeout {
             let advice = match goal {
                 Goal::Promoted => format!("The promotion goes on; `lockgate mirror pause {name}` cancels it."),
                 Goal::CaughtUp | Goal::Writable | Goal::FailedOver => format!("See `lockgate mirror status {name}`."),
@@ -103,14 +109,15 @@ pub(super) async fn wait(
         }
 
         if last_notice.elapsed() >= NOTICE_INTERVAL {
-            eprintln!("Waiting ({elapsed} s elapsed): {reason}");
+            eprintln!("Waiting ({elapsed_seconds} s elapsed): {reason}");
             last_notice = Instant::now();
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Compares one status of the mirror with the goal. Adds the partitions that it sees for the first time to `first_ends`.
+/// Compares one status of the mirror with the goal. Adds the partitions that it sees for the first time to
+/// `first_ends`.
 fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_ends: &mut FirstEnds) -> Progress {
     let scope = if topic_names.is_empty() { Scope::WholeMirror } else { Scope::NamedTopics };
     let topics: Vec<_> = mirror
@@ -123,24 +130,22 @@ fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_end
         return Progress::Failed(reason);
     }
 
-    let mut pending = Vec::new();
-    for topic in topics.iter().filter(|topic| !topic.state.is_final()) {
-        if goal == Goal::CaughtUp {
+    let mut pending_topics = topics.clone();
+    pending_topics.retain(|topic| !topic.state.is_final());
+    if goal == Goal::CaughtUp {
+        for topic in &pending_topics {
             remember_first_ends(topic, first_ends);
-            if is_caught_up(topic, first_ends) {
-                continue;
-            }
         }
-        pending.push(topic);
+        pending_topics.retain(|topic| !is_caught_up(topic, first_ends));
     }
 
     // A failover does not read the source, so an error there is not the reason for waiting.
     let source_error = if goal == Goal::FailedOver { None } else { mirror.error.clone() };
-    if let Some(topic) = pending.first() {
+    if let Some(topic) = pending_topics.first() {
         let reason = source_error.unwrap_or_else(|| pending_reason(topic));
         return Progress::Waiting(format!(
             "{} of {} topics, such as {}: {reason}",
-            pending.len(),
+            pending_topics.len(),
             topics.len(),
             topic.name
         ));
@@ -187,13 +192,7 @@ fn is_mirror_done(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: S
 /// Explains why waiting cannot reach the goal. Returns `None` if it still can.
 fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, goal: Goal) -> Option<String> {
     let name = &mirror.name;
-    let topic_in_state = |state| topics.iter().find(|topic| topic.state == state);
-    let is_in_state = |state| match scope {
-        Scope::WholeMirror => mirror.state == state,
-        Scope::NamedTopics => topic_in_state(state).is_some(),
-    };
-
-    if goal == Goal::Promoted && is_in_state(MirrorState::FailedOver) {
+    if goal == Goal::Promoted && is_in_state(mirror, topics, scope, MirrorState::FailedOver) {
         return Some(format!(
             "Not promoted but failed over: records may be missing. See `lockgate mirror status {name}`."
         ));
@@ -202,20 +201,22 @@ fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, 
     // Only a failover can finish while topics are stopped or paused.
     let is_failover = goal == Goal::FailedOver || mirror.state == MirrorState::FailingOver;
     if !is_failover {
-        if let Some(topic) = topic_in_state(MirrorState::Stopped) {
+        if let Some(topic) = topics.iter().find(|topic| topic.state == MirrorState::Stopped) {
             let reason = topic.reason.as_deref().unwrap_or_default().trim_end_matches('.');
             return Some(format!(
                 "{0} is stopped: {reason}. `lockgate mirror failover {name} --topic {0}` makes it writable as it is.",
                 topic.name
             ));
         }
-        if is_in_state(MirrorState::Paused) || topic_in_state(MirrorState::Paused).is_some() {
+
+        let is_mirror_paused = scope == Scope::WholeMirror && mirror.state == MirrorState::Paused;
+        if is_mirror_paused || topics.iter().any(|topic| topic.state == MirrorState::Paused) {
             return Some(format!("The mirror is paused. Continue with `lockgate mirror resume {name}`."));
         }
     }
 
     // A promotion was requested, so a return to plain mirroring means that it was cancelled.
-    if goal == Goal::Promoted && is_in_state(MirrorState::Mirroring) {
+    if goal == Goal::Promoted && is_in_state(mirror, topics, scope, MirrorState::Mirroring) {
         let problem = mirror.problems.first().map(|problem| format!(": {}", problem.message)).unwrap_or_default();
         return Some(format!("The promotion was cancelled{problem}. See `lockgate mirror status {name}`."));
     }
@@ -229,6 +230,14 @@ fn obstacle(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, 
         return Some(format!("All topics are skipped, such as {}: {reason}.", skipped.name));
     }
     None
+}
+
+/// Whether the awaited part is in this state: the mirror itself, or any of the named topics.
+fn is_in_state(mirror: &MirrorStatus, topics: &[&MirrorTopicStatus], scope: Scope, state: MirrorState) -> bool {
+    match scope {
+        Scope::WholeMirror => mirror.state == state,
+        Scope::NamedTopics => topics.iter().any(|topic| topic.state == state),
+    }
 }
 
 fn remember_first_ends(topic: &MirrorTopicStatus, first_ends: &mut FirstEnds) {

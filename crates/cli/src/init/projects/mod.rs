@@ -1,7 +1,7 @@
 //! Projects for Ansible and Packer, and the package alone.
 //!
-//! A package's file name contains its version, so the previous package stays for a rollback. The project finds the current
-//! one through a symbolic link (Ansible) or a file of variables (Packer).
+//! A package's file name contains its version, so the previous package stays for a rollback. The project finds the
+//! current one through a symbolic link (Ansible) or a file of variables (Packer).
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -40,11 +40,11 @@ impl Tool {
             return Some(Self::Packer);
         }
 
-        // The link to the package marks an Ansible project. So does the collection, because copying a folder may turn the
-        // link into a plain file.
+        // The link to the package marks an Ansible project. So does the collection, because copying a folder may turn
+        // the link into a plain file.
         let has_collection = folder.join(COLLECTION_FOLDER).is_dir() && folder.join("ansible.cfg").exists();
         let has_ansible_files = folder.join(PACKAGE).is_symlink() || has_collection;
-        // Only Terraform's folders have a release file.
+        // A folder with a release file belongs to Terraform, even if it has such files.
         if has_ansible_files && !folder.join(RELEASE_FILE).exists() { Some(Self::Ansible) } else { None }
     }
 
@@ -114,10 +114,13 @@ pub(super) fn write(
     let mut files = if args.update { Vec::new() } else { tool.user_files(&args.name) };
     files.extend(tool.lockgate_files());
     let mut names: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
+
     let alternative =
         if has_project { "update it with --update" } else { "move these files away, and merge them afterwards" };
     let folder = OutputFolder::new(args.output.clone(), args.update, alternative);
-    folder.check(&Vec::from_iter(names.iter().map(String::as_str).chain([PACKAGE, PACKAGE_VARIABLES])))?;
+    let mut needed_names: Vec<&str> = names.iter().map(String::as_str).collect();
+    needed_names.extend([PACKAGE, PACKAGE_VARIABLES]);
+    folder.check(&needed_names)?;
     let package = read_package(args, sources, warnings)?;
 
     if args.update {
@@ -127,7 +130,9 @@ pub(super) fn write(
     for file in &files {
         folder.write_file(file)?;
     }
-    names.extend(write_package(&package, &args.output, Some(tool))?);
+    let package_file = write_package(&package, &args.output)?;
+    let reference_file = refer_to_package(tool, &package_file, &args.output)?;
+    names.extend([package_file.name, reference_file.to_owned()]);
 
     let summary = if args.update {
         format!("Updated Lockgate's files in FOLDER. {}", tool.next_step())
@@ -152,12 +157,17 @@ pub(super) fn write_only_package(
     }
 
     let tool = Tool::of(&args.output);
-    let names = write_package(&read_package(args, sources, warnings)?, &args.output, tool)?;
-    let summary = match tool {
-        Some(tool) => format!("Wrote FOLDER/{}. {}", names[0], tool.next_step()),
-        None => format!("Wrote FOLDER/{}.", names[0]),
-    };
-    Ok(WriteReport { files: names, summary })
+    let package = read_package(args, sources, warnings)?;
+    let package_file = write_package(&package, &args.output)?;
+
+    let mut files = vec![package_file.name.clone()];
+    let mut summary = format!("Wrote FOLDER/{}.", package_file.name);
+    if let Some(tool) = tool {
+        let reference_file = refer_to_package(tool, &package_file, &args.output)?;
+        files.push(reference_file.to_owned());
+        summary += &format!(" {}", tool.next_step());
+    }
+    Ok(WriteReport { files, summary })
 }
 
 fn refuse_options_of_clouds(args: &InitArgs) -> CliResult {
@@ -168,15 +178,17 @@ fn refuse_options_of_clouds(args: &InitArgs) -> CliResult {
         ("--modules", args.modules != Path::new(MODULES_FOLDER)),
         ("--restore", args.restore),
     ];
-    match options.iter().find(|(_, is_given)| *is_given) {
-        Some((option, _)) => Err(CliError::Usage(format!("{option} applies only to aws, azure and gcp"))),
-        None => Ok(()),
+    for (option, is_given) in options {
+        if is_given {
+            return Err(CliError::Usage(format!("{option} applies only to aws, azure and gcp")));
+        }
     }
+    Ok(())
 }
 
 fn read_package(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<BrokerPackage> {
     let package = sources.package(args.architecture.as_deref())?;
-    // The version becomes a part of a file's name, and of Packer's variables.
+    // The version is put into a file name and into Packer's variables, so it must not contain slashes or quotes.
     if !package.version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-~:".contains(&byte)) {
         return Err(CliError::Text(format!("The package is damaged: {:?} is not a version.", package.version)));
     }
@@ -184,29 +196,36 @@ fn read_package(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) 
     Ok(package)
 }
 
-/// Writes the package, and lets the tool's project use it. Returns the names of the files, with the package first.
-fn write_package(package: &BrokerPackage, output: &Path, tool: Option<Tool>) -> CliResult<Vec<String>> {
+/// A package in the output folder.
+struct PackageFile {
+    name: String,
+    sha256: String,
+}
+
+fn write_package(package: &BrokerPackage, output: &Path) -> CliResult<PackageFile> {
     let id = PackageId::of(package);
     let name = package_name(&id.version, &id.architecture);
     let folder = OutputFolder::overwriting(output);
     folder.write_file(&NewFile::new(&name, package.content.to_vec()))?;
+    Ok(PackageFile { name, sha256: id.sha256 })
+}
 
+/// Writes the link or the variables through which the tool's project finds the package. Returns that file's name.
+fn refer_to_package(tool: Tool, package_file: &PackageFile, output: &Path) -> CliResult<&'static str> {
+    let PackageFile { name, sha256 } = package_file;
     match tool {
-        Some(Tool::Ansible) => {
+        Tool::Ansible => {
             let link = output.join(PACKAGE);
             unless_missing(std::fs::remove_file(&link)).map_err(|error| cannot_replace(&link, error))?;
-            std::os::unix::fs::symlink(&name, &link).map_err(|error| cannot_replace(&link, error))?;
-            Ok(vec![name, PACKAGE.to_owned()])
+            std::os::unix::fs::symlink(name, &link).map_err(|error| cannot_replace(&link, error))?;
+            Ok(PACKAGE)
         }
-        Some(Tool::Packer) => {
-            let text = format!(
-                "# Written by `lockgate init`.\npackage        = \"{name}\"\npackage_sha256 = \"{}\"\n",
-                id.sha256
-            );
-            folder.write(PACKAGE_VARIABLES, &text)?;
-            Ok(vec![name, PACKAGE_VARIABLES.to_owned()])
+        Tool::Packer => {
+            let text =
+                format!("# Written by `lockgate init`.\npackage        = \"{name}\"\npackage_sha256 = \"{sha256}\"\n");
+            OutputFolder::overwriting(output).write(PACKAGE_VARIABLES, &text)?;
+            Ok(PACKAGE_VARIABLES)
         }
-        None => Ok(vec![name]),
     }
 }
 

@@ -1,7 +1,8 @@
-//! The flags that name a mirror's source. This command reads the files that they name, and sends the brokers the contents.
+//! The flags that name a mirror's source. This command reads the files that they name, and sends the brokers the
+//! contents.
 //!
-//! A source starts from what `--from` names, or else from the mirror's current source. The `--source-…` flags then
-//! override single settings. The password and the private key are kept apart, in [`MirrorSecrets`].
+//! The base of a source is the cluster or file in `--from`, or else the mirror's current source. The `--source-…` flags
+//! then override single settings. The password and the private key are kept apart, in [`MirrorSecrets`].
 
 mod own_brokers;
 
@@ -23,6 +24,8 @@ use crate::{BucketAccess, ConnectionArgs};
 
 const PASSWORD_VARIABLE: &str = "LOCKGATE_MIRROR_PASSWORD";
 const OAUTH: &str = "OAUTHBEARER";
+/// A cluster's URL may bring several credentials. This is the index of the one that a mirror logs in with.
+const FIRST_CREDENTIAL: usize = 0;
 
 type Source = (MirrorSource, MirrorSecrets);
 
@@ -86,7 +89,8 @@ impl SourceArgs {
         self.from.is_some() || self.source_credential.is_some() || self.flags.source_bootstrap_servers.is_some()
     }
 
-    /// Applies these flags to `current`. Returns the new source and its secrets. `target` is the cluster that runs the mirror.
+    /// Applies these flags to `current`. Returns the new source and its secrets. `target` is the cluster that runs the
+    /// mirror.
     pub(super) async fn resolve(
         &self,
         current: MirrorSource,
@@ -99,11 +103,13 @@ impl SourceArgs {
             return Ok((source, MirrorSecrets::default()));
         }
 
+        // Without any flag, a source that uses a credential of the brokers stays as it is.
+        let has_no_flags = self.from.is_none() && self.flags == SourceFlags::default();
+        if has_no_flags && current.credential.is_some() {
+            return Ok((current, MirrorSecrets::default()));
+        }
+
         let (mut source, mut secrets) = match self.from.as_deref() {
-            // Without any flag, a source that uses a credential of the brokers stays as it is.
-            None if self.flags == SourceFlags::default() && current.credential.is_some() => {
-                return Ok((current, MirrorSecrets::default()));
-            }
             None => (MirrorSource { credential: None, ..current }, MirrorSecrets::default()),
             Some("self") => target.as_mirror_source().await?,
             Some(url) if url.contains("://") => self.read_cluster_url(url).await?,
@@ -118,16 +124,8 @@ impl SourceArgs {
             own_brokers::check(url, &source.bootstrap_servers, target, connection, bucket).await?;
         }
 
-        if self.from.is_some()
-            && secrets.password.is_some()
-            && let Some(sasl) = &source.sasl
-            && FIRST_USERS.contains(&sasl.username.as_str())
-        {
-            let user = &sasl.username;
-            eprintln!(
-                "Note: the mirror logs in as {user}, and fails once that password is replaced. Give a mirror that stays \
-                 a user of its own: --source-sasl-username."
-            );
+        if self.from.is_some() && secrets.password.is_some() {
+            warn_of_admin_login(&source);
         }
         Ok((source, secrets))
     }
@@ -137,8 +135,8 @@ impl SourceArgs {
             self.flags.source_sasl_username.is_some() || self.flags.source_tls_client_cert_file.is_some();
         if !has_own_login {
             let settings = Settings { cluster: Some(url.to_owned()), ..Settings::default() };
-            let first_credential = 0;
-            return Ok(lockgate_client::Profile::from_settings(settings).await?.as_mirror_source(first_credential));
+            let profile = lockgate_client::Profile::from_settings(settings).await?;
+            return Ok(profile.as_mirror_source(FIRST_CREDENTIAL));
         }
 
         // Read only the CA and the addresses, so that the user needs no access to the admin's password.
@@ -146,6 +144,19 @@ impl SourceArgs {
         let tls = MirrorTls { ca_certificate: Some(discovery::authorities(&url).await?), client_certificate: None };
         let bootstrap_servers = discovery::bootstrap_servers(&url).await?;
         Ok((MirrorSource { bootstrap_servers, tls: Some(tls), ..MirrorSource::default() }, MirrorSecrets::default()))
+    }
+}
+
+/// Prints a note if the mirror logs in as one of the users that a cluster creates for its administration.
+fn warn_of_admin_login(source: &MirrorSource) {
+    if let Some(sasl) = &source.sasl
+        && FIRST_USERS.contains(&sasl.username.as_str())
+    {
+        let user = &sasl.username;
+        eprintln!(
+            "Note: the mirror logs in as {user}, and fails once that password is replaced. Give a mirror that stays \
+             a user of its own: --source-sasl-username."
+        );
     }
 }
 
@@ -168,6 +179,16 @@ impl SourceFlags {
         self.apply_login(source, secrets, env_password)
     }
 
+    /// Whether a flag is given that only makes sense for a SASL login.
+    fn has_login_details(&self) -> bool {
+        self.source_sasl_mechanism.is_some()
+            || self.source_sasl_password_file.is_some()
+            || self.source_token_endpoint.is_some()
+            || self.source_token_endpoint_ca_file.is_some()
+            || self.source_scope.is_some()
+            || !self.source_sasl_extension.is_empty()
+    }
+
     fn apply_login(
         &self,
         source: &mut MirrorSource,
@@ -178,13 +199,7 @@ impl SourceFlags {
             source.sasl = Some(MirrorSasl::default());
         }
         let Some(sasl) = &mut source.sasl else {
-            let needs_user = self.source_sasl_mechanism.is_some()
-                || self.source_sasl_password_file.is_some()
-                || self.source_token_endpoint.is_some()
-                || self.source_token_endpoint_ca_file.is_some()
-                || self.source_scope.is_some()
-                || !self.source_sasl_extension.is_empty();
-            if needs_user {
+            if self.has_login_details() {
                 return Err(CliError::Usage("a login at the source needs --source-sasl-username".to_owned()));
             }
             return Ok(());
@@ -217,7 +232,7 @@ impl SourceFlags {
             sasl.mechanism = SaslMechanism::ScramSha512.name().to_owned();
         }
 
-        // Another mechanism drops the earlier OAuth settings.
+        // Only OAuth uses more than a user name, so any other mechanism resets the remaining settings.
         if sasl.mechanism != OAUTH {
             *sasl = MirrorSasl {
                 mechanism: sasl.mechanism.clone(),
@@ -230,10 +245,11 @@ impl SourceFlags {
         replace_if_given(&mut sasl.scope, self.source_scope.clone());
         replace_list(&mut sasl.extensions, &self.source_sasl_extension);
 
-        let ca_file = self.source_token_endpoint_ca_file.as_deref();
-        let inline_ca = None;
-        let ca = read_pem("token endpoint's CA", inline_ca, ca_file, pem::certificate_bundle)?;
-        replace_if_given(&mut sasl.token_endpoint_ca_certificate, ca);
+        if let Some(ca_file) = &self.source_token_endpoint_ca_file {
+            let description = "token endpoint's CA";
+            let text = read_pem_file(description, ca_file)?;
+            sasl.token_endpoint_ca_certificate = Some(parse_pem(description, &text, pem::certificate_bundle)?);
+        }
         Ok(())
     }
 }
@@ -252,8 +268,8 @@ pub(super) fn missing_password_error() -> CliError {
 /// own machines, not those of this one.
 fn read_properties(path: &Path) -> CliResult<Source> {
     let text = text::read_java(path).map_err(|error| {
-        let what = format!("--from {} is not a cluster URL or self, and cannot be read as a file", path.display());
-        CliError::File(what, error)
+        let message = format!("--from {} is not a cluster URL or self, and cannot be read as a file", path.display());
+        CliError::File(message, error)
     })?;
     let unusable = |reason| CliError::Text(format!("The properties file {} cannot be used: {reason}.", path.display()));
     let settings = properties::parse(&text).map_err(unusable)?.settings;
@@ -284,17 +300,17 @@ fn read_properties(path: &Path) -> CliResult<Source> {
     Ok((source, secrets))
 }
 
-/// Applies the TLS settings that are set. One file may hold both certificate and key, but the key goes only into `secrets`.
+/// Applies the TLS settings that are set. One file may hold both certificate and key, but the key goes only into
+/// `secrets`.
 fn apply_tls(settings: &TlsSettings, tls: &mut MirrorTls, secrets: &mut MirrorSecrets) -> CliResult {
     let ca = read_pem("source's CA", settings.ca_pem.as_deref(), settings.ca_file.as_deref(), pem::certificate_bundle)?;
 
-    let text = settings.client_cert_pem.as_deref();
-    let file = settings.client_cert_file.as_deref();
-    let certificate = read_pem("client certificate", text, file, pem::certificate_bundle)?;
+    let inline_certificate = settings.client_cert_pem.as_deref();
+    let certificate_file = settings.client_cert_file.as_deref();
+    let certificate = read_pem("client certificate", inline_certificate, certificate_file, pem::certificate_bundle)?;
 
-    let text = settings.client_key_pem.as_ref().map(Secret::expose);
-    let file = settings.client_key_file.as_deref();
-    let key = read_pem("client key", text, file, |text| pem::private_key(text).map(|key| pem::private_key_text(&key)))?;
+    let inline_key = settings.client_key_pem.as_ref().map(Secret::expose);
+    let key = read_pem("client key", inline_key, settings.client_key_file.as_deref(), extract_private_key)?;
 
     replace_if_given(&mut tls.ca_certificate, ca);
     replace_if_given(&mut tls.client_certificate, certificate);
@@ -302,22 +318,38 @@ fn apply_tls(settings: &TlsSettings, tls: &mut MirrorTls, secrets: &mut MirrorSe
     Ok(())
 }
 
-/// Applies `parse` to the content of `file`, or else to `inline`. Returns `None` if neither is given.
-fn read_pem(
-    what: &str,
-    inline: Option<&str>,
-    file: Option<&Path>,
-    parse: fn(&str) -> Result<String, PemError>,
-) -> CliResult<Option<String>> {
-    // The error leaves out the path, because a user may have passed the PEM text of a key in its place.
-    let from_file = file
-        .map(text::read)
-        .transpose()
-        .map_err(|error| CliError::File(format!("The file of the {what} cannot be read"), error))?;
-    let Some(text) = from_file.as_deref().or(inline) else { return Ok(None) };
+/// Checks a PEM text, and returns the wanted part of it as PEM.
+type PemParser = fn(&str) -> Result<String, PemError>;
 
-    let parsed = parse(text).map_err(|error| CliError::Text(format!("The {what} cannot be used: {error}.")))?;
-    Ok(Some(parsed))
+fn extract_private_key(text: &str) -> Result<String, PemError> {
+    let key = pem::private_key(text)?;
+    Ok(pem::private_key_text(&key))
+}
+
+/// Applies `parse` to the content of `file`, or else to `inline_text`. Returns `None` if neither is given.
+fn read_pem(
+    description: &str,
+    inline_text: Option<&str>,
+    file: Option<&Path>,
+    parse: PemParser,
+) -> CliResult<Option<String>> {
+    if let Some(file) = file {
+        let text = read_pem_file(description, file)?;
+        parse_pem(description, &text, parse).map(Some)
+    } else if let Some(text) = inline_text {
+        parse_pem(description, text, parse).map(Some)
+    } else {
+        Ok(None)
+    }
+}
+
+fn read_pem_file(description: &str, file: &Path) -> CliResult<String> {
+    // The error leaves out the path, because a user may have passed the PEM text of a key in its place.
+    text::read(file).map_err(|error| CliError::File(format!("The file of the {description} cannot be read"), error))
+}
+
+fn parse_pem(description: &str, text: &str, parse: PemParser) -> CliResult<String> {
+    parse(text).map_err(|error| CliError::Text(format!("The {description} cannot be used: {error}.")))
 }
 
 #[cfg(test)]

@@ -1,10 +1,13 @@
 //! Keeps a mirror from reading its own cluster by mistake.
 //!
-//! A *copy* of a cluster's bucket may still list the addresses of the original's brokers. A mirror from that copy into the
-//! original would then read the original itself, and report success without any of the copy's records.
+//! A *copy* of a cluster's bucket may still list the addresses of the original's brokers. A mirror from that copy into
+//! the original would then read the original itself, and report success without any of the copy's records.
 //!
-//! A copy has the original's cluster id, CA and users, so only its bucket tells them apart. The command line has to check this,
-//! because brokers get the source's addresses and not its URL.
+//! A copy has the original's cluster id, CA and users, so only the bucket tells them apart. Buckets are compared by
+//! their *fingerprints*. The check runs in this command, because the brokers get the source's addresses but not its
+//! URL.
+//!
+//! The *target* is the cluster that runs the mirror. If the source is a copy of it, the target is the original.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use lockgate_common::extensions::{DamageProgress, DamageRequest};
 
 use crate::{BucketAccess, CliError, CliResult, ConnectionArgs};
 
-/// Only the brokers have to reach a source, so the command does not wait long for it.
+/// How long to try to log in at the source. It is short, because the source may be reachable only for the brokers.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether brokers use the bucket with a given fingerprint.
@@ -22,11 +25,11 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 enum BucketInUse {
     This,
     Another,
-    /// A single broker does not tell.
+    /// The request has failed, as it does with a single broker.
     Unknown,
 }
 
-/// Fails if `url` is not the bucket of `target`, but the source's `servers` are its brokers.
+/// Fails if the source at `url` is a copy of `target`, and the source's `servers` lead to the brokers of `target`.
 pub(super) async fn check(
     url: &str,
     servers: &[String],
@@ -34,9 +37,10 @@ pub(super) async fn check(
     connection: &ConnectionArgs,
     bucket: &dyn BucketAccess,
 ) -> CliResult {
-    let parsed: ClusterUrl = url.parse().map_err(Error::from)?;
-    let cluster = target.describe_cluster().await?;
-    if discovery::cluster_id(&parsed).await? != cluster.cluster_id {
+    let source_url: ClusterUrl = url.parse().map_err(Error::from)?;
+    let target_cluster = target.describe_cluster().await?;
+    // A source with another cluster id is not a copy.
+    if discovery::cluster_id(&source_url).await? != target_cluster.cluster_id {
         return Ok(());
     }
 
@@ -45,13 +49,14 @@ pub(super) async fn check(
         return Ok(());
     }
 
-    let mut own_servers = target.profile().servers().to_vec();
-    own_servers.extend(cluster.brokers.iter().map(|broker| format!("{}:{}", broker.host, broker.port)));
-    if let Some(server) = servers.iter().find(|server| own_servers.contains(server)) {
+    let mut target_servers = target.profile().servers().to_vec();
+    target_servers.extend(target_cluster.brokers.iter().map(|broker| format!("{}:{}", broker.host, broker.port)));
+    if let Some(server) = servers.iter().find(|server| target_servers.contains(server)) {
         return Err(refusal(url, server));
     }
 
-    // A load balancer, another listener or another name may lead to the same brokers.
+    // The addresses differ, but a load balancer, another listener or another name may still lead to the target's
+    // brokers. So log in at the source's addresses, and ask the brokers there.
     let settings = Settings {
         cluster: Some(url.to_owned()),
         bootstrap_servers: Some(servers.to_vec()),
@@ -59,23 +64,24 @@ pub(super) async fn check(
         ..Settings::default()
     };
 
-    let servers = servers.join(",");
-    match tokio::time::timeout(SOURCE_TIMEOUT, leads_to_original(settings, &cluster.brokers, &fingerprint)).await {
-        Ok(Ok(is_original)) => {
-            if is_original {
-                return Err(refusal(url, &servers));
-            }
-        }
-        // The login has failed or timed out.
-        Ok(Err(_)) | Err(_) => eprintln!(
-            "Warning: {url} is a copy of this cluster, and this command cannot log in at {servers} as its admin. Make sure \
-             that this address leads to the copy's brokers, and not to this cluster's."
-        ),
+    let server_list = servers.join(",");
+    let probe = leads_to_original(settings, &target_cluster.brokers, &fingerprint);
+    let Ok(Ok(is_original)) = tokio::time::timeout(SOURCE_TIMEOUT, probe).await else {
+        // The login has timed out or failed.
+        eprintln!(
+            "Warning: {url} is a copy of this cluster, and this command cannot log in at {server_list} as its admin. \
+             Make sure that this address leads to the copy's brokers, and not to this cluster's."
+        );
+        return Ok(());
+    };
+    if is_original {
+        return Err(refusal(url, &server_list));
     }
     Ok(())
 }
 
-/// Logs in at the source. Returns whether its brokers are the original's, or use another bucket than the copy.
+/// Logs in at the source's addresses. The brokers there count as the original's if they have its list of brokers, or if
+/// they say that their bucket is not the copy's.
 async fn leads_to_original(
     settings: Settings,
     original_brokers: &[Broker],
@@ -90,17 +96,26 @@ async fn leads_to_original(
 
 /// Whether the bucket with this fingerprint is known not to be that of `target`.
 async fn is_copy(fingerprint: &str, target: &Admin, bucket: &dyn BucketAccess) -> CliResult<bool> {
-    let Some(own_url) = target.profile().cluster() else {
-        return Ok(bucket_in_use(target, fingerprint).await == BucketInUse::Another);
-    };
-    if bucket.fingerprint(&own_url.to_string()).await? == fingerprint {
-        return Ok(false);
+    let target_url = target.profile().cluster();
+    if let Some(target_url) = target_url {
+        let target_fingerprint = bucket.fingerprint(&target_url.to_string()).await?;
+        if target_fingerprint == fingerprint {
+            return Ok(false);
+        }
     }
-    Ok(bucket_in_use(target, fingerprint).await != BucketInUse::This)
+
+    match bucket_in_use(target, fingerprint).await {
+        BucketInUse::This => Ok(false),
+        BucketInUse::Another => Ok(true),
+        // Without the brokers' answer, the only evidence is that the target's URL had another fingerprint above.
+        BucketInUse::Unknown => Ok(target_url.is_some()),
+    }
 }
 
-/// Finds out which bucket the brokers use, by polling for a damage check that was never started. That changes nothing,
-/// and works with earlier releases too: brokers compare the fingerprint before they look for the check.
+/// Finds out whether the brokers use the bucket with this fingerprint.
+///
+/// It asks for the progress of a damage check that was never started, because brokers compare the fingerprint in that
+/// request before they look for the check. The request changes nothing, and earlier releases understand it too.
 async fn bucket_in_use(brokers: &Admin, fingerprint: &str) -> BucketInUse {
     let request = DamageRequest { id: 0, start: None, bucket: Some(fingerprint.to_owned()) };
     match brokers.check_or_repair(&request).await {

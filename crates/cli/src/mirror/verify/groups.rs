@@ -1,4 +1,4 @@
-//! Compares the offsets of groups at the source with their copies *here*, in the cluster that runs the mirror.
+//! Compares the offsets of groups at the source with their copies in the *local* cluster, which runs the mirror.
 //!
 //! Groups may commit during the comparison. So a copy only has to reach the offset that was first read at the source.
 
@@ -12,7 +12,7 @@ use lockgate_common::extensions::matches_pattern;
 use crate::failure::{CliResult, ItemErrors};
 use crate::offsets::{ALL_PARTITIONS, offsets, partitions};
 
-/// How long to wait for a group's offsets to be copied: three rounds of a mirror.
+/// How long to wait for a group's offsets to be copied. A mirror copies them about three times in this period.
 const COPY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,32 +26,40 @@ struct PendingGroup {
     wanted: Offsets,
 }
 
+impl PendingGroup {
+    /// Removes the wanted offsets that the copy has reached.
+    fn remove_reached(&mut self, local_offsets: &Offsets) {
+        self.wanted.retain(|partition, offset| is_behind(local_offsets, partition, *offset));
+    }
+}
+
 /// Reads a group's offsets at the source, and translates them into the offsets that the copy should have.
 struct SourceOffsets<'a> {
     source: &'a Admin,
-    /// The names of the topics here, by their names at the source.
+    /// The local names of the mirrored topics, by their names at the source.
     names: BTreeMap<&'a String, &'a String>,
-    /// The end offsets of the partitions here. A group's copied offset is never beyond them.
+    /// The end offsets of the local partitions. A group's copied offset is never beyond them.
     ends: Offsets,
 }
 
 impl SourceOffsets<'_> {
     async fn read(&self, group: &str, kind: GroupKind) -> CliResult<Offsets> {
-        let mut mirrored = Offsets::new();
-        for (at_source, offset) in read(self.source, group, kind).await? {
-            let Some(name) = self.names.get(&at_source.topic) else { continue };
-            let here = TopicPartition::new(name, at_source.partition);
-            if let Some(&end) = self.ends.get(&here) {
-                mirrored.insert(here, offset.min(end));
+        let mut expected_offsets = Offsets::new();
+        for (source_partition, offset) in read(self.source, group, kind).await? {
+            // The group may also read topics that are not mirrored.
+            let Some(local_name) = self.names.get(&source_partition.topic) else { continue };
+            let local_partition = TopicPartition::new(local_name, source_partition.partition);
+            if let Some(&end_offset) = self.ends.get(&local_partition) {
+                expected_offsets.insert(local_partition, offset.min(end_offset));
             }
         }
-        Ok(mirrored)
+        Ok(expected_offsets)
     }
 }
 
 /// Adds the groups whose offsets were not copied to `differences`. Returns the number of compared groups.
 pub(super) async fn compare(
-    copy: &Admin,
+    local_cluster: &Admin,
     source: &Admin,
     patterns: &[String],
     topics: &[MirrorTopicStatus],
@@ -63,71 +71,68 @@ pub(super) async fn compare(
 
     let names = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.source_name, &topic.name)));
     let local_names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
-    let local_partitions = partitions(copy, &local_names, ALL_PARTITIONS).await?;
-    let ends = offsets(copy, &local_partitions, OffsetSpec::Latest).await?;
+    let local_partitions = partitions(local_cluster, &local_names, ALL_PARTITIONS).await?;
+    let ends = offsets(local_cluster, &local_partitions, OffsetSpec::Latest).await?;
     let source_offsets = SourceOffsets { source, names, ends };
 
-    let mut pending = Vec::new();
-    for listed in source.list_groups().await? {
-        let kind = if listed.protocol_type == "share" { GroupKind::Share } else { GroupKind::Consumer };
-        if patterns.iter().any(|pattern| matches_pattern(pattern, &listed.group)) {
-            let wanted = source_offsets.read(&listed.group, kind).await?;
-            if !wanted.is_empty() {
-                pending.push(PendingGroup { name: listed.group, kind, wanted });
+    let mut pending_groups = Vec::new();
+    for listing in source.list_groups().await? {
+        let kind = if listing.protocol_type == "share" { GroupKind::Share } else { GroupKind::Consumer };
+        if patterns.iter().any(|pattern| matches_pattern(pattern, &listing.group)) {
+            let wanted_offsets = source_offsets.read(&listing.group, kind).await?;
+            if !wanted_offsets.is_empty() {
+                pending_groups.push(PendingGroup { name: listing.group, kind, wanted: wanted_offsets });
             }
         }
     }
 
-    let group_count = pending.len();
-    wait_for_copies(copy, &source_offsets, pending, differences).await?;
+    let group_count = pending_groups.len();
+    let late_groups = wait_for_copies(local_cluster, pending_groups).await?;
+    for mut group in late_groups {
+        let local_offsets = read(local_cluster, &group.name, group.kind).await?;
+        group.remove_reached(&local_offsets);
+
+        // Read the source again: if the group was reset there meanwhile, a lower local offset is right.
+        let latest_source_offsets = source_offsets.read(&group.name, group.kind).await?;
+        differences.extend(first_difference(&group, &local_offsets, &latest_source_offsets));
+    }
     Ok(group_count)
 }
 
-/// Polls the groups' offsets here. Adds the groups that are still behind after `COPY_TIMEOUT` to `differences`.
-async fn wait_for_copies(
-    copy: &Admin,
-    source_offsets: &SourceOffsets<'_>,
-    mut pending: Vec<PendingGroup>,
-    differences: &mut Vec<String>,
-) -> CliResult {
-    let began = Instant::now();
-    while !pending.is_empty() {
-        let has_timed_out = began.elapsed() >= COPY_TIMEOUT;
-        let mut still_behind = Vec::new();
-        for mut group in pending {
-            let here = read(copy, &group.name, group.kind).await?;
-            group.wanted.retain(|partition, offset| is_behind(&here, partition, *offset));
-            if has_timed_out {
-                // Read the source again: if the group was reset there meanwhile, a lower offset here is right.
-                let at_source = source_offsets.read(&group.name, group.kind).await?;
-                differences.extend(first_difference(&group, &here, &at_source));
-            } else if !group.wanted.is_empty() {
-                still_behind.push(group);
-            }
+/// Polls the groups' local offsets. Returns the groups that are still behind after `COPY_TIMEOUT`.
+async fn wait_for_copies(local_cluster: &Admin, mut groups: Vec<PendingGroup>) -> CliResult<Vec<PendingGroup>> {
+    let started_at = Instant::now();
+    while started_at.elapsed() < COPY_TIMEOUT {
+        for group in &mut groups {
+            let local_offsets = read(local_cluster, &group.name, group.kind).await?;
+            group.remove_reached(&local_offsets);
         }
-        pending = still_behind;
 
-        if !pending.is_empty() {
-            tokio::time::sleep(RETRY_INTERVAL).await;
+        groups.retain(|group| !group.wanted.is_empty());
+        if groups.is_empty() {
+            break;
         }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    Ok(())
+    Ok(groups)
 }
 
-/// Whether the partition has no offset in `here`, or a lower one than `wanted`.
-fn is_behind(here: &Offsets, partition: &TopicPartition, wanted: i64) -> bool {
-    here.get(partition).is_none_or(|offset| *offset < wanted)
+/// Whether the partition has no local offset, or a lower one than `wanted_offset`.
+fn is_behind(local_offsets: &Offsets, partition: &TopicPartition, wanted_offset: i64) -> bool {
+    local_offsets.get(partition).is_none_or(|offset| *offset < wanted_offset)
 }
 
 /// Describes the first pending partition that is also behind the group's current offset at the source.
-fn first_difference(group: &PendingGroup, here: &Offsets, at_source: &Offsets) -> Option<String> {
+fn first_difference(group: &PendingGroup, local_offsets: &Offsets, latest_source_offsets: &Offsets) -> Option<String> {
     for (partition, offset) in &group.wanted {
-        if let Some(&current) = at_source.get(partition)
-            && is_behind(here, partition, current)
+        if let Some(&latest_offset) = latest_source_offsets.get(partition)
+            && is_behind(local_offsets, partition, latest_offset)
         {
             let name = &group.name;
-            let here = here.get(partition).map_or_else(|| "none".to_owned(), i64::to_string);
-            return Some(format!("group {name} has the offset {offset} in {partition} at the source, and {here} here"));
+            let local_offset = local_offsets.get(partition).map_or_else(|| "none".to_owned(), i64::to_string);
+            return Some(format!(
+                "group {name} has the offset {offset} in {partition} at the source, and {local_offset} here"
+            ));
         }
     }
     None
@@ -136,7 +141,8 @@ fn first_difference(group: &PendingGroup, here: &Offsets, at_source: &Offsets) -
 /// A group's offsets in one cluster. A group that does not exist has none.
 async fn read(admin: &Admin, group: &str, kind: GroupKind) -> CliResult<Offsets> {
     match admin.group_offsets(group, kind).await {
+        Ok(offsets) => ItemErrors::all(offsets),
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(Offsets::new()),
-        read => ItemErrors::all(read?),
+        Err(error) => Err(error.into()),
     }
 }

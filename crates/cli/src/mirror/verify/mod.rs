@@ -35,9 +35,17 @@ pub struct VerifyArgs {
     topics: Vec<String>,
 }
 
+impl VerifyArgs {
+    /// Whether the topic is to be compared. Without `--topic`, all are.
+    fn selects(&self, topic: &String) -> bool {
+        self.topics.is_empty() || self.topics.contains(topic)
+    }
+}
+
 #[derive(Default, Serialize)]
 struct Report {
     topics: Vec<TopicReport>,
+    /// The number of groups that were compared.
     groups: usize,
     differences: Vec<String>,
 }
@@ -46,9 +54,9 @@ struct Report {
 struct TopicReport {
     name: String,
     equal_records: u64,
-    /// Offsets that the source had beyond the copy's end.
+    /// The number of offsets that the source had beyond the copy's end offset.
     lag: i64,
-    /// Offsets that the source still has below the copy's start, as when retention has deleted them in the copy first.
+    /// The number of offsets that the source still has below the copy's log start offset. They cannot be compared.
     before_start: i64,
     differences: u64,
 }
@@ -56,34 +64,31 @@ struct TopicReport {
 pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
     let copy = connection.admin().await?;
     let status = copy.mirror_status(&args.name).await?;
-    let source = match args.from.as_str() {
-        "self" => connection.admin().await?,
-        url if url.contains("://") => {
-            Admin::open(Settings { cluster: Some(url.to_owned()), ..Settings::default() }).await?
-        }
-        path => Admin::open(lockgate_client::properties::load(Path::new(path))?.settings).await?,
-    };
+    let source = connect_to_source(&args.from, connection).await?;
 
-    let found = source.describe_cluster().await?.cluster_id;
-    if let Some(expected) = &status.source_cluster_id
-        && *expected != found
+    let actual_id = source.describe_cluster().await?.cluster_id;
+    if let Some(expected_id) = &status.source_cluster_id
+        && *expected_id != actual_id
     {
         return Err(CliError::Text(format!(
-            "--from is the cluster {found:?}, and the mirror's source is {expected:?}."
+            "--from is the cluster {actual_id:?}, and the mirror's source is {expected_id:?}."
         )));
     }
-    if let Some(name) = args.topics.iter().find(|name| !status.topics.iter().any(|topic| topic.name == **name)) {
-        return Err(CliError::Text(format!("The mirror {} has no topic {name}.", args.name)));
+    for name in &args.topics {
+        if !status.topics.iter().any(|topic| topic.name == *name) {
+            return Err(CliError::Text(format!("The mirror {} has no topic {name}.", args.name)));
+        }
     }
 
-    let is_wanted = |name: &String| args.topics.is_empty() || args.topics.contains(name);
     let mut topics = status.topics.clone();
-    topics.retain(|topic| is_wanted(&topic.name) && topic.state != MirrorState::Skipped);
+    topics.retain(|topic| args.selects(&topic.name) && topic.state != MirrorState::Skipped);
 
+    // The problems that the mirror reports count as differences. Possibly missed tombstones are the exception, because
+    // the comparison shows whether any are really missing.
     let mut report = Report::default();
     for problem in &status.problems {
-        // The comparison itself shows whether tombstones are missing.
-        if problem.topic.as_ref().is_none_or(is_wanted) && problem.reason != MirrorProblem::MISSED_TOMBSTONES {
+        let is_selected = problem.topic.as_ref().is_none_or(|topic| args.selects(topic));
+        if is_selected && problem.reason != MirrorProblem::MISSED_TOMBSTONES {
             report.differences.push(problem.message.clone());
         }
     }
@@ -100,13 +105,29 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
     topics.retain(|topic| !topic.state.is_final());
     report.groups = groups::compare(&copy, &source, &status.spec.groups, &topics, &mut report.differences).await?;
 
-    let printed = output.print(&report, || text(&report, output.layout()));
+    // Differences take precedence over an error of printing, because a closed pipe counts as success.
+    let print_result = output.print(&report, || text(&report, output.layout()));
     match report.differences.len() {
-        0 => printed,
+        0 => print_result,
         count => Err(CliError::Text(format!("The mirror {} differs from its source in {count} places.", args.name))),
     }
 }
 
+/// Connects to the cluster that `--from` names.
+async fn connect_to_source(from: &str, connection: &ConnectionArgs) -> CliResult<Admin> {
+    if from == "self" {
+        return connection.admin().await;
+    }
+
+    let settings = if from.contains("://") {
+        Settings { cluster: Some(from.to_owned()), ..Settings::default() }
+    } else {
+        lockgate_client::properties::load(Path::new(from))?.settings
+    };
+    Ok(Admin::open(settings).await?)
+}
+
+/// Compares each partition of a topic. Adds to `counts`, and adds a line to `differences` for each one that differs.
 async fn compare_topic(
     copy: &Admin,
     source: &Admin,
@@ -115,21 +136,24 @@ async fn compare_topic(
     differences: &mut Vec<String>,
 ) -> CliResult {
     let compaction = read_compaction(copy, &topic.name).await?;
-    for at_source in partitions(source, std::slice::from_ref(&topic.source_name), ALL_PARTITIONS).await? {
-        let index = at_source.partition;
+    for source_partition in partitions(source, std::slice::from_ref(&topic.source_name), ALL_PARTITIONS).await? {
+        let index = source_partition.partition;
         if index >= topic.partition_count {
             differences.push(format!("{}: partition {index} is missing", topic.name));
             continue;
         }
 
-        // After a promotion or failover, later records are this cluster's own.
+        // After a promotion or failover, producers write to the copy. So compare only up to where mirroring ended.
         let final_end = if topic.state.is_final() {
             topic.partitions.iter().find(|status| status.partition == index).and_then(|status| status.end)
         } else {
             None
         };
-        let here = TopicPartition::new(&topic.name, index);
-        let sides = Pair { copy: Side::open(copy, here.clone()).await?, source: Side::open(source, at_source).await? };
+        let copy_partition = TopicPartition::new(&topic.name, index);
+        let sides = Pair {
+            copy: Side::open(copy, copy_partition.clone()).await?,
+            source: Side::open(source, source_partition).await?,
+        };
         let comparison = Comparison::new(sides, compaction, final_end);
         counts.lag += comparison.lag();
         counts.before_start += comparison.before_start();
@@ -137,8 +161,8 @@ async fn compare_topic(
         let outcome = comparison.run().await?;
         counts.equal_records += outcome.equal;
         counts.differences += outcome.differences;
-        if let Some(first) = outcome.first_difference {
-            differences.push(format!("{here}: {} differences, such as: {first}", outcome.differences));
+        if let Some(example) = outcome.first_difference {
+            differences.push(format!("{copy_partition}: {} differences, such as: {example}", outcome.differences));
         }
     }
     Ok(())

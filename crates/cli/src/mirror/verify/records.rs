@@ -1,9 +1,15 @@
 //! Compares a partition with its copy, offset by offset.
 //!
-//! Both sides compact at their own pace. In a compacted topic, a record that only one side has is therefore no difference
-//! yet: its key is a *suspect*, until both sides have a later record of it. A second pass compares the last values of the
-//! suspects. If there are too many, each half of the keys gets its own passes.
+//! The source and the copy are the two *sides*. They compact at their own pace, so in a compacted topic a record that
+//! only one side has is not necessarily a difference. The comparison therefore has two passes:
+//!
+//! 1. Read both sides in step, and compare the records at each offset. If only one side has a record, its key becomes a
+//!    *suspect*. The key is cleared when both sides have the same later record of it.
+//! 2. Read both sides again, and compare the last values of the remaining suspects.
+//!
+//! If the suspects do not fit in memory, the keys are split in halves, and both passes run for each half.
 
+use std::cmp::Ordering;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
@@ -45,16 +51,22 @@ pub(super) enum Compaction {
     Only,
 }
 
-/// A partition's committed records.
+/// A partition's committed records. It is a trait so that tests can compare logs in memory.
 pub(super) trait Log {
     type Records: Records;
 
+    /// The log start offset and the end offset, as they were when the log was opened.
     fn bounds(&self) -> Range<i64>;
     /// Reads the records from an offset on. Without `until`, it reads up to the partition's present end.
     async fn read(&self, from: i64, until: Option<i64>) -> CliResult<Self::Records>;
+
+    async fn read_to_present_end(&self, from: i64) -> CliResult<Self::Records> {
+        self.read(from, None).await
+    }
 }
 
 pub(super) trait Records {
+    /// The next record in the order of offsets, or `None` after the last one.
     async fn next(&mut self) -> CliResult<Option<Fingerprint>>;
 }
 
@@ -62,6 +74,7 @@ pub(super) trait Records {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     offset: i64,
+    /// A hash of the key.
     key: u128,
     /// A hash of timestamp, value and headers.
     content: u64,
@@ -70,6 +83,7 @@ pub(super) struct Fingerprint {
 
 #[derive(Default)]
 pub(super) struct Outcome {
+    /// The number of records that are the same on both sides.
     pub(super) equal: u64,
     pub(super) differences: u64,
     pub(super) first_difference: Option<String>,
@@ -79,7 +93,9 @@ impl Outcome {
     /// Counts a difference. Only the first one is described.
     fn differs(&mut self, describe: impl FnOnce() -> String) {
         self.differences += 1;
-        self.first_difference.get_or_insert_with(describe);
+        if self.first_difference.is_none() {
+            self.first_difference = Some(describe());
+        }
     }
 
     fn add(&mut self, other: Self) {
@@ -91,9 +107,9 @@ impl Outcome {
     }
 
     /// Compares the last records of a key on both sides. A tombstone counts as no record.
-    fn compare_last_values(&mut self, last: Pair<Option<Fingerprint>>) {
-        let in_copy = last.copy.filter(|record| !record.is_tombstone);
-        let at_source = last.source.filter(|record| !record.is_tombstone);
+    fn compare_last_values(&mut self, last_records: Pair<Option<Fingerprint>>) {
+        let in_copy = last_records.copy.filter(|record| !record.is_tombstone);
+        let at_source = last_records.source.filter(|record| !record.is_tombstone);
         if in_copy == at_source {
             return;
         }
@@ -122,14 +138,40 @@ impl KeyShare {
 
     /// Splits the keys by the next bit of their hashes.
     fn halves(self) -> [Self; 2] {
+        // The mask is a run of low ones, such as 0b011, so adding 1 gives the bit above them, 0b100.
         let next_bit = self.mask + 1;
         let mask = self.mask | next_bit;
         [Self { mask, bits: self.bits }, Self { mask, bits: self.bits | next_bit }]
     }
 }
 
-/// The last record of each suspect on both sides, by the hash of its key.
+/// The suspects, by the hash of the key. The second pass fills in the key's last record on each side that has one.
 type Suspects = HashMap<u128, Pair<Option<Fingerprint>>>;
+
+/// How the sides compare at an offset for which at least one of them has a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Finding {
+    Equal,
+    Different,
+    OnlyInCopy,
+    OnlyAtSource,
+}
+
+/// Given each side's next record, returns the one with the lower offset and the finding at that offset. Returns `None`
+/// if both sides are read to their ends.
+fn compare_next(copy: Option<Fingerprint>, source: Option<Fingerprint>) -> Option<(Fingerprint, Finding)> {
+    match (copy, source) {
+        (None, None) => None,
+        (Some(copy), None) => Some((copy, Finding::OnlyInCopy)),
+        (None, Some(source)) => Some((source, Finding::OnlyAtSource)),
+        (Some(copy), Some(source)) => match copy.offset.cmp(&source.offset) {
+            Ordering::Less => Some((copy, Finding::OnlyInCopy)),
+            Ordering::Greater => Some((source, Finding::OnlyAtSource)),
+            Ordering::Equal if copy == source => Some((copy, Finding::Equal)),
+            Ordering::Equal => Some((copy, Finding::Different)),
+        },
+    }
+}
 
 enum FirstPass {
     Finished { outcome: Outcome, suspects: Suspects },
@@ -151,18 +193,20 @@ impl<L: Log> Comparison<L> {
         Self { logs, compaction, end, max_suspects: MAX_SUSPECTS }
     }
 
+    /// The number of the source's offsets after the end of the comparison.
     pub(super) fn lag(&self) -> i64 {
         (self.logs.source.bounds().end - self.end).max(0)
     }
 
     /// The number of the source's offsets below the start of the comparison.
     pub(super) fn before_start(&self) -> i64 {
-        let start = self.start(&self.logs.source);
-        start - self.logs.source.bounds().start.min(start)
+        let comparison_start = self.start(&self.logs.source);
+        (comparison_start - self.logs.source.bounds().start).max(0)
     }
 
-    /// The first offset to read on one side. What retention has deleted on either side is not compared. Without
-    /// retention, each side is read from its own start, because a key may be anywhere.
+    /// The first offset to read on one side. With retention, it is the higher of the two log start offsets, because
+    /// records that one side has deleted cannot be compared. With compaction alone, each side is read from its own
+    /// start, because a key's last value may be at any offset.
     fn start(&self, log: &L) -> i64 {
         match self.compaction {
             Compaction::Only => log.bounds().start,
@@ -181,8 +225,8 @@ impl<L: Log> Comparison<L> {
                 FirstPass::Finished { outcome, mut suspects } => {
                     total.add(outcome);
                     self.find_last_records(&mut suspects).await?;
-                    for last in suspects.into_values() {
-                        total.compare_last_values(last);
+                    for last_records in suspects.into_values() {
+                        total.compare_last_values(last_records);
                     }
                 }
             }
@@ -201,58 +245,54 @@ impl<L: Log> Comparison<L> {
         let mut copy_record = copy.next().await?;
         let mut source_record = source.next().await?;
 
-        // Each round takes the lowest offset that either side has next.
-        while let Some(lowest) = [copy_record, source_record].into_iter().flatten().min_by_key(|record| record.offset) {
-            let Fingerprint { offset, key, .. } = lowest;
-            let is_in_copy = copy_record.is_some_and(|record| record.offset == offset);
-            let is_at_source = source_record.is_some_and(|record| record.offset == offset);
-
+        let is_compacted = self.compaction != Compaction::Never;
+        while let Some((record, finding)) = compare_next(copy_record, source_record) {
+            let Fingerprint { offset, key, .. } = record;
             if share.contains(key) {
-                if copy_record == source_record {
-                    outcome.equal += 1;
-                    suspects.remove(&key);
-                } else if is_in_copy && is_at_source {
-                    outcome.differs(|| format!("offset {offset} has another record"));
-                } else if self.compaction != Compaction::Never {
-                    // The second pass fills in the key's last records.
-                    suspects.insert(key, Pair::default());
-                } else if is_at_source {
-                    outcome.differs(|| format!("offset {offset} is missing"));
-                } else {
-                    outcome.differs(|| format!("offset {offset} is not at the source"));
+                match finding {
+                    Finding::Equal => {
+                        outcome.equal += 1;
+                        suspects.remove(&key);
+                    }
+                    Finding::Different => outcome.differs(|| format!("offset {offset} has another record")),
+                    Finding::OnlyInCopy | Finding::OnlyAtSource if is_compacted => {
+                        suspects.insert(key, Pair::default());
+                    }
+                    Finding::OnlyAtSource => outcome.differs(|| format!("offset {offset} is missing")),
+                    Finding::OnlyInCopy => outcome.differs(|| format!("offset {offset} is not at the source")),
                 }
             }
             if suspects.len() > self.max_suspects {
                 return Ok(FirstPass::TooManySuspects);
             }
 
-            if is_in_copy {
+            // Advance each side that had a record at this offset.
+            if finding != Finding::OnlyAtSource {
                 copy_record = copy.next().await?;
             }
-            if is_at_source {
+            if finding != Finding::OnlyInCopy {
                 source_record = source.next().await?;
             }
         }
         Ok(FirstPass::Finished { outcome, suspects })
     }
 
-    /// The second pass, which finds the suspects' last records. A key with a record at or after `self.end` is no longer a
-    /// suspect: because of that record, compaction may have removed the earlier ones on one side only.
+    /// The second pass, which finds the suspects' last records. A key with a record at or after `self.end` is no longer
+    /// a suspect: because of that record, compaction may have removed the earlier ones on one side only.
     async fn find_last_records(&self, suspects: &mut Suspects) -> CliResult {
         for (role, log) in [(Role::Copy, &self.logs.copy), (Role::Source, &self.logs.source)] {
             if suspects.is_empty() {
                 break;
             }
 
-            let until_present_end = None;
-            let mut records = log.read(self.start(log), until_present_end).await?;
+            let mut records = log.read_to_present_end(self.start(log)).await?;
             while let Some(record) = records.next().await? {
                 if record.offset >= self.end {
                     suspects.remove(&record.key);
-                } else if let Some(last) = suspects.get_mut(&record.key) {
+                } else if let Some(last_records) = suspects.get_mut(&record.key) {
                     match role {
-                        Role::Copy => last.copy = Some(record),
-                        Role::Source => last.source = Some(record),
+                        Role::Copy => last_records.copy = Some(record),
+                        Role::Source => last_records.source = Some(record),
                     }
                 }
             }
@@ -269,7 +309,8 @@ pub(super) struct Side<'a> {
 }
 
 async fn offset(admin: &Admin, partition: &TopicPartition, spec: OffsetSpec) -> CliResult<i64> {
-    Ok(offsets(admin, std::slice::from_ref(partition), spec).await?.into_values().next().unwrap_or(0))
+    let offset_by_partition = offsets(admin, std::slice::from_ref(partition), spec).await?;
+    Ok(offset_by_partition.into_values().next().unwrap_or(0))
 }
 
 impl<'a> Side<'a> {
@@ -319,22 +360,32 @@ pub(super) struct Reader<'a> {
     polled: VecDeque<Fingerprint>,
 }
 
+impl Reader<'_> {
+    /// Polls once, and queues the records. Closes the consumer when all offsets are polled.
+    async fn poll_records(&mut self) -> CliResult {
+        let poll_result = self.consumer.poll(POLL_TIMEOUT).await;
+        let records =
+            poll_result.map_err(|error| self.admin.krafka_error(&format!("reading {}", self.partition), &error))?;
+        if records.is_empty() {
+            self.read_check.check_after_empty_poll(self.admin).await?;
+        }
+
+        self.polled.extend(records.iter().filter(|record| self.offsets.contains(&record.offset)).map(fingerprint));
+
+        // The consumer's position also moves past offsets without a visible record, such as transaction markers.
+        let position = self.consumer.position(&self.partition.topic, self.partition.partition).await;
+        self.offsets.start = position.unwrap_or(self.offsets.start);
+        if self.offsets.is_empty() {
+            _ = self.consumer.close().await;
+        }
+        Ok(())
+    }
+}
+
 impl Records for Reader<'_> {
     async fn next(&mut self) -> CliResult<Option<Fingerprint>> {
         while self.polled.is_empty() && !self.offsets.is_empty() {
-            let polled = self.consumer.poll(POLL_TIMEOUT).await;
-            let records =
-                polled.map_err(|error| self.admin.krafka_error(&format!("reading {}", self.partition), &error))?;
-            if records.is_empty() {
-                self.read_check.check_after_empty_poll(self.admin).await?;
-            }
-
-            self.polled.extend(records.iter().filter(|record| self.offsets.contains(&record.offset)).map(fingerprint));
-            let position = self.consumer.position(&self.partition.topic, self.partition.partition).await;
-            self.offsets.start = position.unwrap_or(self.offsets.start);
-            if self.offsets.is_empty() {
-                _ = self.consumer.close().await;
-            }
+            self.poll_records().await?;
         }
         Ok(self.polled.pop_front())
     }
@@ -343,7 +394,7 @@ impl Records for Reader<'_> {
 fn fingerprint(record: &ConsumerRecord) -> Fingerprint {
     static HASHER: std::sync::LazyLock<RandomState> = std::sync::LazyLock::new(RandomState::new);
 
-    // Two hashes of 64 bits make the key's hash of 128 bits.
+    // The key's 128 bits are two hashes of 64 bits, which the prefixes 0 and 1 make independent.
     let high = u128::from(HASHER.hash_one((0, &record.key)));
     let low = u128::from(HASHER.hash_one((1, &record.key)));
     let content = HASHER.hash_one((record.timestamp, &record.value, Vec::from_iter(record.headers.iter())));
